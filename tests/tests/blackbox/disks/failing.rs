@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::description::send;
 use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Seen, poll, serial};
 
@@ -35,6 +35,13 @@ async fn fail_disk(cluster: &mut Cluster, leads: bool) -> Result<()> {
     let (failing, asked) =
         if leads { (leader, (leader + 1) % count) } else { ((leader + 1) % count, leader) };
     write(cluster, asked, "before").await?;
+    let revision = cluster.status(leader).await?.revision.context("a leader has a revision")?;
+    // ext4 may report a sync as done that its shutdown cut short. That is a disk that lies, and this one is only to fail: so no
+    // sync is under way. A node applies only what it has synced.
+    let url = format!("{}/v1/namespaces/default/config/before", cluster.nodes()[failing].api_url());
+    let applied =
+        send(cluster.http().get(format!("{url}?consistency=stale&min_revision={revision}"))).await?;
+    ensure!(applied.status.is_success(), "the node has not applied the write: {}", applied.text());
     cluster.nodes()[failing].disk()?.cut_power()?;
     // The write goes to every node; a majority has it without this one.
     write(cluster, asked, "after").await?;
