@@ -44,6 +44,10 @@ const CONSENSUS_STOP_PATIENCE: Duration = Duration::from_secs(5);
 /// How often the node looks whether its disk can still be used.
 const STORAGE_LOOK_PERIOD: Duration = Duration::from_millis(500);
 
+/// What to do with a node whose disk is of no more use.
+const REPLACE_ADVICE: &str = "if the cluster has a majority without this node, remove it from the cluster and start a new one \
+                              on an empty directory";
+
 /// A running node.
 pub(crate) struct Node {
     app: Arc<App>,
@@ -191,6 +195,12 @@ impl Node {
                 }
             }
         };
+        if let Some(reversion) = self.app.raft.reversion() {
+            return Fatal::new(
+                Ending::DataDamaged,
+                format!("this node cannot go on: {reversion}; {REPLACE_ADVICE}"),
+            );
+        }
         // The consensus stops when its storage fails, and the storage knows better why.
         let (ending, reason) = match self.app.raft.storage_failure() {
             Some(reason) => match Finding::of_text(&reason) {
@@ -354,11 +364,7 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
         return data_refused(error);
     }
     let (ending, advice) = match error.finding() {
-        Finding::Damaged => (
-            Ending::DataDamaged,
-            "if the cluster has a majority without this node, remove it from the cluster and start a new one on an empty \
-             directory",
-        ),
+        Finding::Damaged => (Ending::DataDamaged, REPLACE_ADVICE),
         Finding::Newer => (Ending::DataNewer, "start the version that wrote it, or a later one"),
         Finding::Nothing => (
             Ending::StorageFailed,

@@ -47,7 +47,10 @@ impl LogStore {
         for row in [MetaRow::Committed, MetaRow::Purged] {
             store.meta::<LogId>(row)?.map_err(damaged)?;
         }
-        Ok(store)
+        match store.meta(MetaRow::Acknowledged)?.map_err(damaged)? {
+            Some(acknowledged) => Err(store.reverted(acknowledged).into()),
+            None => Ok(store),
+        }
     }
 
     /// The first failure of the log's database, for ever.
@@ -79,6 +82,24 @@ impl LogStore {
         let (done, synced) = callback();
         self.db.sync(done);
         synced.await.unwrap_or_else(|_| Err(self.stopped()))
+    }
+
+    /// Notes on the disk that the log lacks an entry which this node had acknowledged, and lets it fail: it takes no vote and no
+    /// entry any more, and is never opened again. That goes on when nobody waits for it. The log's first failure.
+    pub(super) async fn fail_as_reverted(&self, acknowledged: LogId) -> StorageError {
+        let row = MetaRow::Acknowledged;
+        if let Err(error) = self.db.put_meta(row, &codec::encode(row.key(), &acknowledged)) {
+            return error;
+        }
+        let (latch, reverted) = (self.latch().clone(), self.reverted(acknowledged));
+        let (done, failed) = callback();
+        // Not before the sync: a log that has failed syncs nothing.
+        self.db.sync(Box::new(move |_| done(Err(latch.fail(reverted)))));
+        failed.await.ok().and_then(Result::err).unwrap_or_else(|| self.stopped())
+    }
+
+    fn reverted(&self, acknowledged: LogId) -> StorageError {
+        StorageError::Reverted { path: self.db.path().to_owned(), index: acknowledged.index }
     }
 
     /// A callback that is dropped uncalled can only mean that the sync thread is gone.

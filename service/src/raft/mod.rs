@@ -33,6 +33,7 @@ mod proposer;
 mod rebuild;
 mod recent;
 mod removal;
+mod reversion;
 mod rounds;
 mod scan;
 mod snapshot;

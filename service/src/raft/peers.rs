@@ -18,6 +18,7 @@ use crate::raft::network::{
     KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, answer, refuse,
 };
 use crate::raft::rebuild::KIND_REBUILD;
+use crate::raft::reversion::ReversionCheck;
 use crate::raft::snapshot::{SnapshotFiles, meta_of};
 use crate::raft::types::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StoredSnapshot};
 use crate::raft::{Handle, HoldfastRaft};
@@ -32,6 +33,7 @@ pub(crate) struct RaftPeers {
     data: Arc<DataDir>,
     snapshots: Arc<SnapshotStore>,
     arrivals: Arrivals,
+    reversion: ReversionCheck,
 }
 
 impl RaftPeers {
@@ -44,7 +46,8 @@ impl RaftPeers {
     ) -> Self {
         let counters = Arc::clone(&handle.inner.counters);
         let arrivals = Arrivals::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
-        Self { handle, pool, data, snapshots, arrivals }
+        let reversion = ReversionCheck::new(handle.inner.log.clone());
+        Self { handle, pool, data, snapshots, arrivals, reversion }
     }
 
     fn raft(&self) -> &HoldfastRaft {
@@ -70,7 +73,9 @@ impl RaftPeers {
                     tokio::time::sleep(FULL_PAUSE).await;
                     return Ok(refuse(&"the disk has no room for more of the log"));
                 }
-                answer(&self.raft().append_entries(request).await?)
+                let answered = self.raft().append_entries(request).await?;
+                self.reversion.append(&answered).await;
+                answer(&answered)
             }
             KIND_VOTE => answer(&self.raft().vote(codec::decode(&[], payload)?).await?),
             KIND_PRE_VOTE => answer(&self.raft().pre_vote(codec::decode(&[], payload)?).await?),
@@ -89,7 +94,7 @@ impl RaftPeers {
     /// Answers a heartbeat as soon as the consensus has taken it. Its own answer waits until everything before it is on the
     /// disk; the leader counts heartbeats as signs of life only, and a slow disk must neither cost it its leadership nor keep
     /// those waiting who renew a session or read.
-    pub(super) async fn heartbeat(
+    async fn heartbeat(
         &self,
         request: AppendEntriesRequest,
     ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
@@ -112,6 +117,7 @@ impl RaftPeers {
             answered = &mut taken => answered?,
             follows = &mut follows => if follows { AppendEntriesResponse::Success } else { taken.await? },
         };
+        self.reversion.heartbeat(matching, &answered).await?;
         Ok(answer(&answered))
     }
 
@@ -130,7 +136,10 @@ impl RaftPeers {
             SnapshotResponse::new(vote)
         } else {
             let snapshot = StoredSnapshot { meta, snapshot: SnapshotFiles::Received(incoming) };
-            self.raft().install_full_snapshot(vote, snapshot).await?
+            let answered = self.raft().install_full_snapshot(vote, snapshot).await?;
+            // The consensus answers at once when the log has all that the snapshot has, and that may not be on the disk yet.
+            self.handle.inner.log.wait_synced().await?;
+            answered
         };
         // It is installed and lies with the others, or this node needs none.
         self.arrivals.clear().await;

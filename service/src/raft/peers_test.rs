@@ -1,4 +1,4 @@
-//! What a follower answers to heartbeats.
+//! What a follower answers to heartbeats, and to appends that do not fit its log.
 
 use std::sync::Arc;
 
@@ -6,10 +6,11 @@ use holdfast_core::NodeId;
 use tempfile::TempDir;
 
 use crate::config::RaftConfig;
-use crate::peer::{PeerIdentity, PeerMetrics, PeerPool};
+use crate::peer::{CallChannel, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
+use crate::raft::network::{KIND_APPEND, decode_answer};
 use crate::raft::peers::RaftPeers;
 use crate::raft::types::{AppendEntriesRequest, AppendEntriesResponse, Vote, log_id};
-use crate::raft::{RaftCounters, codec, start};
+use crate::raft::{Handle, RaftCounters, codec, start};
 use crate::storage::data_dir::{DataDir, Expected};
 
 fn heartbeat(term: u64, matching: Option<u64>) -> AppendEntriesRequest {
@@ -23,9 +24,8 @@ fn heartbeat(term: u64, matching: Option<u64>) -> AppendEntriesRequest {
     }
 }
 
-#[tokio::test]
-async fn a_heartbeat_is_a_sign_of_life_for_the_present_leader_only() {
-    let dir = TempDir::new().unwrap();
+/// A node with an empty log.
+async fn follower(dir: &TempDir) -> (RaftPeers, Handle) {
     let data = Arc::new(DataDir::open(dir.path(), "n", &Expected::default()).unwrap());
     let identity = PeerIdentity { node: data.identity().node_id, software: String::new(), keys: None };
     let pool = PeerPool::new(identity, Arc::new(PeerMetrics::default()));
@@ -38,16 +38,59 @@ async fn a_heartbeat_is_a_sign_of_life_for_the_present_leader_only() {
         keep_entries: 1_000,
     };
     let started = start(Arc::clone(&data), &config, pool.clone(), counters).await.unwrap();
-    let peers = RaftPeers::new(started.handle.clone(), pool, data, started.snapshots);
-    let answered = async |request| {
-        let answer = peers.heartbeat(request).await.unwrap();
-        codec::decode::<AppendEntriesResponse>(&[], &answer.slice(1..)).unwrap()
-    };
+    (RaftPeers::new(started.handle.clone(), pool, data, started.snapshots), started.handle)
+}
+
+/// The answer, or why there is none.
+async fn ask(
+    peers: &RaftPeers,
+    channel: CallChannel,
+    request: AppendEntriesRequest,
+) -> Result<AppendEntriesResponse, String> {
+    let payload = codec::encode_append(&request).concat().into();
+    let answer = peers.handle(request.vote.leader_id.node_id, channel, KIND_APPEND, payload).await;
+    decode_answer(&answer).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_heartbeat_is_a_sign_of_life_for_the_present_leader_only() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let answered = async |request| ask(&peers, CallChannel::Control, request).await.unwrap();
     assert_eq!(answered(heartbeat(3, None)).await, AppendEntriesResponse::Success);
-    let lost = answered(heartbeat(3, Some(5))).await;
-    assert_eq!(lost, AppendEntriesResponse::Conflict, "it lacks what the leader took it to have");
     assert_eq!(answered(heartbeat(4, None)).await, AppendEntriesResponse::Success);
-    let deposed = answered(heartbeat(3, None)).await;
-    assert!(matches!(deposed, AppendEntriesResponse::HigherVote(_)), "{deposed:?}");
-    started.handle.shutdown().await;
+    for matching in [None, Some(5)] {
+        let deposed = answered(heartbeat(3, matching)).await;
+        assert!(matches!(deposed, AppendEntriesResponse::HigherVote(_)), "{deposed:?}");
+    }
+    assert_eq!(handle.reversion(), None, "a later leader may have taken away what an earlier one sent");
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_conflict_is_told_once_a_heartbeat_has_shown_that_nothing_is_lost() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let answers = tokio::join!(
+        ask(&peers, CallChannel::Append, heartbeat(3, Some(5))),
+        ask(&peers, CallChannel::Control, heartbeat(3, None)),
+    );
+    assert_eq!(answers, (Ok(AppendEntriesResponse::Conflict), Ok(AppendEntriesResponse::Success)));
+    assert_eq!(handle.reversion(), None);
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_log_that_lacks_what_it_acknowledged_fails_and_tells_its_leader_no_conflict() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    // The consensus answers in order, and the append is handed in first.
+    let refusal = tokio::select! {
+        biased;
+        told = ask(&peers, CallChannel::Append, heartbeat(3, Some(5))) => panic!("the leader was told {told:?}"),
+        refusal = ask(&peers, CallChannel::Control, heartbeat(3, Some(5))) => refusal.unwrap_err(),
+    };
+    assert!(refusal.contains("log entry 5 is gone"), "{refusal}");
+    assert!(handle.reversion().is_some());
+    handle.shutdown().await;
 }

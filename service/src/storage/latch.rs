@@ -39,6 +39,18 @@ pub(crate) enum StorageError {
         /// The index of the hole.
         index: u64,
     },
+    /// The log has gone back behind what a leader was told of it.
+    #[error(
+        "in {}: log entry {index} is gone, which this node had acknowledged: the disk is an older copy, or has lost what it \
+         confirmed",
+        path.display()
+    )]
+    Reverted {
+        /// The database's directory.
+        path: PathBuf,
+        /// The last entry that was acknowledged.
+        index: u64,
+    },
     /// An append that would leave a hole or overwrite an entry.
     #[error("in {}: append of entry {found} where {expected} is next", path.display())]
     NotNext {
@@ -69,7 +81,7 @@ impl StorageError {
             Self::Failed { detail, .. } if GONE.iter().any(|gone| detail.contains(gone)) => Finding::Damaged,
             Self::Failed { detail, .. } => Finding::of_text(detail),
             Self::Record { source, .. } => source.finding(),
-            Self::Missing { .. } => Finding::Damaged,
+            Self::Missing { .. } | Self::Reverted { .. } => Finding::Damaged,
             Self::NotNext { .. } | Self::Stopped { .. } => Finding::Nothing,
         }
     }

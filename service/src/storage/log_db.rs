@@ -72,6 +72,8 @@ pub(crate) enum MetaRow {
     Committed,
     /// Up to where the log was purged.
     Purged,
+    /// An entry that it had acknowledged and was found to lack. A sound log has no such row.
+    Acknowledged,
 }
 
 impl MetaRow {
@@ -81,6 +83,7 @@ impl MetaRow {
             Self::Vote => b"mvote",
             Self::Committed => b"mcommitted",
             Self::Purged => b"mpurged",
+            Self::Acknowledged => b"macknowledged",
         }
     }
 }

@@ -12,6 +12,7 @@ mod observer;
 mod probe;
 mod races;
 mod removed;
+mod reverted;
 mod standstill;
 mod steps;
 mod wiped;

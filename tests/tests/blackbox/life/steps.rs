@@ -142,7 +142,7 @@ fn needs(voters: &[usize], node: usize) -> bool {
 }
 
 /// Waits until a node answers: its id.
-async fn answering(cluster: &Cluster, index: usize) -> Result<String> {
+pub(super) async fn answering(cluster: &Cluster, index: usize) -> Result<String> {
     poll("the node to answer", START_LIMIT, async || match cluster.status(index).await {
         Ok(status) => Seen::Ready(status.this.id),
         Err(error) => Seen::NotYet(format!("{error:#}")),

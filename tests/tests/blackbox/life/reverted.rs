@@ -1,0 +1,103 @@
+//! A voter comes back on an older copy of its disk, as after a snapshot of its volume was restored: under its old id, and without
+//! what it has promised since.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::{Cluster, Node, Scratch, serial};
+
+use crate::life::admin::{Admin, Goal};
+use crate::life::steps::answering;
+
+/// Bound on what takes a second; far above that on a loaded machine.
+const END_LIMIT: Duration = Duration::from_secs(30);
+/// The exit code by which whoever replaces nodes knows that this disk is of no more use.
+const DATA_DAMAGED: i32 = 14;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_on_an_older_copy_of_its_disk_stays_out_and_harms_nobody() -> Result<()> {
+    let _turn = serial().await;
+    let mut cluster = Cluster::start(3).await?;
+    let result = revert_one(&mut cluster).await;
+    result.map_err(|error| cluster.explain(error))
+}
+
+async fn revert_one(cluster: &mut Cluster) -> Result<()> {
+    let leader = cluster.wait_leader().await?;
+    let (reverted, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let admin = Admin::of(cluster);
+    let lost = admin.view(reverted).await?;
+    let scratch = Scratch::new()?;
+    let older = scratch.path().join("older");
+    let node = cluster.node_mut(reverted);
+    node.kill()?;
+    copy(node.data_dir(), &older)?;
+    node.start()?;
+    cluster.wait_serving().await?;
+
+    // Without the third one, what is acknowledged was acknowledged by the other two.
+    cluster.node_mut(third).kill()?;
+    write(cluster, leader, "promised").await?;
+    cluster.node_mut(third).start()?;
+    cluster.wait_serving().await?;
+
+    let node = cluster.node_mut(reverted);
+    node.kill()?;
+    node.wipe()?;
+    copy(&older, node.data_dir())?;
+    // Entries wait for the node beside the heartbeats.
+    write(cluster, leader, "meanwhile").await?;
+    stays_out(cluster.node_mut(reverted), "this node cannot go on").await?;
+    write(cluster, leader, "after").await?;
+
+    // The only one who could tell it has forgotten.
+    cluster.node_mut(leader).restart()?;
+    stays_out(cluster.node_mut(reverted), "cannot start on").await?;
+
+    cluster.wait_leader().await?;
+    let node = cluster.node_mut(reverted);
+    node.wipe()?;
+    node.start()?;
+    admin.bring(&lost, Goal::Gone).await?;
+    answering(cluster, reverted).await?;
+    admin.make(reverted, Goal::Voter).await?;
+    cluster.wait_serving().await?;
+    for key in ["promised", "meanwhile", "after"] {
+        let read = send(cluster.http().get(url(cluster, reverted, key))).await?;
+        ensure!(read.status.is_success(), "{key} reads as {}: {}", read.status, read.text());
+    }
+    Ok(())
+}
+
+/// Starts a node, which must end by itself, and say what is wrong and what to do.
+async fn stays_out(node: &mut Node, when: &str) -> Result<()> {
+    node.start()?;
+    let ended = node.wait_exit(END_LIMIT).await?;
+    ensure!(ended.code() == Some(DATA_DAMAGED), "the node ended with {ended}");
+    let log = std::fs::read_to_string(node.log())?;
+    let last_words = log.lines().rfind(|line| line.contains("FATAL")).unwrap_or_default();
+    for words in [when, "which this node had acknowledged", "remove it from the cluster"] {
+        ensure!(last_words.contains(words), "{words:?} is not in {last_words}");
+    }
+    Ok(())
+}
+
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    let copied = Command::new("cp").arg("-aT").args([from, to]).status()?;
+    ensure!(copied.success(), "cp ended with {copied}");
+    Ok(())
+}
+
+fn url(cluster: &Cluster, node: usize, key: &str) -> String {
+    format!("{}/v1/namespaces/default/config/{key}", cluster.nodes()[node].api_url())
+}
+
+async fn write(cluster: &Cluster, node: usize, key: &str) -> Result<()> {
+    let put = cluster.http().put(url(cluster, node, key)).header("Content-Type", "text/plain");
+    let answer = send(put.body("x")).await?;
+    ensure!(answer.status.is_success(), "{key} was answered {}: {}", answer.status, answer.text());
+    Ok(())
+}
