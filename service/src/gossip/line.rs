@@ -1,6 +1,7 @@
 //! The way to other nodes and from them: names become addresses, messages are sealed, opened and counted, and what cannot be
 //! sent is lost without regret.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,6 +23,8 @@ use crate::metrics::Metrics;
 
 /// Long messages that are sent at a time; others are lost.
 const SENDING_MAX: usize = 8;
+/// Questions to seeds whose answers are waited for. A node asks one a round at most, so each has three seconds or more.
+const ASKED_MAX: usize = 16;
 /// Pause after a failed read of the socket, which would fail again at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
@@ -38,6 +41,8 @@ pub(super) struct Line {
     next: Place,
     replays: Replays,
     names: Names,
+    /// Where the last questions to seeds went, the newest first.
+    asked: VecDeque<SocketAddr>,
     datagrams: UdpSocket,
     has_ipv6: bool,
     buffer: Vec<u8>,
@@ -74,6 +79,7 @@ impl Line {
             next: Place { generation, number: 1 },
             replays: Replays::default(),
             names: Names::new(has_ipv6),
+            asked: VecDeque::new(),
             datagrams,
             has_ipv6,
             // One byte more than any packet has, to tell one that is too long.
@@ -131,6 +137,7 @@ impl Line {
     /// Where a message goes, and its bytes.
     fn prepare(&mut self, to: &Address, message: &Message) -> Option<(SocketAddr, Vec<u8>)> {
         let Cluster { id, tag } = self.cluster.as_ref()?;
+        let is_for_seed = message.to.is_none() && matches!(to, Address::Name(_));
         let to = match to {
             Address::Socket(address) => *address,
             Address::Name(name) => self.names.address(name)?,
@@ -140,6 +147,10 @@ impl Line {
             SocketAddr::V4(v4) if self.has_ipv6 => SocketAddr::from((v4.ip().to_ipv6_mapped(), v4.port())),
             SocketAddr::V4(_) | SocketAddr::V6(_) => to,
         };
+        if is_for_seed {
+            self.asked.push_front(to);
+            self.asked.truncate(ASKED_MAX);
+        }
         let bytes = message.encode(*tag);
         let Some(keys) = &self.keys else { return Some((to, bytes)) };
         let place = self.next;
@@ -164,7 +175,12 @@ impl Line {
             let is_too_long = from.is_some() && PACKET_BYTES_MAX < bytes.len();
             let read = if is_too_long { Err(Dropped::Malformed) } else { self.read(&bytes) };
             match read {
-                Ok(message) => {
+                Ok(mut message) => {
+                    // A seed cannot tell whether a question was passed on, and answers nobody in particular. But this node chose
+                    // that address itself: who speaks from there is there. Else nodes that all moved would never meet.
+                    if from.is_some_and(|from| self.asked.contains(&from)) {
+                        message.to = Some(self.node);
+                    }
                     self.metrics.gossip_received(message.body.kind());
                     return (message, from);
                 }

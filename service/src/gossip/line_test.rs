@@ -132,6 +132,22 @@ async fn what_is_for_another_node_is_not_heard_whoever_passes_it_on() {
 }
 
 #[tokio::test]
+async fn what_is_for_nobody_is_for_this_node_only_when_it_comes_from_a_seed_that_it_asked() {
+    let mut ear = End::new(1, 10, Some(ONES));
+    let mut seed = End::new(2, 10, Some(ONES));
+    let mut other = End::new(3, 10, Some(ONES));
+    let question = ear.probe(1);
+    // To be answered makes nobody a seed.
+    ear.say(other.address, &question).await;
+    ear.line.send_datagram(&Address::Name(seed.address.to_string()), &question);
+    for (end, to) in [(&mut other, None), (&mut seed, Some(ear.node))] {
+        let answer = end.probe(1);
+        end.say(ear.address, &answer).await;
+        assert_eq!(ear.hear().await, (Message { to, ..answer }, Some(end.address)));
+    }
+}
+
+#[tokio::test]
 async fn a_node_whose_clock_went_back_is_heard_in_the_generation_after_its_past() {
     let mut ear = End::new(1, 10, Some(ONES));
     let mut before = End::new(2, 10, Some(ONES));

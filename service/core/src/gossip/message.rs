@@ -13,7 +13,8 @@ pub struct Message {
     /// Who sent it.
     pub from: NodeId,
     /// Whom it is for; none if it goes to an address of which the sender does not know whose it is. Such a message may have
-    /// been passed on by anybody: where it comes from says nothing about where its sender is, or whether that lives.
+    /// been passed on by anybody: where it comes from says nothing about where its sender is, or whether that lives. To
+    /// the answer of a seed, which comes from where it was asked, the shell adds the recipient.
     pub to: Option<NodeId>,
     /// What it says.
     pub body: Body,
