@@ -64,7 +64,7 @@ impl<'a, T: Tables> Batch<'a, T> {
         Ok(())
     }
 
-    /// What the batch adds to the hash of the state by itself; [`StateHash::follow`] takes in the rest.
+    /// What the batch adds to the hash of the state by writes that it overwrote itself; [`StateHash::follow`] takes in the rest.
     #[must_use]
     pub const fn hash(&self) -> StateHash {
         self.rows.hash()

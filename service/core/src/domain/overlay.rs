@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use crate::domain::fronts::{Fronts, Index};
@@ -44,25 +45,32 @@ impl<'a, T: Tables> Overlay<'a, T> {
     /// Writes a row.
     pub(crate) fn put<R: Serialize>(&mut self, table: Table, key: Vec<u8>, record: &R) {
         let value = self.sealer.seal(table, &key, record);
-        self.hash.put(table, &key, &value);
         self.fronts.written(table, &key);
         self.change(table, key, Some(value));
     }
 
     /// Deletes a row.
     pub(crate) fn delete(&mut self, table: Table, key: Vec<u8>) {
-        self.hash.delete(table, &key);
         self.change(table, key, None);
     }
 
-    /// What these writes add to the hash of the state, but for the rows that change in place.
+    /// What those writes add to the hash of the state that later ones of the batch took the place of.
     pub(crate) const fn hash(&self) -> StateHash {
         self.hash
     }
 
     /// The one place through which every change of replicated state goes.
     fn change(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
-        self.changes[table.index()].insert(key, value);
+        match self.changes[table.index()].entry(key) {
+            Entry::Vacant(row) => {
+                row.insert(value);
+            }
+            Entry::Occupied(mut row) => {
+                // The hash must not depend on where batches end, and nobody sees this write after here.
+                let overwritten = row.insert(value);
+                self.hash.take_in(table, row.key(), overwritten.as_deref());
+            }
+        }
     }
 
     pub(crate) fn read<R: DeserializeOwned>(&self, table: Table, key: &[u8]) -> Result<Option<R>, Fault> {

@@ -73,10 +73,13 @@ pub(crate) fn actual_checksum(table: Table, key: &[u8], bytes: &[u8]) -> (u32, b
     (actual, carried_checksum(bytes) == actual)
 }
 
+/// A place in the tables, as a number. The checksum of a row begins with it.
+pub(crate) fn place_checksum(table: Table, key: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&[table.number()]), key)
+}
+
 fn checksum(table: Table, key: &[u8], format: u8, payload: &[u8]) -> u32 {
-    let checksum = crc32c::crc32c(&[table.number()]);
-    let checksum = crc32c::crc32c_append(checksum, key);
-    let checksum = crc32c::crc32c_append(checksum, &[format]);
+    let checksum = crc32c::crc32c_append(place_checksum(table, key), &[format]);
     crc32c::crc32c_append(checksum, payload)
 }
 

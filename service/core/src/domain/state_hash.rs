@@ -61,11 +61,6 @@ const fn life(table: Table) -> Life {
     }
 }
 
-/// A place in the tables, as a number.
-fn place(table: Table, key: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&[table.number()]), key)
-}
-
 /// What a row adds. Checksums are linear; without the mixing, the errors of two rows could make up for each other. The steps
 /// are those of SplitMix64 (Steele, Lea, Flood, "Fast Splittable Pseudorandom Number Generators", 2014).
 const fn share(place: u32, checksum: u32) -> u64 {
@@ -76,30 +71,26 @@ const fn share(place: u32, checksum: u32) -> u64 {
 }
 
 impl StateHash {
-    /// Takes in a row that is written, unless it changes in place.
-    pub(crate) fn put(&mut self, table: Table, key: &[u8], value: &[u8]) {
+    /// Takes in a row that is written, or deleted when it has no value, unless it changes in place.
+    pub(crate) fn take_in(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let stays = match life(table) {
             Life::Changes => return,
             Life::Once => true,
             Life::OnceOrGone => false,
         };
-        let place = place(table, key);
-        if stays {
-            self.rows = self.rows.wrapping_add(share(place, 0));
-        }
-        self.written = self.written.wrapping_add(share(place, record::carried_checksum(value)));
-    }
-
-    /// Takes out a row that is deleted, unless it changes in place.
-    pub(crate) fn delete(&mut self, table: Table, key: &[u8]) {
-        match life(table) {
-            Life::Changes | Life::OnceOrGone => {}
-            Life::Once => self.rows = self.rows.wrapping_sub(share(place(table, key), 0)),
+        let place = record::place_checksum(table, key);
+        let presence = if stays { share(place, 0) } else { 0 };
+        match value {
+            Some(value) => {
+                self.rows = self.rows.wrapping_add(presence);
+                self.written = self.written.wrapping_add(share(place, record::carried_checksum(value)));
+            }
+            None => self.rows = self.rows.wrapping_sub(presence),
         }
     }
 
-    /// Takes in what a batch did: what it adds by itself ([`Batch::hash`](crate::domain::Batch::hash)), and the rows that it
-    /// changes in place, which `before` has as they were.
+    /// Takes in what a batch did: what it overwrote of its own ([`Batch::hash`](crate::domain::Batch::hash)), and the changes
+    /// that it leaves. `before` has the rows as they were.
     ///
     /// # Errors
     /// [`Fault`] when a row cannot be read.
@@ -108,9 +99,10 @@ impl StateHash {
         self.written = self.written.wrapping_add(batch.written);
         for ((table, key), value) in changes {
             if !matches!(life(*table), Life::Changes) {
+                self.take_in(*table, key, value.as_deref());
                 continue;
             }
-            let place = place(*table, key);
+            let place = record::place_checksum(*table, key);
             if let Some(old) = before.checksum(*table, key)? {
                 self.rows = self.rows.wrapping_sub(share(place, old));
             }
@@ -139,8 +131,8 @@ impl Recount {
         let (checksum, is_intact) = record::actual_checksum(table, key, value);
         self.damaged += u64::from(!is_intact);
         let share = match life(table) {
-            Life::Changes => share(place(table, key), checksum),
-            Life::Once => share(place(table, key), 0),
+            Life::Changes => share(record::place_checksum(table, key), checksum),
+            Life::Once => share(record::place_checksum(table, key), 0),
             Life::OnceOrGone => 0,
         };
         self.rows = self.rows.wrapping_add(share);
@@ -178,14 +170,8 @@ mod tests {
     fn kept(rows: &Changes) -> (MemoryTables, StateHash) {
         let (mut tables, mut hash) = (MemoryTables::default(), StateHash::default());
         for row in rows {
-            let mut batch = StateHash::default();
-            let ((table, key), value) = row;
-            match value {
-                Some(value) => batch.put(*table, key, value),
-                None => batch.delete(*table, key),
-            }
             let changes = vec![row.clone()];
-            hash.follow(&tables, batch, &changes).unwrap();
+            hash.follow(&tables, StateHash::default(), &changes).unwrap();
             tables.write(changes);
         }
         (tables, hash)
