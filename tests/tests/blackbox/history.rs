@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
-    Cluster, Mix, Nemesis, Schedule, Tally, Workload, WorkloadOptions, keep, serial,
+    Cluster, Mix, Nemesis, Schedule, Tally, Workload, WorkloadOptions, keep, serial, soak,
 };
 use holdfast_tests::history::{
     Answer, Budget, Call, Condition, Header, History, Ledger, Recording, Refusal, check,
 };
 use tokio_util::sync::CancellationToken;
 
-/// Overrides the seed, to repeat a failed run.
-const SEED_ENV: &str = "HOLDFAST_SEED";
 const SEED_DEFAULT: u64 = 20_260_101;
 /// Operations that the history must have, without those that no node served.
 const OPERATIONS_MIN: usize = 10_000;
@@ -35,17 +33,10 @@ const KILLS: Mix = Mix {
 };
 const PAUSES: Mix = Mix { kill_leader: 0, kill_node: 0, pause_leader: 5, pause_node: 1, ..KILLS };
 
-fn seed() -> Result<u64> {
-    match std::env::var(SEED_ENV) {
-        Ok(text) => text.parse().with_context(|| format!("parse {SEED_ENV}={text}")),
-        Err(_) => Ok(SEED_DEFAULT),
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lock_contract() -> Result<()> {
     let _turn = serial().await;
-    let seed = seed()?;
+    let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start(3).await?;
     let run = run(&mut cluster, seed).await;
     let (history, nemesis) = run.map_err(|error| cluster.explain(error))?;

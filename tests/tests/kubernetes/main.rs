@@ -35,6 +35,7 @@ mod tour;
 use std::io::Write as _;
 
 use anyhow::{Context, Result, ensure};
+use holdfast_tests::harness::soak;
 use serde_json::json;
 
 use crate::act::Act;
@@ -47,8 +48,6 @@ use crate::release::{Release, chart, repository, values_within};
 
 /// The acts to play, or `all`.
 const ACTS_ENV: &str = "HOLDFAST_E2E";
-/// Overrides the seed, to repeat a failed run.
-const SEED_ENV: &str = "HOLDFAST_SEED";
 const SEED_DEFAULT: u64 = 20_260_601;
 const ACTS: [&str; 3] = ["tour", "life", "mishaps"];
 /// What Holdfast defines.
@@ -56,10 +55,7 @@ const DEFINED: [&str; 3] = ["holdfastclusters", "holdfastconfigs", "holdfastback
 
 /// The seed of all choices.
 fn seed() -> Result<u64> {
-    match std::env::var(SEED_ENV) {
-        Ok(text) => text.parse().with_context(|| format!("parse {SEED_ENV}={text}")),
-        Err(_) => Ok(SEED_DEFAULT),
-    }
+    soak::seed(SEED_DEFAULT)
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use holdfast_api::client::{Client, TxnOptions, WriteOptions};
 use holdfast_api::cluster::{AddMemberRequest, ClusterView, JoinRole, SnapshotProgress};
 use holdfast_api::config::{TxnOp, TxnPut, TxnRequest};
 use holdfast_api::query::{Consistency, ListQuery};
-use holdfast_tests::harness::soak::amount;
+use holdfast_tests::harness::soak::{self, amount};
 use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Seen, poll, serial};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -18,8 +18,6 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 const NAMESPACE: &str = "default";
-/// Overrides the seed, to repeat a failed run.
-const SEED_ENV: &str = "HOLDFAST_SEED";
 const SEED_DEFAULT: u64 = 20_260_104;
 /// Keys written in one step: few, so that the log has to be purged and a new node cannot get all of it.
 const KEYS_PER_TXN: u64 = 25;
@@ -49,14 +47,6 @@ fn options(mb_per_s: u64) -> NodeOptions {
         mb_per_s.as_str(),
     ];
     NodeOptions { args: args.map(str::to_owned).to_vec(), env: Vec::new() }
-}
-
-/// The same in every ordinary run, another one in each long one.
-fn seed() -> Result<u64> {
-    match std::env::var(SEED_ENV) {
-        Ok(text) => text.parse().with_context(|| format!("parse {SEED_ENV}={text}")),
-        Err(_) => Ok(amount(SEED_DEFAULT, rand::random())),
-    }
 }
 
 /// How far a joining node is.
@@ -99,7 +89,7 @@ fn moments(seed: u64, count: u64) -> Vec<Moment> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_killed_while_it_joins_ends_equal_to_the_others() -> Result<()> {
     let _turn = serial().await;
-    let seed = seed()?;
+    let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start_with(3, &options(amount(3, 20))).await?;
     let told = join_under_kills(&mut cluster, seed).await;
     let told = told.map_err(|error| cluster.explain(error).context(format!("seed {seed}")))?;

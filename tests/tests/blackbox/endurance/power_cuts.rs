@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::soak::amount;
+use holdfast_tests::harness::soak::{self, amount};
 use holdfast_tests::harness::{
     Binary, Cluster, LoopDisk, NodeOptions, Tally, Workload, WorkloadOptions, keep, serial,
 };
@@ -19,7 +19,6 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
 
-const SEED_ENV: &str = "HOLDFAST_SEED";
 const SEED_DEFAULT: u64 = 20_260_501;
 /// Small, because each is made and mounted anew.
 const DISK_BYTES: u64 = 192 << 20;
@@ -61,10 +60,7 @@ async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
         return Ok(());
     }
     let _turn = serial().await;
-    let first = match std::env::var(SEED_ENV) {
-        Ok(text) => text.parse().with_context(|| format!("parse {SEED_ENV}={text}"))?,
-        Err(_) => amount(SEED_DEFAULT, rand::rng().random_range(0..1 << 32)),
-    };
+    let first = soak::seed(SEED_DEFAULT)?;
     let mut left = amount(50, 500);
     for seed in first.. {
         let count = left.min(CUTS_PER_CLUSTER);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::{ClusterView, Phase};
 use holdfast_tests::harness::{
-    Binary, Cluster, NodeOptions, Seen, Tally, Workload, WorkloadOptions, poll, serial,
+    Binary, Cluster, NodeOptions, Seen, Tally, Workload, WorkloadOptions, poll, serial, soak,
 };
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, check};
 use rand::rngs::StdRng;
@@ -18,8 +18,6 @@ use crate::life::admin::{Admin, Goal};
 use crate::life::memberships::Memberships;
 use crate::life::probe::{Probe, Step, judge};
 
-/// Overrides the seed, to repeat a failed run.
-const SEED_ENV: &str = "HOLDFAST_SEED";
 const SEED_DEFAULT: u64 = 20_260_301;
 const NODES: usize = 5;
 /// When a node is killed after its step began, at most: most steps take less than a second.
@@ -169,10 +167,7 @@ async fn kill(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_shrinks_and_gets_a_new_node_while_clients_notice_only_the_kills() -> Result<()> {
     let _turn = serial().await;
-    let seed = match std::env::var(SEED_ENV) {
-        Ok(text) => text.parse().with_context(|| format!("parse {SEED_ENV}={text}"))?,
-        Err(_) => SEED_DEFAULT,
-    };
+    let seed = soak::seed(SEED_DEFAULT)?;
     let cluster = Cluster::launch(NODES, &NodeOptions::default()).await?;
     cluster.bootstrap().await?;
     let mut life = Life {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
     Binary, CallClient, Cluster, Network, NodeOptions, Recorder, Scratch, Seen, Tally, Workload,
-    WorkloadOptions, keep, poll, serial,
+    WorkloadOptions, keep, poll, serial, soak,
 };
 use holdfast_tests::history::{Budget, ClientId, Header, Ledger, Recording, check};
 use tokio_util::sync::CancellationToken;
@@ -15,8 +15,6 @@ use tokio_util::sync::CancellationToken;
 use crate::gossip::{KEY, with_key};
 use crate::partitions::pulse::Pulse;
 
-/// Overrides the seed, to repeat a failed run.
-const SEED_ENV: &str = "HOLDFAST_SEED";
 const SEED_DEFAULT: u64 = 20_260_601;
 /// How long a call of a client may take: one that a lost node holds must not keep its client from the others for long.
 const CALL_LIMIT: Duration = Duration::from_millis(700);
@@ -166,10 +164,7 @@ async fn record(
     options: &NodeOptions,
     scenario: impl AsyncFnOnce(&Scene) -> Result<()>,
 ) -> Result<Recording> {
-    let seed = match std::env::var(SEED_ENV) {
-        Ok(text) => text.parse().with_context(|| format!("parse {SEED_ENV}={text}"))?,
-        Err(_) => SEED_DEFAULT,
-    };
+    let seed = soak::seed(SEED_DEFAULT)?;
     let cluster = Cluster::start_in(&network, binary, options).await?;
     let workload = Workload::new(load(seed), cluster.endpoints());
     let pulse = Pulse::start(cluster.endpoints())?;
