@@ -215,15 +215,17 @@ async fn live(life: &mut Life, seed: u64) -> Result<()> {
     ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&recording.history.operations));
     let telling = recording.history.operations.iter().filter(|operation| operation.is_telling()).count();
     let longest = judge(&acknowledged, &life.steps)?;
+    let with_standstills = acknowledged.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
-        "life: seed {seed}, {} steps, {} kills, {seen} memberships seen, {} probes acknowledged, {} ms between two at worst; \
-         {:?}",
+        "life: seed {seed}, {} steps, {} kills, {seen} memberships seen, {} probes acknowledged, {} ms between two at worst, \
+         {} ms with the time in which no majority ran; {:?}",
         life.steps.len(),
         life.kills,
         acknowledged.len(),
         longest.as_millis(),
+        with_standstills.as_millis(),
         Tally::of(&recording.history),
     )?;
     ensure!(OPERATIONS_MIN <= telling, "{telling} operations");

@@ -1,6 +1,7 @@
 //! Five nodes of which each sees only some of the others. As long as one sees a majority, there is a leader that serves.
 //!
 //! ```text
+//!   split   0 1 │ 2 3 4    the leader keeps one follower, and no majority
 //!   bridge  0 1 │2│ 3 4    two halves that only node 2 connects
 //!   ring    0─1─2─3─4─0    every node sees another majority
 //!   star    0,1,3,4 ─ 2    only node 2 sees a majority, and it hears a leader that sees none
@@ -23,11 +24,12 @@ struct Sight {
     connects: fn(usize, usize) -> bool,
     /// The longest time without a leader that serves.
     outage_max: Duration,
-    /// The places of those that the leader does not see: they must refuse.
+    /// The places of those that see no leader with a majority: they must refuse.
     blind: &'static [usize],
 }
 
-const SIGHTS: [Sight; 3] = [
+const SIGHTS: [Sight; 4] = [
+    Sight { name: "split", connects: are_on_one_side, outage_max: FAILOVER_MAX, blind: &[0, 1] },
     Sight { name: "bridge", connects: is_bridged, outage_max: FAILOVER_MAX, blind: &[3, 4] },
     Sight { name: "ring", connects: are_neighbours, outage_max: FAILOVER_MAX, blind: &[2, 3] },
     // The one in the middle hears the old leader until that one's lease ends, and waits from then on.
@@ -38,8 +40,12 @@ fn is_middle(one: usize, other: usize) -> bool {
     one == MIDDLE || other == MIDDLE
 }
 
+fn are_on_one_side(one: usize, other: usize) -> bool {
+    (one < MIDDLE) == (other < MIDDLE)
+}
+
 fn is_bridged(one: usize, other: usize) -> bool {
-    is_middle(one, other) || (one < MIDDLE) == (other < MIDDLE)
+    is_middle(one, other) || are_on_one_side(one, other)
 }
 
 fn are_neighbours(one: usize, other: usize) -> bool {
