@@ -9,7 +9,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use holdfast_tests::harness::soak::{self, amount};
 use holdfast_tests::harness::{
     Binary, Cluster, LoopDisk, NodeOptions, Tally, Workload, WorkloadOptions, keep, serial,
