@@ -34,6 +34,8 @@ const PAGE: u32 = 1_000;
 /// Snapshots that one start of the joining node may take: one that is begun while the transfer begins can make a second
 /// necessary.
 const SNAPSHOTS_MAX: f64 = 2.0;
+const INSTALLED: &str = "holdfast_raft_snapshots_installed";
+const PURGED: &str = "holdfast_raft_purged_index";
 
 /// A log that is dropped after a second's writes, and snapshots that take seconds on their way.
 fn options(mb_per_s: u64) -> NodeOptions {
@@ -116,7 +118,7 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
     wait_stage(cluster, joining, Stage::Following).await?;
     cluster.add_voter(joining).await?;
     let took = began.elapsed();
-    let installed = metric(cluster, joining, "holdfast_raft_snapshots_installed").await?;
+    let installed = metric(cluster, joining, INSTALLED).await?;
     ensure!(installed <= SNAPSHOTS_MAX, "{installed} snapshots were installed since the last start");
 
     let written = writers.finish().await?;
@@ -153,16 +155,34 @@ async fn a_node_that_gets_one_snapshot_after_the_other_is_noticed() -> Result<()
 }
 
 async fn join_in_vain(cluster: &mut Cluster, options: &NodeOptions) -> Result<()> {
-    let (joining, _client, writers) = begin_join(cluster, options, 20_000).await?;
-    poll("a third snapshot", STEP_LIMIT, async || {
-        match metric(cluster, joining, "holdfast_raft_snapshots_installed").await {
-            Ok(installed) if SNAPSHOTS_MAX < installed => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
-        }
-    })
-    .await?;
+    let (joining, client, writers) = begin_join(cluster, options, 20_000).await?;
+    let (observer, mut installed) = (Client::new([cluster.nodes()[joining].api_url()])?, 0.0);
+    while installed < SNAPSHOTS_MAX {
+        poll("a snapshot to be on its way", STEP_LIMIT, async || match stage(&observer).await {
+            Stage::Receiving { .. } => Seen::Ready(()),
+            other @ (Stage::Empty | Stage::Installing | Stage::Following) => {
+                Seen::NotYet(format!("{other:?}"))
+            }
+        })
+        .await?;
+        outrun(cluster, &client, joining).await?;
+        installed = wait_above(cluster, joining, INSTALLED, installed).await?;
+    }
+    wait_above(cluster, joining, INSTALLED, SNAPSHOTS_MAX).await?;
     writers.finish().await?;
     Ok(())
+}
+
+/// Holds up a node that gets a snapshot until the leader has dropped the log that follows it. Whether that comes about by
+/// itself depends on how fast the machine writes.
+async fn outrun(cluster: &mut Cluster, client: &Client, joining: usize) -> Result<()> {
+    let leader = cluster.wait_leader().await?;
+    cluster.node_mut(joining).pause()?;
+    // A transfer that stands still for long is begun anew, with a newer snapshot.
+    let _more_writers = [(); 3].map(|()| Writers::start(client));
+    let applied = metric(cluster, leader, "holdfast_raft_applied_index").await?;
+    wait_above(cluster, leader, PURGED, applied).await?;
+    cluster.node_mut(joining).resume()
 }
 
 /// Fills a cluster and keeps it busy, and adds an empty node that needs a snapshot.
@@ -176,13 +196,7 @@ async fn begin_join(
     let joining = cluster.start_another(options).await?;
     let writers = Writers::start(&client);
     let leader = cluster.wait_leader().await?;
-    poll("the log to lose its beginning", STEP_LIMIT, async || {
-        match metric(cluster, leader, "holdfast_raft_purged_index").await {
-            Ok(purged) if 0.5 < purged => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
-        }
-    })
-    .await?;
+    wait_above(cluster, leader, PURGED, 0.0).await?;
     add_learner(cluster, &client, joining).await?;
     Ok((joining, client, writers))
 }
@@ -322,6 +336,17 @@ async fn wait_agreed(client: &Client) -> Result<()> {
             Seen::Ready(())
         }
         other => Seen::NotYet(format!("{other:?}")),
+    })
+    .await
+}
+
+/// Waits until a metric of a node is above a value; what it is then.
+async fn wait_above(cluster: &Cluster, node: usize, name: &str, bound: f64) -> Result<f64> {
+    poll(&format!("{name} to be above {bound}"), STEP_LIMIT, async || {
+        match metric(cluster, node, name).await {
+            Ok(value) if bound < value => Seen::Ready(value),
+            other => Seen::NotYet(format!("{other:?}")),
+        }
     })
     .await
 }
