@@ -112,10 +112,10 @@ impl LoopDisk {
         rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes).context("take blocks of the disk")
     }
 
-    /// Takes what is free at this moment but for the last 4 MiB, and says how much. Not more: a node then gives way with its
-    /// reserve, and whoever went on writing would take that too.
-    pub fn fill(&self, name: &str) -> Result<u64> {
-        let free = self.free_bytes()?.saturating_sub(LAST_BYTES);
+    /// Takes what is free at this moment but for `spared_bytes` and the last 4 MiB, and says how much. Not more: a node then
+    /// gives way with its reserve, and whoever went on writing would take that too.
+    pub fn fill(&self, name: &str, spared_bytes: u64) -> Result<u64> {
+        let free = self.free_bytes()?.saturating_sub(spared_bytes + LAST_BYTES);
         match self.take(name, free.max(1)) {
             Err(error) if error.downcast_ref::<Errno>() == Some(&Errno::NOSPC) => Ok(free),
             taken => taken.map(|()| free),
@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(std::fs::read(dir.join("synced")).unwrap(), b"kept");
 
         disk.take("taken", 4 << 20).unwrap();
-        assert!(0 < disk.fill("filler").unwrap());
+        assert!(0 < disk.fill("filler", 0).unwrap());
         assert!(disk.free_bytes().unwrap() <= LAST_BYTES);
         disk.give_back("taken").unwrap();
         assert!(LAST_BYTES + (3 << 20) < disk.free_bytes().unwrap());

@@ -18,6 +18,9 @@ const NAMESPACE: &str = "default";
 const DISK_BYTES: u64 = 512 << 20;
 /// What a node keeps back of such a disk by itself.
 const RESERVE: &str = "33554432";
+/// What a node has at least, in its reserve and beside it, once somebody else has filled its disk. A follower that is full before
+/// the others gives its reserve to their log, and a node that has nothing left rightly ends.
+const OWN_BYTES_MIN: u64 = 16 << 20;
 /// What somebody else leaves of each disk for the nodes to fill.
 const LEFT_BYTES: u64 = 120 << 20;
 /// Values that do not compress.
@@ -62,7 +65,9 @@ async fn live_through(cluster: &mut Cluster) -> Result<()> {
     }
     let values = write_until_full(&client).await?;
     for node in cluster.nodes() {
-        node.disk()?.fill("filler")?;
+        let kept_back =
+            std::fs::metadata(node.data_dir().join("reserve")).context("look at the reserve")?.len();
+        node.disk()?.fill("filler", OWN_BYTES_MIN.saturating_sub(kept_back))?;
     }
     check_what_goes_on(&client, values[0]).await?;
 
