@@ -164,12 +164,11 @@ async fn run(cluster: &mut Cluster, plan: Plan) -> Result<(Ordeal, Evidence)> {
     restart(cluster, &mut watchers, &writers, plan.late).await?;
     if plan.snapshot {
         install_snapshot(cluster, &mut watchers, &mut writers, &mut ordeal).await?;
+        ordeal.compacted_revision = wait_compacted(cluster).await?;
     }
     let (written, state) = writers.finish(&endpoints).await?;
     let (taken, last) = takers.finish().await?;
     let told = watchers.finish(last, ARRIVAL_LIMIT).await?;
-    let leader = cluster.wait_leader().await?;
-    ordeal.compacted_revision = metric(cluster, leader, "holdfast_config_compacted_revision").await?;
     Ok((ordeal, Evidence { written, state, taken, told, last }))
 }
 
@@ -273,6 +272,20 @@ async fn install_snapshot(
     ordeal.unbroken = watchers.connections(node).intersection(&open).count();
     ordeal.away_ms = u64::try_from(away.elapsed().as_millis())?;
     Ok(())
+}
+
+/// Waits until some of the past is dropped, and says up to which revision. All before this may take less time than it is kept for.
+async fn wait_compacted(cluster: &Cluster) -> Result<f64> {
+    poll("a compaction", ARRIVAL_LIMIT, async || {
+        let compacted = async {
+            metric(cluster, cluster.wait_leader().await?, "holdfast_config_compacted_revision").await
+        };
+        match compacted.await {
+            Ok(revision) if 0.5 < revision => Seen::Ready(revision),
+            other => Seen::NotYet(format!("{other:?}")),
+        }
+    })
+    .await
 }
 
 async fn metric(cluster: &Cluster, node: usize, name: &str) -> Result<f64> {
