@@ -232,7 +232,10 @@ impl Node {
         }
         match self.app.raft.transfer(None).await {
             Ok(status) => {
-                tracing::info!(leader = ?status.leader.map(|id| id.to_string()), "handed the leadership over")
+                tracing::info!(
+                    leader = status.leader.map(tracing::field::display),
+                    "handed the leadership over"
+                )
             }
             Err(error) => tracing::warn!(%error, "the leadership was not handed over"),
         }

@@ -293,9 +293,11 @@ async fn watch_status(
         let stopped = now.fatal.is_some();
         let told = Instant::now();
         status.send_if_modified(|before| {
-            if before.leader != now.leader && now.leader.is_some() {
+            if let Some(leader) = now.leader
+                && before.leader != now.leader
+            {
                 counters.leader_changed();
-                tracing::info!(term = now.term, leader = ?now.leader.map(|id| id.to_string()), "the leader changed");
+                tracing::info!(term = now.term, %leader, "the leader changed");
             }
             let changed = **before != now;
             *before = Arc::new(now);
