@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::harness::binary::Binary;
 use crate::harness::description::send;
 use crate::harness::loop_disk::LoopDisk;
+use crate::harness::metrics::Metrics;
 use crate::harness::network::Network;
 use crate::harness::node::{Node, NodeOptions};
 use crate::harness::poll::{Seen, poll};
@@ -261,6 +262,27 @@ impl Cluster {
     /// What the node says of itself and the cluster.
     pub async fn status(&self, index: usize) -> Result<ClusterStatus> {
         status_at(&self.http, &self.nodes[index].api_url()).await
+    }
+
+    /// The value of a node's metric that has no labels.
+    pub async fn metric(&self, index: usize, name: &str) -> Result<f64> {
+        let metrics = Metrics::scrape(&self.http, &self.nodes[index].ops_url()).await?;
+        metrics.value(name, &[]).with_context(|| format!("no metric {name}"))
+    }
+
+    /// Waits at most `limit` until [`Self::metric`] is above `bound`, and gives its value.
+    pub async fn wait_metric_above(
+        &self,
+        index: usize,
+        name: &str,
+        bound: f64,
+        limit: Duration,
+    ) -> Result<f64> {
+        poll(&format!("{name} to be above {bound}"), limit, async || match self.metric(index, name).await {
+            Ok(value) if bound < value => Seen::Ready(value),
+            other => Seen::NotYet(format!("{other:?}")),
+        })
+        .await
     }
 
     /// The node that says it leads and serves, in the highest term if several say so.

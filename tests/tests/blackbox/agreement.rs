@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WriteOptions};
-use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Seen, Shell, poll};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, Shell, poll};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -40,11 +40,6 @@ fn rebuild(id: &str) -> Ask {
 async fn send(cluster: &Cluster, node: usize, request: &Ask) -> Result<Reply> {
     let answer = exchange(cluster.nodes()[node].addresses().api, &request.bytes()).await;
     answer.with_context(|| format!("{} {} at node {node}", request.method, request.target))
-}
-
-async fn metric(cluster: &Cluster, node: usize, name: &str) -> Result<f64> {
-    let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[node].ops_url()).await?;
-    metrics.value(name, &[]).with_context(|| format!("no metric {name}"))
 }
 
 /// What a node says of a member.
@@ -92,7 +87,7 @@ async fn check_closed(cluster: &Cluster, node: usize) -> Result<()> {
     let ready = cluster.http().get(format!("{}/readyz", cluster.nodes()[node].ops_url())).send().await?;
     let (status, reasons) = (ready.status().as_u16(), ready.text().await?);
     ensure!(status == 503 && reasons.contains("differs from that of a majority"), "{status}: {reasons}");
-    ensure!(0.5 < metric(cluster, node, "holdfast_state_differs").await?, "the metric does not tell");
+    ensure!(0.5 < cluster.metric(node, "holdfast_state_differs").await?, "the metric does not tell");
     let view = send(cluster, node, &ask("GET", "/v1/cluster")).await?.expect(200).value();
     ensure!(view["phase"] == "synchronizing", "{view}");
     Ok(())
@@ -237,8 +232,8 @@ async fn lose_on_two_nodes(cluster: &Cluster) -> Result<()> {
         alarmed.await?;
     }
     for node in 0..3 {
-        ensure!(0.5 < metric(cluster, node, "holdfast_state_disputed").await?, "node {node} tells no alarm");
-        ensure!(metric(cluster, node, "holdfast_state_differs").await? < 0.5, "node {node} left service");
+        ensure!(0.5 < cluster.metric(node, "holdfast_state_disputed").await?, "node {node} tells no alarm");
+        ensure!(cluster.metric(node, "holdfast_state_differs").await? < 0.5, "node {node} left service");
         send(cluster, node, &ask("PUT", config(&format!("after/{node}"))).body("x")).await?.expect(201);
         let ready = cluster.http().get(format!("{}/readyz", cluster.nodes()[node].ops_url())).send().await?;
         let (status, reasons) = (ready.status(), ready.text().await?);

@@ -11,7 +11,7 @@ use holdfast_api::cluster::{AddMemberRequest, ClusterView, JoinRole, SnapshotPro
 use holdfast_api::config::{TxnOp, TxnPut, TxnRequest};
 use holdfast_api::query::{Consistency, ListQuery};
 use holdfast_tests::harness::soak::{self, amount};
-use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Seen, poll, serial};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, poll, serial};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
@@ -118,7 +118,7 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
     wait_stage(cluster, joining, Stage::Following).await?;
     cluster.add_voter(joining).await?;
     let took = began.elapsed();
-    let installed = metric(cluster, joining, INSTALLED).await?;
+    let installed = cluster.metric(joining, INSTALLED).await?;
     ensure!(installed <= SNAPSHOTS_MAX, "{installed} snapshots were installed since the last start");
 
     let written = writers.finish().await?;
@@ -166,9 +166,9 @@ async fn join_in_vain(cluster: &mut Cluster, options: &NodeOptions) -> Result<()
         })
         .await?;
         outrun(cluster, &client, joining).await?;
-        installed = wait_above(cluster, joining, INSTALLED, installed).await?;
+        installed = cluster.wait_metric_above(joining, INSTALLED, installed, STEP_LIMIT).await?;
     }
-    wait_above(cluster, joining, INSTALLED, SNAPSHOTS_MAX).await?;
+    cluster.wait_metric_above(joining, INSTALLED, SNAPSHOTS_MAX, STEP_LIMIT).await?;
     writers.finish().await?;
     Ok(())
 }
@@ -180,8 +180,8 @@ async fn outrun(cluster: &mut Cluster, client: &Client, joining: usize) -> Resul
     cluster.node_mut(joining).pause()?;
     // A transfer that stands still for long is begun anew, with a newer snapshot.
     let _more_writers = [(); 3].map(|()| Writers::start(client));
-    let applied = metric(cluster, leader, "holdfast_raft_applied_index").await?;
-    wait_above(cluster, leader, PURGED, applied).await?;
+    let applied = cluster.metric(leader, "holdfast_raft_applied_index").await?;
+    cluster.wait_metric_above(leader, PURGED, applied, STEP_LIMIT).await?;
     cluster.node_mut(joining).resume()
 }
 
@@ -196,7 +196,7 @@ async fn begin_join(
     let joining = cluster.start_another(options).await?;
     let writers = Writers::start(&client);
     let leader = cluster.wait_leader().await?;
-    wait_above(cluster, leader, PURGED, 0.0).await?;
+    cluster.wait_metric_above(leader, PURGED, 0.0, STEP_LIMIT).await?;
     add_learner(cluster, &client, joining).await?;
     Ok((joining, client, writers))
 }
@@ -317,7 +317,7 @@ async fn wait_stage(cluster: &Cluster, joining: usize, wanted: Stage) -> Result<
 async fn wait_resumed(cluster: &Cluster, joining: usize) -> Result<()> {
     let term = cluster.status(cluster.wait_leader().await?).await?.term;
     poll("the transfer to go on", STEP_LIMIT, async || {
-        let resumed = metric(cluster, joining, "holdfast_raft_snapshots_resumed").await;
+        let resumed = cluster.metric(joining, "holdfast_raft_snapshots_resumed").await;
         if resumed.as_ref().is_ok_and(|resumed| 0.5 < *resumed) {
             return Seen::Ready(());
         }
@@ -338,22 +338,6 @@ async fn wait_agreed(client: &Client) -> Result<()> {
         other => Seen::NotYet(format!("{other:?}")),
     })
     .await
-}
-
-/// Waits until a metric of a node is above a value; what it is then.
-async fn wait_above(cluster: &Cluster, node: usize, name: &str, bound: f64) -> Result<f64> {
-    poll(&format!("{name} to be above {bound}"), STEP_LIMIT, async || {
-        match metric(cluster, node, name).await {
-            Ok(value) if bound < value => Seen::Ready(value),
-            other => Seen::NotYet(format!("{other:?}")),
-        }
-    })
-    .await
-}
-
-async fn metric(cluster: &Cluster, node: usize, name: &str) -> Result<f64> {
-    let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[node].ops_url()).await?;
-    metrics.value(name, &[]).with_context(|| format!("no metric {name}"))
 }
 
 /// All config of a node at one revision, in short.

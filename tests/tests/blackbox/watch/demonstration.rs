@@ -18,9 +18,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::harness::{
-    Binary, Cluster, Metrics, Mix, Nemesis, NodeOptions, Schedule, Seen, poll, serial,
-};
+use holdfast_tests::harness::{Binary, Cluster, Mix, Nemesis, NodeOptions, Schedule, Seen, poll, serial};
 use tokio_util::sync::CancellationToken;
 
 use takers::Takers;
@@ -228,13 +226,13 @@ async fn install_snapshot(
     // In order, so that it has on its disk all that its readers were told and needs nobody to go on.
     let status = cluster.node_mut(node).stop().await?;
     ensure!(status.code() == Some(0), "the node ended with {status}");
-    let last_index = metric(cluster, cluster.wait_leader().await?, "holdfast_raft_last_log_index").await?;
+    let last_index = cluster.metric(cluster.wait_leader().await?, "holdfast_raft_last_log_index").await?;
     let hurry = writers.hurry();
     let away = Instant::now();
     let purged = poll("the others to purge what the node lacks", AWAY_MAX, async || {
         let purged = async {
             let leader = cluster.wait_leader().await?;
-            metric(cluster, leader, "holdfast_raft_purged_index").await
+            cluster.metric(leader, "holdfast_raft_purged_index").await
         };
         match purged.await {
             Ok(purged) if last_index < purged => Seen::Ready(()),
@@ -261,12 +259,7 @@ async fn install_snapshot(
     for other in others {
         cluster.node_mut(other).resume()?;
     }
-    let installed = poll("a snapshot to be installed", ARRIVAL_LIMIT, async || {
-        match metric(cluster, node, "holdfast_raft_snapshots_installed").await {
-            Ok(installed) if 0.5 < installed => Seen::Ready(installed),
-            other => Seen::NotYet(format!("installed {other:?}")),
-        }
-    });
+    let installed = cluster.wait_metric_above(node, "holdfast_raft_snapshots_installed", 0.0, ARRIVAL_LIMIT);
     ordeal.snapshots_installed = installed.await?;
     cluster.wait_serving().await?;
     ordeal.unbroken = watchers.connections(node).intersection(&open).count();
@@ -278,7 +271,7 @@ async fn install_snapshot(
 async fn wait_compacted(cluster: &Cluster) -> Result<f64> {
     poll("a compaction", ARRIVAL_LIMIT, async || {
         let compacted = async {
-            metric(cluster, cluster.wait_leader().await?, "holdfast_config_compacted_revision").await
+            cluster.metric(cluster.wait_leader().await?, "holdfast_config_compacted_revision").await
         };
         match compacted.await {
             Ok(revision) if 0.5 < revision => Seen::Ready(revision),
@@ -286,9 +279,4 @@ async fn wait_compacted(cluster: &Cluster) -> Result<f64> {
         }
     })
     .await
-}
-
-async fn metric(cluster: &Cluster, node: usize, name: &str) -> Result<f64> {
-    let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[node].ops_url()).await?;
-    metrics.value(name, &[]).with_context(|| format!("no metric {name}"))
 }
