@@ -629,6 +629,7 @@ fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<LogBounds, StorageE
 
 fn options() -> Options {
     let mut table = BlockBasedOptions::default();
+    table.set_format_version(super::TABLE_FORMAT_VERSION);
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);

@@ -36,3 +36,7 @@ pub(crate) mod state_db;
 pub(crate) mod testing;
 pub(crate) mod upkeep;
 pub(crate) mod wal_check;
+
+/// RocksDB's format of table files. Snapshots are sent to other members as these files, so an upgrade of RocksDB must not
+/// change it: a member of an older release could not read them.
+const TABLE_FORMAT_VERSION: i32 = 7;

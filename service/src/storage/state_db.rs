@@ -399,6 +399,7 @@ impl Drop for RetiredDir {
 
 fn options() -> Options {
     let mut table = BlockBasedOptions::default();
+    table.set_format_version(super::TABLE_FORMAT_VERSION);
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
     // Filters stay in memory, a byte and a quarter for each row. In the cache, a large one would have no room in its shard, and

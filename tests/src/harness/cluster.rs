@@ -120,6 +120,20 @@ impl Cluster {
         Self::launch_binary(binary, count, options, Some(disk_bytes)).await?.formed().await
     }
 
+    /// Starts nodes whose data directories in `scratch` already form a cluster, and waits until all serve.
+    pub async fn resume(nodes: Vec<Node>, scratch: Scratch) -> Result<Self> {
+        let mut cluster = Self::empty(scratch)?;
+        cluster.nodes = nodes;
+        cluster.start_all()?;
+        cluster.wait_serving().await?;
+        Ok(cluster)
+    }
+
+    fn empty(scratch: Scratch) -> Result<Self> {
+        let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_LIMIT).build()?;
+        Ok(Self { nodes: Vec::new(), http, scratch })
+    }
+
     async fn formed(mut self) -> Result<Self> {
         match self.form().await {
             Ok(()) => Ok(self),
@@ -129,9 +143,7 @@ impl Cluster {
 
     /// Starts one node on every host of a network, and waits until all are voters that serve. From that network alone.
     pub async fn start_in(network: &Network, binary: &Binary, options: &NodeOptions) -> Result<Self> {
-        let scratch = Scratch::durable()?;
-        let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_LIMIT).build()?;
-        let mut cluster = Self { nodes: Vec::new(), http, scratch };
+        let mut cluster = Self::empty(Scratch::durable()?)?;
         for (index, host) in network.hosts().iter().enumerate() {
             let node = Node::new(binary, cluster.scratch.path(), &format!("n{index}"), options.clone())?;
             cluster.nodes.push(node.on(host));
@@ -151,9 +163,7 @@ impl Cluster {
         options: &NodeOptions,
         disk_bytes: Option<u64>,
     ) -> Result<Self> {
-        let scratch = Scratch::durable()?;
-        let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_LIMIT).build()?;
-        let mut cluster = Self { nodes: Vec::with_capacity(count), http, scratch };
+        let mut cluster = Self::empty(Scratch::durable()?)?;
         for index in 0..count {
             let name = format!("n{index}");
             let mut node = Node::new(binary, cluster.scratch.path(), &name, options.clone())?;

@@ -79,6 +79,13 @@ impl Node {
         self
     }
 
+    /// The same node on given addresses. Before its first start.
+    #[must_use]
+    pub const fn at(mut self, addresses: Addresses) -> Self {
+        self.addresses = addresses;
+        self
+    }
+
     /// Starts the process. It is up once it answers, not when this returns.
     pub fn start(&mut self) -> Result<()> {
         if self.is_running()? {

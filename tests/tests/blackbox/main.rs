@@ -20,5 +20,6 @@ mod overload;
 mod partitions;
 mod recipes;
 mod refusals;
+mod released;
 mod rest;
 mod watch;

@@ -14,6 +14,7 @@ mod deadlines;
 mod encoding;
 mod hashes;
 mod leftovers;
+mod released;
 mod replica;
 mod restore;
 #[cfg(feature = "seeded-bugs")]

@@ -1,0 +1,172 @@
+//! Everything that release 7091c85 stored opens whole in this build. `tests/fixtures/README.md` describes the fixtures.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::{Addresses, Binary, Cluster, Node, NodeOptions, Scratch, Seen, Shell, poll};
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+/// Fields of a response that depend on when it is asked for, or that are prose.
+const UNSTABLE: [&str; 7] =
+    ["held_ms", "waiting_ms", "remaining_ms", "delay_remaining_ms", "age_ms", "title", "detail"];
+/// Bound on a comparison of the state hashes, which members make every two seconds.
+const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
+
+/// A request, and the response that the release gave.
+#[derive(Debug, Deserialize)]
+struct Exchange {
+    method: String,
+    path: String,
+    headers: std::collections::BTreeMap<String, String>,
+    body: String,
+    status: u16,
+    etag: Option<String>,
+    response: Value,
+}
+
+fn fixture(name: &str) -> Result<PathBuf> {
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
+    Ok(Path::new(&package).join("fixtures/7091c85").join(name).canonicalize()?)
+}
+
+fn exchanges() -> Result<Vec<Exchange>> {
+    let lines = std::fs::read_to_string(fixture("exchanges.ndjson")?)?;
+    lines.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
+}
+
+/// `actual` without the fields that `expected` lacks or that are `ignored`: later builds may add fields.
+fn comparable(actual: &Value, expected: &Value, ignored: &[&str]) -> Value {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => {
+            let kept = actual.iter().filter(|(name, _)| !ignored.contains(&name.as_str()));
+            let kept = kept.filter_map(|(name, value)| {
+                Some((name.clone(), comparable(value, expected.get(name)?, ignored)))
+            });
+            Value::Object(kept.collect::<Map<_, _>>())
+        }
+        (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => actual
+            .iter()
+            .zip(expected)
+            .map(|(actual, expected)| comparable(actual, expected, ignored))
+            .collect(),
+        _ => actual.clone(),
+    }
+}
+
+async fn repeat(cluster: &Cluster, node: usize, exchange: &Exchange, ignored: &[&str]) -> Result<()> {
+    let Exchange { method, path, headers, body, status, etag, response } = exchange;
+    let url = format!("{}{path}", cluster.nodes()[node].api_url());
+    let mut request = cluster.http().request(Method::from_bytes(method.as_bytes())?, url).body(body.clone());
+    for (name, value) in headers {
+        request = request.header(name, value);
+    }
+    let got = send(request).await?;
+    let tag = got.headers.get("ETag").map(|tag| tag.to_str()).transpose()?;
+    ensure!(method == "GET" || tag == etag.as_deref(), "{method} {path} was applied again: ETag {tag:?}");
+    let json = if got.body.is_empty() { Value::Null } else { serde_json::from_slice(&got.body)? };
+    let actual = comparable(&json, response, ignored);
+    let expected = comparable(response, response, ignored);
+    ensure!(
+        (got.status.as_u16(), &actual) == (*status, &expected),
+        "{method} {path} at node {node}:\n{} {actual}\nand the release gave\n{status} {expected}",
+        got.status
+    );
+    Ok(())
+}
+
+/// The three killed nodes, started again on the addresses that their membership stores.
+async fn reopened() -> Result<Cluster> {
+    let scratch = Scratch::durable()?;
+    let unpacked =
+        Command::new("tar").arg("-xzf").arg(fixture("nodes.tar.gz")?).current_dir(scratch.path()).status();
+    ensure!(unpacked.context("run tar")?.success(), "the nodes cannot be unpacked");
+    let mut nodes = Vec::new();
+    for number in 0..3 {
+        let at = |port| SocketAddr::from((Ipv4Addr::new(127, 70, 91, number + 1), port));
+        let node =
+            Node::new(&Binary::locate()?, scratch.path(), &format!("n{number}"), NodeOptions::default())?;
+        nodes.push(node.at(Addresses { api: at(9700), peer: at(9701), gossip: at(9702), ops: at(9703) }));
+    }
+    Cluster::resume(nodes, scratch).await
+}
+
+#[tokio::test]
+async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> Result<()> {
+    let cluster = reopened().await?;
+    let exchanges = exchanges()?;
+    ensure!(exchanges.iter().filter(|exchange| exchange.method != "GET").count() == 6, "idempotent requests");
+    for node in 0..3 {
+        for exchange in &exchanges {
+            repeat(&cluster, node, exchange, &UNSTABLE).await?;
+        }
+    }
+
+    // The queue goes on where it stood, with a larger token than any before the kill.
+    let (shell, revision) = (Shell::at(&cluster.endpoints())?, last_revision(&exchanges)?);
+    for part in ["snapshot", "log"] {
+        shell.text(&["session", "end", &format!("{part}-one")])?;
+        let holder = &shell.json(&["lock", "get", &format!("{part}-exclusive")])?["holders"][0];
+        ensure!(holder["session"] == json!(format!("{part}-two")), "{holder}");
+        ensure!(Some(revision) < holder["fencing_token"].as_u64(), "{holder} after revision {revision}");
+    }
+    poll("all members to have the same state hash", AGREEMENT_LIMIT, async || {
+        let status = shell.json(&["cluster", "status"]).unwrap_or_default();
+        let members = status["members"].as_array().into_iter().flatten();
+        let agreed = members.filter(|member| member["state_hash_ok"] == true).count();
+        if agreed == 3 { Seen::Ready(()) } else { Seen::NotYet(status.to_string()) }
+    })
+    .await
+}
+
+fn last_revision(exchanges: &[Exchange]) -> Result<u64> {
+    exchanges[0].response["revision"].as_u64().context("a list has a revision")
+}
+
+#[tokio::test]
+async fn a_backup_is_restored_with_its_keys_and_their_history() -> Result<()> {
+    let (scratch, backup) = (Scratch::durable()?, fixture("cluster.backup")?);
+    let node = Node::new(&Binary::locate()?, scratch.path(), "restored", NodeOptions::default())?;
+    let (backup, data_dir) = (backup.to_string_lossy(), node.data_dir().to_string_lossy().into_owned());
+    Shell::anywhere()?.text(&["backup", "verify", &backup])?;
+    Shell::anywhere()?.text(&["restore", &backup, "--data-dir", &data_dir])?;
+    let cluster = Cluster::resume(vec![node], scratch).await?;
+
+    // A restore ends all sessions, and with them their keys. It also moves the revision of the store ahead.
+    let mut compared = 0;
+    for mut exchange in exchanges()? {
+        if exchange.path.contains("/history/") || exchange.path.contains("/config?") {
+            if let Some(items) = exchange.response.get_mut("items").and_then(Value::as_array_mut) {
+                items.retain(|item| item["session"].is_null());
+            }
+            repeat(&cluster, 0, &exchange, &[&UNSTABLE[..], &["revision"]].concat()).await?;
+            compared += 1;
+        }
+    }
+    ensure!(compared == 7, "{compared} responses were compared");
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_export_is_imported_with_all_its_values() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let (shell, export) = (Shell::at(&cluster.endpoints())?, fixture("export.ndjson")?);
+    shell.text(&["config", "import", &export.to_string_lossy()])?;
+    let values = |export: &str| -> Result<Vec<[Value; 4]>> {
+        let lines: Vec<Value> = export.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+        // An import leaves out the keys of sessions.
+        let items = lines.iter().filter(|line| line["key"].is_string() && line["session"].is_null());
+        Ok(items
+            .map(|item| ["key", "value", "value_base64", "content_type"].map(|name| item[name].clone()))
+            .collect())
+    };
+    let expected = values(&std::fs::read_to_string(&export)?)?;
+    assert_eq!(values(&shell.text(&["config", "export"])?)?, expected);
+    assert_eq!(expected.len(), 15);
+    Ok(())
+}
