@@ -5,13 +5,13 @@ FROM rust:1.89-bookworm AS build
 # hadolint ignore=DL3008
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
-COPY Cargo.toml Cargo.lock ./
+COPY Cargo.toml Cargo.lock README.md ./
 COPY crds crds
 COPY docs docs
 COPY operator operator
 COPY service service
 COPY tests tests
-RUN cargo build --release --locked --workspace --bin holdfast --bin holdfast-operator
+RUN cargo build --release --locked --package holdfast --package holdfast-operator
 
 FROM debian:bookworm-slim
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

@@ -52,3 +52,6 @@ mod seeded_bugs;
 mod telemetry;
 
 pub mod cli;
+
+#[doc(hidden)]
+pub use seeded_bugs::choose_seeded_bug;

@@ -1,7 +1,9 @@
 //! Known bugs that can be put back, one at a time, to show that the checkers notice them.
 //!
-//! Only a build with the feature `seeded-bugs` can do so, and then `HOLDFAST_SEEDED_BUG` chooses; in every other build
-//! [`active`] is the constant `false`.
+//! Only the test program `holdfast-seeded` calls [`choose_seeded_bug`], so `holdfast` has no way to enable one. In a release
+//! build [`active`] is the constant `false`.
+
+use std::sync::OnceLock;
 
 use holdfast_core::domain::{Changes, Table};
 
@@ -9,10 +11,6 @@ use crate::storage::data_dir::DataDir;
 
 /// A bug that some version of some lock service really had.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(
-    not(any(feature = "seeded-bugs", test)),
-    expect(dead_code, reason = "the core's bugs are named only where they can be chosen")
-)]
 pub(crate) enum SeededBug {
     /// The vote's row is written outside the write-ahead log: a crash forgets for whom this node voted.
     VoteNotFsynced,
@@ -56,7 +54,6 @@ pub(crate) enum SeededBug {
     LeadershipUnconfirmed,
 }
 
-#[cfg(any(feature = "seeded-bugs", test))]
 impl SeededBug {
     const ALL: [Self; 20] = [
         Self::VoteNotFsynced,
@@ -112,24 +109,23 @@ impl SeededBug {
     }
 }
 
-/// Whether `bug` is put back in this process. Read once.
+static CHOSEN: OnceLock<SeededBug> = OnceLock::new();
+
+/// Enables the bug of this name for the rest of the process.
 ///
 /// # Panics
-/// When `HOLDFAST_SEEDED_BUG` names no known bug: a checker's test must not pass because of a typing error.
-#[cfg(feature = "seeded-bugs")]
+/// If no bug has the name, or one was chosen before: a checker's test must not pass because of a typing error.
+pub fn choose_seeded_bug(name: &str) {
+    let bug = SeededBug::named(name).unwrap_or_else(|| panic!("there is no seeded bug {name:?}"));
+    CHOSEN.set(bug).expect("a process has one seeded bug");
+}
+
+/// Whether `bug` is enabled in this process.
 pub(crate) fn active(bug: SeededBug) -> bool {
-    static CHOSEN: std::sync::LazyLock<Option<SeededBug>> = std::sync::LazyLock::new(|| {
-        let name = std::env::var("HOLDFAST_SEEDED_BUG").ok().filter(|name| !name.is_empty())?;
-        Some(
-            SeededBug::named(&name)
-                .unwrap_or_else(|| panic!("HOLDFAST_SEEDED_BUG names no known bug: {name}")),
-        )
-    });
-    *CHOSEN == Some(bug)
+    cfg!(debug_assertions) && CHOSEN.get() == Some(&bug)
 }
 
 /// What the core's part of the bugs is.
-#[cfg(feature = "seeded-bugs")]
 pub(crate) fn core_bugs() -> holdfast_core::domain::SeededBugs {
     holdfast_core::domain::SeededBugs {
         session_check_dropped: active(SeededBug::SessionCheckDropped),
@@ -140,12 +136,6 @@ pub(crate) fn core_bugs() -> holdfast_core::domain::SeededBugs {
         // The others show in the core's own properties alone.
         ..holdfast_core::domain::SeededBugs::default()
     }
-}
-
-/// Always `false`: this build has no seeded bugs.
-#[cfg(not(feature = "seeded-bugs"))]
-pub(crate) const fn active(_bug: SeededBug) -> bool {
-    false
 }
 
 /// Ends this process as a crash does.

@@ -11,9 +11,10 @@ use holdfast_api::ErrorCode;
 use crate::http::error::ApiError;
 use crate::http::markdown;
 
+// `errors` is a link to `docs/errors`: a package can only contain files below its own folder.
 macro_rules! page {
     ($code:literal) => {
-        include_str!(concat!("../../../docs/errors/", $code, ".md"))
+        include_str!(concat!("../../errors/", $code, ".md"))
     };
 }
 

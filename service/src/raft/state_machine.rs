@@ -262,10 +262,8 @@ impl StateMachine {
 
 fn load_machine(state: &StateHandle) -> io::Result<Machine> {
     let state = state.current();
-    #[cfg_attr(not(feature = "seeded-bugs"), expect(unused_mut, reason = "only seeded bugs change it"))]
     let mut machine =
         Machine::load(&LiveReader::new(&state, &Recent::default())).map_err(io::Error::other)?;
-    #[cfg(feature = "seeded-bugs")]
     machine.seed_bugs(crate::seeded_bugs::core_bugs());
     Ok(machine)
 }

@@ -90,11 +90,6 @@ fn all_four_openraft_crates_are_pinned_to_one_version() {
 }
 
 #[test]
-fn no_build_has_the_seeded_bugs_unless_it_asks_for_them() {
-    refuse(&packages::seeded_bugs_leaks(&Repository::open().package_graph));
-}
-
-#[test]
 fn the_lock_file_is_tracked() {
     assert!(
         Repository::open().files.iter().any(|file| file.path == "Cargo.lock"),

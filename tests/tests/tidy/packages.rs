@@ -1,5 +1,5 @@
-//! What the project is built from: licences, bans, sources, pins, the direction between its own packages, and
-//! which features a build has. All of it is read from the dependency graph of `Cargo.lock`.
+//! What the project is built from: licences, bans, sources, pins, and the direction between its own packages.
+//! All of it is read from the dependency graph of `Cargo.lock`.
 
 use crate::repository::{Package, PackageGraph};
 use std::collections::BTreeSet;
@@ -45,8 +45,6 @@ const DIRECTION: &[(&str, &[&str])] = &[
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 const OPENRAFT_CRATES: [&str; 4] = ["openraft", "openraft-macros", "openraft-rt", "openraft-rt-tokio"];
-
-const SEEDED_BUGS: &str = "seeded-bugs";
 
 /// Packages whose licence expression cannot be met with [`LICENCES`].
 pub(crate) fn unlicensed(graph: &PackageGraph) -> Vec<String> {
@@ -125,29 +123,6 @@ pub(crate) fn unpinned_openraft(graph: &PackageGraph) -> Vec<String> {
     found
 }
 
-/// Every way by which a build gets the seeded bugs without naming the feature on its command line.
-pub(crate) fn seeded_bugs_leaks(graph: &PackageGraph) -> Vec<String> {
-    let mut found = Vec::new();
-    for member in graph.members() {
-        for dependency in &member.dependencies {
-            if dependency.features.iter().any(|feature| feature == SEEDED_BUGS) {
-                found.push(format!(
-                    "{}: its dependency {} enables {SEEDED_BUGS}",
-                    member.name, dependency.name
-                ));
-            }
-        }
-        for (feature, enables) in &member.features {
-            // The feature may hand itself on to another package, and nothing else may enable it.
-            let enabled = enables.iter().any(|enabled| enabled.rsplit('/').next() == Some(SEEDED_BUGS));
-            if enabled && feature != SEEDED_BUGS {
-                found.push(format!("{}: its feature {feature} enables {SEEDED_BUGS}", member.name));
-            }
-        }
-    }
-    found
-}
-
 fn label(package: &Package) -> String {
     format!("{} {}", package.name, package.version)
 }
@@ -198,9 +173,7 @@ fn licence(rest: &mut &[&str]) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        banned, foreign, may_use, seeded_bugs_leaks, unlicensed, unpinned_openraft, wrong_direction,
-    };
+    use super::{banned, foreign, may_use, unlicensed, unpinned_openraft, wrong_direction};
     use crate::repository::PackageGraph;
     use serde_json::{Value, json};
 
@@ -305,18 +278,5 @@ mod tests {
         assert_eq!(with(["=0.1", "=0.2", "=0.1", "=0.1"]).len(), 1);
         assert_eq!(unpinned_openraft(&graph(&[])).len(), 4);
         assert_eq!(unpinned_openraft(&graph(&[package("openraft-extra", &json!({}))])).len(), 5);
-    }
-
-    #[test]
-    fn every_way_to_enable_the_seeded_bugs_by_default_is_caught() {
-        let check = |dependencies: Value, features: Value| {
-            seeded_bugs_leaks(&graph(&[member("holdfast", &dependencies, &features)])).len()
-        };
-        let enabling = json!([{"name": "holdfast-core", "req": "*", "features": ["seeded-bugs"]}]);
-        assert_eq!(check(enabling, json!({})), 1);
-        assert_eq!(check(json!([]), json!({"default": ["seeded-bugs"], "seeded-bugs": []})), 1);
-        assert_eq!(check(json!([]), json!({"testing": ["holdfast-core/seeded-bugs"]})), 1);
-        assert_eq!(check(json!([]), json!({"testing": ["holdfast-core?/seeded-bugs"]})), 1);
-        assert_eq!(check(json!([]), json!({"seeded-bugs": ["holdfast-core/seeded-bugs"], "default": []})), 0);
     }
 }

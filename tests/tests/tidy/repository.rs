@@ -3,7 +3,6 @@
 //! Only this module starts processes (`git`, `cargo`). Neither needs the network once the packages are fetched.
 
 use serde::Deserialize;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -48,7 +47,6 @@ pub(crate) struct Package {
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
     pub(crate) dependencies: Vec<Dependency>,
-    pub(crate) features: BTreeMap<String, Vec<String>>,
     pub(crate) targets: Vec<Target>,
 }
 
@@ -58,7 +56,6 @@ pub(crate) struct Dependency {
     pub(crate) name: String,
     /// The version requirement, such as `^1.2` or `=0.10.0`.
     pub(crate) req: String,
-    pub(crate) features: Vec<String>,
 }
 
 /// One crate that a package builds.

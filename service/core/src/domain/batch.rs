@@ -43,7 +43,6 @@ impl<'a, T: Tables> Batch<'a, T> {
             oldest: &mut self.oldest,
             events: Vec::new(),
             unsettled: BTreeSet::new(),
-            #[cfg(feature = "seeded-bugs")]
             bugs: self.machine.bugs,
         }
     }

@@ -148,8 +148,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             return Ok(Err(refusal));
         }
         let at_once = lock.admits_at_once(*mode);
-        #[cfg(feature = "seeded-bugs")]
-        let at_once = at_once || self.bugs.queue_passed && lock.admits(*mode);
+        let at_once = at_once || self.bugs().queue_passed && lock.admits(*mode);
         let wait = match if_held {
             IfHeld::Refuse if !at_once => {
                 let (now, max) = (self.meta.time, HOLDERS_SHOWN_MAX);
@@ -195,8 +194,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let max = SESSION_OWNED_MAX;
             return Ok((max < session.owned + more).then_some(Rejection::SessionOwnsTooMuch { max }));
         }
-        #[cfg(feature = "seeded-bugs")]
-        if self.bugs.session_check_dropped {
+        if self.bugs().session_check_dropped {
             return Ok(None);
         }
         self.refuse_dead_session(id).map(Some)
@@ -311,8 +309,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.namespace(&claim_ref.lock.namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
-        #[cfg(feature = "seeded-bugs")]
-        if self.bugs.release_by_lock_name
+        if self.bugs().release_by_lock_name
             && let Some((holder, claim)) = self.first_holder(&claim_ref.lock)?
         {
             let revision = self.take_revision();
@@ -381,7 +378,6 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(grants.into_iter().map(|grant| grant.token).collect())
     }
 
-    #[cfg(feature = "seeded-bugs")]
     fn first_holder(&self, lock: &LockRef) -> Result<Option<(ClaimRef, Claim)>, Fault> {
         let holders = self.lock(lock)?.unwrap_or_default().holders;
         let Some(first) = holders.up_to(1, self.rows, lock)?.pop() else { return Ok(None) };

@@ -109,8 +109,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         newest: u64,
     ) -> Result<Revision, Fault> {
         let kept = self.meta.settings.history_versions.max(1);
-        #[cfg(feature = "seeded-bugs")]
-        let kept = if self.bugs.window_one_short { (kept - 1).max(1) } else { kept };
+        let kept = if self.bugs().window_one_short { (kept - 1).max(1) } else { kept };
         if newest <= kept {
             return Ok(window);
         }
@@ -254,8 +253,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.meta.counters.superseded -= 1;
         self.meta.counters.history_bytes -= superseded.bytes;
         let compacted = *revision;
-        #[cfg(feature = "seeded-bugs")]
-        let compacted = if self.bugs.compacted_too_low { superseded.version } else { compacted };
+        let compacted = if self.bugs().compacted_too_low { superseded.version } else { compacted };
         self.meta.compacted_revision = self.meta.compacted_revision.max(compacted);
         slice.rows += 1;
     }

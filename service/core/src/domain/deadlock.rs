@@ -37,8 +37,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let Some(mut graph) = self.wait_graph(session, wanted)? else {
             return Ok(None);
         };
-        #[cfg(feature = "seeded-bugs")]
-        if self.bugs.deadlock_by_holders {
+        if self.bugs().deadlock_by_holders {
             graph.forget_queues();
         }
         if graph.reduce() {
@@ -317,7 +316,6 @@ impl Graph {
     }
 
     /// Puts the wanted wait before all others.
-    #[cfg(feature = "seeded-bugs")]
     fn forget_queues(&mut self) {
         let wanted = self.waits.len() - 1;
         for lock in self.locks.values_mut().filter(|lock| lock.queue.last() == Some(&wanted)) {

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::domain::machine::Oldest;
+use crate::domain::machine::{Oldest, SeededBugs};
 use crate::domain::overlay::Overlay;
 use crate::domain::{
     Applied, Change, Command, Event, Fault, LEVEL, LockRef, Meta, Outcome, Proposal, Rejection, Settings,
     Success, Tables,
 };
 use crate::{LeaderId, NamespaceName, Revision};
-
-#[cfg(feature = "seeded-bugs")]
-use crate::domain::machine::SeededBugs;
 
 /// An entry being applied. Its verbs live beside the records that they change.
 #[derive(Debug)]
@@ -22,11 +19,15 @@ pub(crate) struct Entry<'e, 'a, T> {
     pub(crate) events: Vec<Event>,
     /// Locks that lost a claim: what they owe to their queues is settled after all removals of the entry.
     pub(crate) unsettled: BTreeSet<LockRef>,
-    #[cfg(feature = "seeded-bugs")]
     pub(crate) bugs: SeededBugs,
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
+    /// The seeded bugs that are in effect: none in a release build, which therefore has no branch for them.
+    pub(crate) fn bugs(&self) -> SeededBugs {
+        if cfg!(debug_assertions) { self.bugs } else { SeededBugs::default() }
+    }
+
     /// Applies the entry: clock, replay, what is due, the command, and then what is old. What merely depends on time
     /// happens in every entry of a founded store, whatever becomes of its command.
     pub(crate) fn run(mut self, leader: LeaderId, proposal: &Proposal) -> Result<Applied, Fault> {

@@ -16,8 +16,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// the others again. All of them leave their locks before anybody is let in.
     pub(crate) fn expire(&mut self, leader: LeaderId, expire: &Expire) -> Result<Outcome, Fault> {
         let Expire { leader: proposer, sessions, waits } = expire;
-        #[cfg(feature = "seeded-bugs")]
-        let leader = if self.bugs.expiry_without_leader_check { *proposer } else { leader };
+        let leader = if self.bugs().expiry_without_leader_check { *proposer } else { leader };
         if *proposer != leader {
             return Ok(Ok(Success::ExpireVoid));
         }
@@ -35,8 +34,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let (mut ended, mut owned) = (0, 0);
         for SessionRef { id, create_revision } in sessions {
             let Some(session) = self.session(id)? else { continue };
-            #[cfg(feature = "seeded-bugs")]
-            let create_revision = if self.bugs.expiry_without_leader_check {
+            let create_revision = if self.bugs().expiry_without_leader_check {
                 &session.create_revision
             } else {
                 create_revision

@@ -15,7 +15,6 @@
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "seeded-bugs")]
 use crate::domain::claim::Takes;
 use crate::domain::claim::{self, Claim, Standing};
 use crate::domain::entry::Entry;
@@ -298,8 +297,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let mut lock = self.used_lock(&lock_ref)?;
             let mut look_again = false;
             while let Some(head) = self.head_that_fits(&lock_ref, &mut lock)? {
-                #[cfg(feature = "seeded-bugs")]
-                let head = if self.bugs.set_piecemeal { head.alone() } else { head };
+                let head = if self.bugs().set_piecemeal { head.alone() } else { head };
                 if head.claim.takes.is_part() {
                     // The set reads all its locks.
                     self.put_lock(&lock_ref, &lock);
@@ -336,8 +334,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut reader = KeyReader::new(Table::Queue, &place);
         reader.lock()?;
         lock.queue_from = reader.revision()?;
-        #[cfg(feature = "seeded-bugs")]
-        let (place, value) = if self.bugs.fifo_by_arrival {
+        let (place, value) = if self.bugs().fifo_by_arrival {
             let range = lock.queue_range(lock_ref);
             let last = self.rows.range_back(Table::Queue, range.from(), range.to(), 1)?.pop();
             last.unwrap_or((place, value))
@@ -399,7 +396,6 @@ pub(crate) struct Head {
     pub(crate) place: Vec<u8>,
 }
 
-#[cfg(feature = "seeded-bugs")]
 impl Head {
     /// The same as a claim of its own.
     fn alone(mut self) -> Self {

@@ -13,7 +13,6 @@ pub struct Machine {
     pub(crate) meta: Meta,
     pub(crate) oldest: Oldest,
     pub(crate) fronts: Fronts,
-    #[cfg(feature = "seeded-bugs")]
     pub(crate) bugs: SeededBugs,
 }
 
@@ -41,8 +40,7 @@ impl Oldest {
     };
 }
 
-/// Defects that a test plants to prove that the checkers find them. A build without the feature has no trace of them.
-#[cfg(feature = "seeded-bugs")]
+/// Defects that a test plants to prove that the checkers find them. They have no effect in a release build.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SeededBugs {
     /// Queued claims survive their session and may be granted; an ended session may acquire.
@@ -79,7 +77,6 @@ impl Machine {
             meta: record::read(tables, Table::Meta, key::META)?.unwrap_or_default(),
             oldest: Oldest::UNKNOWN,
             fronts: Fronts::default(),
-            #[cfg(feature = "seeded-bugs")]
             bugs: SeededBugs::default(),
         })
     }
@@ -99,7 +96,6 @@ impl Machine {
     }
 
     /// Plants defects.
-    #[cfg(feature = "seeded-bugs")]
     pub fn seed_bugs(&mut self, bugs: SeededBugs) {
         self.bugs = bugs;
     }

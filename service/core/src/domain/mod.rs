@@ -56,7 +56,6 @@ pub use command::{
 };
 pub use event::{Change, Event};
 pub use machine::Machine;
-#[cfg(feature = "seeded-bugs")]
 pub use machine::SeededBugs;
 pub use meta::{Counters, Meta};
 pub use outcome::{Applied, EndReason, Holder, Outcome, Rejection, StuckWait, Success, TxnResult};

@@ -41,8 +41,7 @@ impl Replay {
 impl<T: Tables> Entry<'_, '_, T> {
     /// The answer of a request that was answered before; none when it is to run.
     pub(crate) fn replayed(&self, replay: &ReplayKey) -> Result<Option<Outcome>, Fault> {
-        #[cfg(feature = "seeded-bugs")]
-        if self.bugs.replay_reevaluated {
+        if self.bugs().replay_reevaluated {
             return Ok(None);
         }
         let key = key::replay(&replay.scope);

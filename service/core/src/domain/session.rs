@@ -180,8 +180,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 let key = key::claim(&claim_ref);
                 return Err(Fault::damaged(Table::Claim, &key, "it is missing while its session owns it"));
             };
-            #[cfg(feature = "seeded-bugs")]
-            if self.bugs.session_check_dropped && matches!(claim.standing, Standing::Queued { .. }) {
+            if self.bugs().session_check_dropped && matches!(claim.standing, Standing::Queued { .. }) {
                 continue;
             }
             // Its set takes it along.

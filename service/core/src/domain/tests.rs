@@ -11,7 +11,6 @@ mod order;
 mod past;
 mod replays;
 mod restore;
-#[cfg(feature = "seeded-bugs")]
 mod seeded_bugs;
 mod sessions;
 mod tombstones;

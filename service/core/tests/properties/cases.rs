@@ -40,7 +40,6 @@ pub(crate) fn for_each_of(
 }
 
 /// Whether the property fails for one of the first seeds.
-#[cfg(feature = "seeded-bugs")]
 pub(crate) fn fails_within(seeds: u64, property: impl Fn(u64, &History) -> Result<(), String>) -> bool {
     (0..seeds).any(|seed| property(seed, &history(seed, HISTORY_LENGTH)).is_err())
 }

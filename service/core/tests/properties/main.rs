@@ -17,7 +17,6 @@ mod leftovers;
 mod released;
 mod replica;
 mod restore;
-#[cfg(feature = "seeded-bugs")]
 mod seeded;
 mod sights;
 mod worlds;

@@ -28,7 +28,6 @@ impl Replica {
     }
 
     /// An empty replica whose machine has these defects.
-    #[cfg(feature = "seeded-bugs")]
     pub(crate) fn with_bugs(bugs: holdfast_core::domain::SeededBugs) -> Self {
         let mut replica = Self::new();
         replica.machine.seed_bugs(bugs);

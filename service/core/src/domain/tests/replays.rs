@@ -131,7 +131,6 @@ fn an_answer_that_is_too_large_is_not_kept() {
             oldest: &mut batch.oldest,
             events: Vec::new(),
             unsettled: std::collections::BTreeSet::new(),
-            #[cfg(feature = "seeded-bugs")]
             bugs: crate::domain::SeededBugs::default(),
         };
         let large = Err(Rejection::LockHeld { holders: vec![holder], queued: 0, delay_remaining_ms: 0 });

@@ -1,0 +1,15 @@
+//! `holdfast` with the known bug that `HOLDFAST_SEEDED_BUG` names, for the tests that show that the checkers can fail.
+//!
+//! It is an example rather than a binary so that `cargo install` leaves it out.
+
+use std::process::ExitCode;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> ExitCode {
+    if let Some(name) = std::env::var("HOLDFAST_SEEDED_BUG").ok().filter(|name| !name.is_empty()) {
+        holdfast::choose_seeded_bug(&name);
+    }
+    holdfast::cli::run()
+}
