@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::harness::binary::Binary;
+use crate::harness::cpu;
 use crate::harness::description::send;
 use crate::harness::loop_disk::LoopDisk;
 use crate::harness::metrics::Metrics;
@@ -92,6 +93,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     http: reqwest::Client,
     scratch: Scratch,
+    _cpu: cpu::Share,
 }
 
 impl Cluster {
@@ -122,16 +124,16 @@ impl Cluster {
 
     /// Starts nodes whose data directories in `scratch` already form a cluster, and waits until all serve.
     pub async fn resume(nodes: Vec<Node>, scratch: Scratch) -> Result<Self> {
-        let mut cluster = Self::empty(scratch)?;
+        let mut cluster = Self::empty(scratch).await?;
         cluster.nodes = nodes;
         cluster.start_all()?;
         cluster.wait_serving().await?;
         Ok(cluster)
     }
 
-    fn empty(scratch: Scratch) -> Result<Self> {
+    async fn empty(scratch: Scratch) -> Result<Self> {
         let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_LIMIT).build()?;
-        Ok(Self { nodes: Vec::new(), http, scratch })
+        Ok(Self { nodes: Vec::new(), http, scratch, _cpu: cpu::some().await })
     }
 
     async fn formed(mut self) -> Result<Self> {
@@ -143,7 +145,7 @@ impl Cluster {
 
     /// Starts one node on every host of a network, and waits until all are voters that serve. From that network alone.
     pub async fn start_in(network: &Network, binary: &Binary, options: &NodeOptions) -> Result<Self> {
-        let mut cluster = Self::empty(Scratch::durable()?)?;
+        let mut cluster = Self::empty(Scratch::durable()?).await?;
         for (index, host) in network.hosts().iter().enumerate() {
             let node = Node::new(binary, cluster.scratch.path(), &format!("n{index}"), options.clone())?;
             cluster.nodes.push(node.on(host));
@@ -163,7 +165,7 @@ impl Cluster {
         options: &NodeOptions,
         disk_bytes: Option<u64>,
     ) -> Result<Self> {
-        let mut cluster = Self::empty(Scratch::durable()?)?;
+        let mut cluster = Self::empty(Scratch::durable()?).await?;
         for index in 0..count {
             let name = format!("n{index}");
             let mut node = Node::new(binary, cluster.scratch.path(), &name, options.clone())?;

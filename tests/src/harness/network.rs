@@ -217,13 +217,14 @@ impl Network {
 
     /// Plays a scenario on the test's own host, with a runtime of its own: it reaches this network and nothing else.
     pub fn run(self, scenario: impl AsyncFnOnce(Self) -> Result<()> + Send + 'static) -> Result<()> {
-        let player = std::thread::spawn(move || -> Result<()> {
+        let name = std::thread::current().name().unwrap_or_default().to_owned();
+        let player = std::thread::Builder::new().name(name).spawn(move || -> Result<()> {
             self.test.namespace.enter()?;
             // Its threads begin where this one is.
             let mut runtime = tokio::runtime::Builder::new_multi_thread();
             let runtime = runtime.worker_threads(WORKERS).enable_all().build().context("make a runtime")?;
             runtime.block_on(scenario(self))
-        });
+        })?;
         player.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }

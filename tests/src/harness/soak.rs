@@ -11,7 +11,7 @@ const SEED: &str = "HOLDFAST_SEED";
 
 /// `in_suite` in an ordinary run, `in_soak` when the long runs are asked for.
 #[must_use]
-pub fn amount(in_suite: u64, in_soak: u64) -> u64 {
+pub fn amount<T>(in_suite: T, in_soak: T) -> T {
     if std::env::var_os(SOAK).is_some() { in_soak } else { in_suite }
 }
 

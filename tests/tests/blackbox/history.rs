@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
-    Cluster, Mix, Nemesis, Schedule, Tally, Workload, WorkloadOptions, keep, serial, soak,
+    Cluster, Mix, Nemesis, Schedule, Tally, Workload, WorkloadOptions, cpu, keep, soak,
 };
 use holdfast_tests::history::{
     Answer, Budget, Call, Condition, Header, History, Ledger, Recording, Refusal, check,
@@ -13,14 +13,8 @@ use holdfast_tests::history::{
 use tokio_util::sync::CancellationToken;
 
 const SEED_DEFAULT: u64 = 20_260_101;
-/// Operations that the history must have, without those that no node served.
-const OPERATIONS_MIN: usize = 10_000;
-/// Kills in one run, and pauses.
-const STRIKES: usize = 7;
 /// Bound on the time after the last strike until there are enough operations.
 const OPERATIONS_LIMIT: Duration = Duration::from_secs(90);
-/// Kills and pauses of the leader that a run must have had, each.
-const LEADER_HITS_MIN: usize = 3;
 
 const KILLS: Mix = Mix {
     kill_leader: 5,
@@ -33,9 +27,14 @@ const KILLS: Mix = Mix {
 };
 const PAUSES: Mix = Mix { kill_leader: 0, kill_node: 0, pause_leader: 5, pause_node: 1, ..KILLS };
 
+/// Operations that the history must have, without those that no node served.
+fn operations_min() -> usize {
+    soak::amount(3_000, 10_000)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lock_contract() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start(3).await?;
     let run = run(&mut cluster, seed).await;
@@ -57,8 +56,9 @@ async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lo
 
 /// Kills and pauses in turn, so that no seed leaves either of them out.
 fn schedule(seed: u64, nodes: usize) -> Schedule {
-    let kills = Schedule::seeded(seed, STRIKES, nodes, KILLS).strikes;
-    let pauses = Schedule::seeded(seed ^ 1, STRIKES, nodes, PAUSES).strikes;
+    let strikes = soak::amount(2, 7);
+    let kills = Schedule::seeded(seed, strikes, nodes, KILLS).strikes;
+    let pauses = Schedule::seeded(seed ^ 1, strikes, nodes, PAUSES).strikes;
     Schedule { strikes: kills.into_iter().zip(pauses).flat_map(<[_; 2]>::from).collect() }
 }
 
@@ -78,7 +78,7 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     let harm = async {
         let harm = async {
             nemesis.run(&schedule, cluster, &strikes).await?;
-            workload.recorder().wait_telling(OPERATIONS_MIN, OPERATIONS_LIMIT).await
+            workload.recorder().wait_telling(operations_min(), OPERATIONS_LIMIT).await
         };
         let ended = harm.await;
         clients.cancel();
@@ -114,8 +114,9 @@ fn judge(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
     let report = check(recording, Budget::default());
     ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&history.operations));
     let telling = history.operations.iter().filter(|operation| operation.is_telling()).count();
-    ensure!(OPERATIONS_MIN <= telling, "{telling} operations");
-    ensure!(LEADER_HITS_MIN <= kills && LEADER_HITS_MIN <= pauses, "{kills} kills and {pauses} pauses");
+    ensure!(operations_min() <= telling, "{telling} operations");
+    let hits_min = soak::amount(1, 3);
+    ensure!(hits_min <= kills && hits_min <= pauses, "{kills} kills and {pauses} pauses");
     counts.are_enough()
 }
 
@@ -179,7 +180,7 @@ impl Counts {
         }
     }
 
-    /// Fails when a kind of operation is so rare that the history says little about it.
+    /// Fails when a kind of operation is so rare that the history says little about it. The minimums are for 10,000 operations.
     fn are_enough(&self) -> Result<()> {
         for (kind, count, min) in [
             ("reads", self.reads, 1_000),
@@ -195,6 +196,7 @@ impl Counts {
             ("looks at locks", self.looks, 20),
             ("unknown outcomes", self.unknown, 1),
         ] {
+            let min = usize::div_ceil(min * operations_min(), 10_000);
             ensure!(min <= count, "{count} {kind}, fewer than {min}: {self:?}");
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WriteOptions};
-use holdfast_tests::harness::{Cluster, Scratch, Seen, Shell, poll, serial};
+use holdfast_tests::harness::{Cluster, Scratch, Seen, Shell, poll};
 
 /// Values of a megabyte: more than all buffers between the node and who reads from it.
 const VALUES: usize = 32;
@@ -21,7 +21,6 @@ const UNAVAILABLE: i32 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_half_done_is_taken_for_whole() -> Result<()> {
-    let _turn = serial().await;
     let scratch = Scratch::new()?;
     let mut cluster = Cluster::start(1).await?;
     let client = Client::new(cluster.endpoints())?;

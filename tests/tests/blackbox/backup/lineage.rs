@@ -17,7 +17,7 @@ use holdfast_api::client::{Client, ClientError, WriteOptions};
 use holdfast_api::config::ConfigItem;
 use holdfast_api::query::{HistoryQuery, ListQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Binary, Cluster, EventStream, Scratch, Shell, serial};
+use holdfast_tests::harness::{Binary, Cluster, EventStream, Scratch, Shell, cpu};
 
 use super::begun::{Begun, Repeated};
 use super::writers::{NAMESPACE, Write, Writers};
@@ -43,7 +43,7 @@ struct Past {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_under_load_becomes_a_cluster_of_three_that_repeats_nothing() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let scratch = Scratch::new()?;
     let file = scratch.path().join("nightly.backup");
     let mut cluster = Cluster::start(3).await?;
@@ -70,7 +70,7 @@ async fn a_backup_under_load_becomes_a_cluster_of_three_that_repeats_nothing() -
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_that_goes_on_from_its_backup_is_caught() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let scratch = Scratch::new()?;
     let file = scratch.path().join("backup");
     let cluster = Cluster::start(1).await?;

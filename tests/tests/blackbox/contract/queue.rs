@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use holdfast_tests::harness::Cluster;
 
 use crate::contract::api::Api;
-use crate::contract::trial::{Verdict, breach, caught, kept};
+use crate::contract::trial::{Verdict, breach, caught, ignored, kept};
 
 const TTL_MS: u64 = 60_000;
 /// A wait that only a grant or the claim's end can cut short within a test.
@@ -90,6 +90,11 @@ async fn l7_a_release_ends_its_own_claim_only() -> Result<()> {
 #[tokio::test]
 async fn l7_a_release_by_lock_name_is_caught() -> Result<()> {
     caught("release-by-lock-name", l7).await
+}
+
+#[tokio::test]
+async fn the_real_binary_ignores_the_variable_that_seeds_a_bug() -> Result<()> {
+    ignored("release-by-lock-name", l7).await
 }
 
 /// Deleting a claim that waits, that ended or that never was leaves the holder alone.

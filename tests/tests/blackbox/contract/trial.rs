@@ -1,7 +1,7 @@
 //! How a rule is put to the test: on the real binary it must hold, on one with a seeded bug its breach must be seen.
 
 use anyhow::{Result, anyhow, bail};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, serial};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions};
 
 /// The environment variable by which a seeded binary is told which bug to put back.
 const SEEDED_BUG_ENV: &str = "HOLDFAST_SEEDED_BUG";
@@ -37,16 +37,23 @@ pub(super) async fn kept(rule: impl AsyncFnOnce(&mut Cluster) -> Verdict) -> Res
 
 /// The rule holds on the real binary, on a cluster of `count`.
 pub(super) async fn kept_by(count: usize, rule: impl AsyncFnOnce(&mut Cluster) -> Verdict) -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start_binary(&Binary::locate()?, count, &NodeOptions::default()).await?;
     rule(&mut cluster).await.map_err(|failure| cluster.explain(failure.into()))
 }
 
+/// The rule holds on the real binary although its environment names a bug that breaks it.
+pub(super) async fn ignored(bug: &str, rule: impl AsyncFnOnce(&mut Cluster) -> Verdict) -> Result<()> {
+    let mut cluster = Cluster::start_with(3, &seeding(bug)).await?;
+    rule(&mut cluster).await.map_err(|failure| cluster.explain(failure.into()))
+}
+
+fn seeding(bug: &str) -> NodeOptions {
+    NodeOptions { args: vec![], env: vec![(SEEDED_BUG_ENV.to_owned(), bug.to_owned())] }
+}
+
 /// The rule is seen to be broken when this bug is put back in all of three nodes.
 pub(super) async fn caught(bug: &str, rule: impl AsyncFnOnce(&mut Cluster) -> Verdict) -> Result<()> {
-    let _turn = serial().await;
-    let options = NodeOptions { args: vec![], env: vec![(SEEDED_BUG_ENV.to_owned(), bug.to_owned())] };
-    let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options).await?;
+    let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &seeding(bug)).await?;
     match rule(&mut cluster).await {
         Err(Failure::Breach(_)) => Ok(()),
         Err(Failure::Trial(error)) => Err(cluster.explain(error.context(format!("{bug} was not judged")))),

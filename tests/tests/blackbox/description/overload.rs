@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_tests::harness::description::{Operation, Sample};
-use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Seen, poll, raise_open_files, serial};
+use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Seen, cpu, poll, raise_open_files};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
@@ -48,7 +48,7 @@ async fn overloaded_in_the_end(api: SocketAddr, operation: &'static Operation) {
 #[tokio::test]
 async fn a_node_without_a_free_place_refuses_every_request() {
     raise_open_files();
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     // A leader that misses its followers stays in office for three of these: long enough to ask it everything.
     let args =
         ["--raft-election-ms-min", "10000", "--raft-election-ms-max", "30000"].map(str::to_owned).to_vec();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, serial};
+use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions};
 use reqwest::StatusCode;
 
 const DISK_BYTES: u64 = 192 << 20;
@@ -19,7 +19,6 @@ async fn a_power_cut_finds_out_who_answers_before_the_sync() -> Result<()> {
     if !LoopDisk::is_possible() {
         return Ok(());
     }
-    let _turn = serial().await;
     let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "answer-before-fsync".to_owned())];
     let options = NodeOptions { args: vec![], env };
     let mut cluster = Cluster::start_on_disks(&Binary::locate_seeded()?, 3, &options, DISK_BYTES).await?;

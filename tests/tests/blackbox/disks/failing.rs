@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Seen, poll, serial};
+use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Seen, poll};
 
 const DISK_BYTES: u64 = 192 << 20;
 /// How long a node may take from the first write that fails to its end.
@@ -18,7 +18,6 @@ async fn a_node_whose_disk_fails_ends_with_a_code_of_its_own_and_the_others_go_o
     if !LoopDisk::is_possible() {
         return Ok(());
     }
-    let _turn = serial().await;
     let mut cluster =
         Cluster::start_on_disks(&Binary::locate()?, 3, &NodeOptions::default(), DISK_BYTES).await?;
     for leads in [true, false] {

@@ -10,7 +10,7 @@ use holdfast_api::client::{Client, ClientError, WriteOptions};
 use holdfast_api::locks::ForceReleaseRequest;
 use holdfast_api::query::{Consistency, HistoryQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Seen, poll, serial};
+use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Seen, cpu, poll};
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 
@@ -41,7 +41,7 @@ async fn full_disks_lose_nothing_and_take_data_again_when_there_is_room() -> Res
     if !LoopDisk::is_possible() {
         return Ok(());
     }
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     // What is deleted is compacted at once.
     let args = ["--disk-reserve-bytes", RESERVE, "--compaction-period-ms", "100", "--found-history-ms", "1"];
     let options = NodeOptions { args: args.map(str::to_owned).to_vec(), env: vec![] };

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, poll, serial};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, cpu, poll};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -19,7 +19,7 @@ const PACE: Duration = Duration::from_millis(50);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_slow_disk_hands_over() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let options = NodeOptions { args: TIMING.map(str::to_owned).to_vec(), env: vec![] };
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options).await?;
     let handed = hand_over(&mut cluster).await;

@@ -9,7 +9,7 @@ use holdfast_api::config::ConfigItem;
 use holdfast_api::locks::LockView;
 use holdfast_api::query::{Consistency, ListQuery, ReadQuery};
 use holdfast_api::sessions::{SessionRequest, SessionView};
-use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Seen, poll, serial};
+use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Seen, cpu, poll};
 
 use crate::durability::evidence::list_all;
 use crate::durability::load::NAMESPACE;
@@ -33,7 +33,7 @@ const STANDSTILL_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_was_away_for_less_than_the_log_keeps_catches_up_without_a_snapshot() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let mut cluster = Cluster::start(3).await?;
     let result = away(&mut cluster, LogKeeps::WhatItLacks).await;
     let installed = result.map_err(|error| cluster.explain(error))?;
@@ -43,7 +43,7 @@ async fn a_follower_that_was_away_for_less_than_the_log_keeps_catches_up_without
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_was_away_for_longer_than_the_log_keeps_is_sent_a_snapshot() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let args = SHORT_LOG.map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: Vec::new() }).await?;
     let result = away(&mut cluster, LogKeeps::TooLittle).await;
@@ -54,7 +54,7 @@ async fn a_follower_that_was_away_for_longer_than_the_log_keeps_is_sent_a_snapsh
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_stands_still_does_not_hold_up_the_log() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let args = SHORT_LOG.map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: Vec::new() }).await?;
     let result = stand_still(&mut cluster).await;

@@ -4,12 +4,11 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Cluster, Seen, poll, serial};
+use holdfast_tests::harness::soak::amount;
+use holdfast_tests::harness::{Cluster, Seen, cpu, poll};
 
 use crate::durability::load::{Done, Load, LoadOptions, Route};
 
-/// How often the leader is told to stop.
-const RUNS: usize = 10;
 /// The longest that a node takes to stop.
 const STOP_MAX: Duration = Duration::from_secs(25);
 /// Bound on a write by each of the writers.
@@ -20,7 +19,7 @@ const LOAD: LoadOptions =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_client_sees_an_error_when_the_leader_is_told_to_stop() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let mut cluster = Cluster::start(3).await?;
     let result = stop_leaders(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
@@ -29,7 +28,8 @@ async fn no_client_sees_an_error_when_the_leader_is_told_to_stop() -> Result<()>
 async fn stop_leaders(cluster: &mut Cluster) -> Result<()> {
     let mut load = Load::start(&cluster.endpoints(), LOAD);
     let mut longest = Duration::ZERO;
-    for run in 0..RUNS {
+    let runs = amount(2, 10);
+    for run in 0..runs {
         everybody_writes(&load).await?;
         load.advance(Done { writes: 0, grants: 3 }).await?;
         let leader = cluster.wait_leader().await?;
@@ -51,7 +51,7 @@ async fn stop_leaders(cluster: &mut Cluster) -> Result<()> {
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
-        "hand-over: {RUNS} leaders stopped under {} writers, {} writes acknowledged, {} errors, {} ms to stop at worst",
+        "hand-over: {runs} leaders stopped under {} writers, {} writes acknowledged, {} errors, {} ms to stop at worst",
         LOAD.writers,
         evidence.writes.len(),
         evidence.errors.len(),

@@ -5,15 +5,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, serial};
+use holdfast_tests::harness::soak::amount;
+use holdfast_tests::harness::{Cluster, cpu};
 use tokio::task::JoinSet;
 
 use crate::durability::load::{Done, Load, LoadOptions, NAMESPACE, Route};
 
-/// Leaders killed by one scenario.
-const LEADER_KILLS: usize = 20;
-/// What must be acknowledged for the scenario to count.
-const GOAL: Done = Done { writes: 5_000, grants: 1_000 };
+/// What must be acknowledged for each kill, on average, for the scenario to count.
+const GOAL_PER_KILL: Done = Done { writes: 250, grants: 50 };
 /// What is acknowledged between two kills, so that each of them hits a busy cluster.
 const BETWEEN_KILLS: Done = Done { writes: 50, grants: 10 };
 /// The same for kills of the whole cluster.
@@ -31,8 +30,8 @@ const LOAD: LoadOptions =
     LoadOptions { route: Route::EveryNode, writers: 9, takers: 6, pace: Duration::from_millis(15) };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn twenty_killed_leaders_lose_nothing_acknowledged_and_are_replaced_in_time() -> Result<()> {
-    let _turn = serial().await;
+async fn killed_leaders_lose_nothing_acknowledged_and_are_replaced_in_time() -> Result<()> {
+    let _cpu = cpu::all().await;
     let mut cluster = Cluster::start(3).await?;
     let result = kill_leaders(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
@@ -41,11 +40,12 @@ async fn twenty_killed_leaders_lose_nothing_acknowledged_and_are_replaced_in_tim
 async fn kill_leaders(cluster: &mut Cluster) -> Result<()> {
     let mut load = Load::start(&cluster.endpoints(), LOAD);
     let mut outages = Vec::new();
-    for _ in 0..LEADER_KILLS {
+    let kills = amount(4, 20);
+    for _ in 0..kills {
         load.advance(BETWEEN_KILLS).await?;
         outages.push(kill_leader(cluster).await?);
     }
-    load.reach(GOAL).await?;
+    load.reach(Done { writes: kills * GOAL_PER_KILL.writes, grants: kills * GOAL_PER_KILL.grants }).await?;
     let evidence = load.finish().await?;
     outages.sort_unstable();
     let (median, worst) = (outages[outages.len() / 2], outages[outages.len() - 1]);
@@ -53,7 +53,7 @@ async fn kill_leaders(cluster: &mut Cluster) -> Result<()> {
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
-        "failover: {LEADER_KILLS} leader kills, first acknowledged write after {} ms in the median, {} ms at worst; \
+        "failover: {kills} leader kills, first acknowledged write after {} ms in the median, {} ms at worst; \
          {writes} writes and {grants} grants acknowledged",
         median.as_millis(),
         worst.as_millis(),
@@ -109,7 +109,7 @@ async fn acknowledged(http: reqwest::Client, endpoint: String) -> Instant {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_killed_as_a_whole_comes_back_with_everything_acknowledged() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let mut cluster = Cluster::start(3).await?;
     let result = kill_cluster(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

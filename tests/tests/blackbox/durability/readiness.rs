@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::query::ReadQuery;
-use holdfast_tests::harness::{Cluster, NodeOptions, Seen, poll, serial};
+use holdfast_tests::harness::{Cluster, NodeOptions, Seen, poll};
 use reqwest::StatusCode;
 
 use crate::durability::load::NAMESPACE;
@@ -95,7 +95,6 @@ async fn open_slowly(cluster: &mut Cluster) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readiness_follows_the_quorum_and_liveness_does_not() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start(3).await?;
     let result = lose_quorum(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
@@ -134,7 +133,6 @@ async fn lose_quorum(cluster: &mut Cluster) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_leader_is_replaced_and_serves_again_when_it_is_resumed() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start(3).await?;
     let result = pause_leader(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
@@ -158,7 +156,6 @@ async fn pause_leader(cluster: &mut Cluster) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_told_to_stop_is_unready_and_live_until_it_ends() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start(3).await?;
     let result = drain(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

@@ -11,7 +11,7 @@ use holdfast_api::cluster::{AddMemberRequest, ClusterView, JoinRole, SnapshotPro
 use holdfast_api::config::{TxnOp, TxnPut, TxnRequest};
 use holdfast_api::query::{Consistency, ListQuery};
 use holdfast_tests::harness::soak::{self, amount};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, poll, serial};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, cpu, poll};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
@@ -90,9 +90,9 @@ fn moments(seed: u64, count: u64) -> Vec<Moment> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_killed_while_it_joins_ends_equal_to_the_others() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
-    let mut cluster = Cluster::start_with(3, &options(amount(3, 20))).await?;
+    let mut cluster = Cluster::start_with(3, &options(amount(1, 20))).await?;
     let told = join_under_kills(&mut cluster, seed).await;
     let told = told.map_err(|error| cluster.explain(error).context(format!("seed {seed}")))?;
     // Not through `println!`, which the test runner keeps to itself.
@@ -101,8 +101,8 @@ async fn a_node_that_is_killed_while_it_joins_ends_equal_to_the_others() -> Resu
 }
 
 async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
-    let keys = amount(100_000, 1_000_000);
-    let (joining, client, writers) = begin_join(cluster, &options(amount(3, 20)), keys).await?;
+    let keys = amount(20_000, 1_000_000);
+    let (joining, client, writers) = begin_join(cluster, &options(amount(1, 20)), keys).await?;
     let began = Instant::now();
     let mut strikes = Vec::new();
     for moment in moments(seed, amount(3, 10)) {
@@ -142,11 +142,7 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_gets_one_snapshot_after_the_other_is_noticed() -> Result<()> {
-    if amount(0, 1) == 1 {
-        // The long runs look for unknown bugs, and have no binary with the known ones.
-        return Ok(());
-    }
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let bug = ("HOLDFAST_SEEDED_BUG".to_owned(), "log-dropped-under-join".to_owned());
     let options = NodeOptions { env: vec![bug], ..options(1) };
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options).await?;

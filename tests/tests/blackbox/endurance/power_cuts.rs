@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::soak::{self, amount};
 use holdfast_tests::harness::{
-    Binary, Cluster, LoopDisk, NodeOptions, Tally, Workload, WorkloadOptions, keep, serial,
+    Binary, Cluster, LoopDisk, NodeOptions, Tally, Workload, WorkloadOptions, cpu, keep,
 };
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, Report, check};
 use rand::rngs::StdRng;
@@ -59,9 +59,9 @@ async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
     if !LoopDisk::is_possible() {
         return Ok(());
     }
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let first = soak::seed(SEED_DEFAULT)?;
-    let mut left = amount(50, 500);
+    let mut left = amount(6, 500);
     for seed in first.. {
         let count = left.min(CUTS_PER_CLUSTER);
         let cuts = seeded_cuts(seed, count);

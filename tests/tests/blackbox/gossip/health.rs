@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use holdfast_api::gossip::NodeStatus::{Alive, Dead};
 use holdfast_api::gossip::RaftRole;
-use holdfast_tests::harness::{Cluster, Metrics, Node, Scratch, Seen, Shell, poll, serial};
+use holdfast_tests::harness::{Cluster, Metrics, Node, Scratch, Seen, Shell, poll};
 use serde_json::Value;
 
 use super::{KEY, PATIENCE, heard, wait_heard, with_key};
@@ -19,7 +19,6 @@ fn told(by: &Node, name: &str) -> Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_node_is_suspected_then_dead_for_all_others_and_alive_once_it_is_back() -> Result<()> {
     // Who is not heard for seconds is suspected: nothing else may keep the processors busy.
-    let _turn = serial().await;
     let scratch = Scratch::new()?;
     let file = scratch.path().join("gossip.key");
     std::fs::write(&file, KEY)?;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_tests::harness::{Binary, Cluster, Metrics, Node, Scratch, Seen, Shell, poll, serial};
+use holdfast_tests::harness::{Binary, Cluster, Metrics, Node, Scratch, Seen, Shell, poll};
 
 use super::{PATIENCE, with_file};
 use crate::rest::wire::{ask, exchange};
@@ -45,7 +45,6 @@ async fn wrong_keys(cluster: &Cluster, node: &Node, by: &str) -> Result<f64> {
 #[tokio::test]
 async fn a_key_is_exchanged_without_a_lost_connection_and_who_has_another_one_stays_outside() -> Result<()> {
     // A peer that is silent for a second is given up, key or not: nothing else may keep the processors busy.
-    let _turn = serial().await;
     let scratch = Scratch::new()?;
     let file = scratch.path().join("peer.key");
     std::fs::write(&file, OLD)?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, NodeOptions, Relay, serial};
+use holdfast_tests::harness::{Cluster, NodeOptions, Relay};
 
 use crate::life::admin::Admin;
 
@@ -16,7 +16,6 @@ const CUT: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_nobody_reaches_but_that_reaches_all_causes_no_election() -> Result<()> {
-    let _turn = serial().await;
     let args = ["--advertise-host", HOST].map(str::to_owned).to_vec();
     let cluster = Cluster::launch(3, &NodeOptions { args, env: vec![] }).await?;
     let result = cut_each(&cluster).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::MemberRole;
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, poll, serial};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, poll};
 use serde_json::json;
 
 use crate::life::admin::{Admin, Goal};
@@ -16,7 +16,6 @@ const FINISH_LIMIT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_whose_leader_died_halfway_is_finished_by_the_next_one() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &NodeOptions::default()).await?;
     let result = die_halfway(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, NodeOptions, serial};
+use holdfast_tests::harness::{Cluster, NodeOptions};
 
 use crate::life::admin::Admin;
 
@@ -15,7 +15,6 @@ const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_left_the_address_of_its_name_is_found_follows_and_leads() -> Result<()> {
-    let _turn = serial().await;
     let args = ["--advertise-host", NAME].map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: vec![] }).await?;
     let result = move_one(&mut cluster).await;

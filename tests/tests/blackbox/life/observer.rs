@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::cluster::{MemberRole, Phase};
 use holdfast_api::query::{Consistency, ReadQuery};
-use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, Shell, serial};
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, Shell};
 use reqwest::StatusCode;
 
 use crate::life::admin::{Admin, Goal, join_request};
@@ -20,7 +20,6 @@ const LEADERLESS: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_observer_serves_reads_and_watches_and_never_votes() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::launch(4, &NodeOptions::default()).await?;
     let result = observe(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::cluster::NodeId;
-use holdfast_tests::harness::{Cluster, NodeOptions, serial};
+use holdfast_tests::harness::{Cluster, NodeOptions};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use reqwest::StatusCode;
@@ -29,7 +29,6 @@ const SEED: u64 = 20_260_302;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_changes_at_once_one_is_made_and_a_learner_that_lags_stays_one() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::launch(3, &NodeOptions::default()).await?;
     let result = meet(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
@@ -108,7 +107,6 @@ async fn write_much(endpoints: &[String]) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_that_dies_while_it_takes_over_is_followed_by_another_one() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start(3).await?;
     let result = kill_successors(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

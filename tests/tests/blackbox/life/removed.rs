@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use holdfast_api::cluster::Phase;
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, serial};
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions};
 use reqwest::StatusCode;
 use serde_json::json;
 
@@ -17,7 +17,6 @@ const END_LIMIT: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_down_while_it_was_removed_is_told_and_disturbs_nobody() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start(3).await?;
     let result = remove_while_down(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
@@ -71,7 +70,6 @@ async fn refuses_everything(cluster: &Cluster, admin: &Admin, gone: usize) -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_streams_of_a_node_that_is_removed_end_with_where_to_go_on() -> Result<()> {
-    let _turn = serial().await;
     let cluster = Cluster::launch(2, &NodeOptions::default()).await?;
     let result = end_streams(&cluster).await;
     result.map_err(|error| cluster.explain(error))

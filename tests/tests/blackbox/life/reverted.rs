@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, Node, Scratch, serial};
+use holdfast_tests::harness::{Cluster, Node, Scratch};
 
 use crate::life::admin::{Admin, Goal};
 use crate::life::steps::answering;
@@ -19,7 +19,6 @@ const DATA_DAMAGED: i32 = 14;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_on_an_older_copy_of_its_disk_stays_out_and_harms_nobody() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start(3).await?;
     let result = revert_one(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

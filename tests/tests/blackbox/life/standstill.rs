@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use holdfast_api::cluster::Phase;
 use holdfast_tests::harness::description::{WholeAnswer, send};
-use holdfast_tests::harness::{Cluster, Seen, poll, serial};
+use holdfast_tests::harness::{Cluster, Seen, poll};
 use reqwest::{RequestBuilder, StatusCode};
 
 use crate::life::admin::Admin;
@@ -17,7 +17,6 @@ const AT_ONCE: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_majority_refuses_at_once_and_goes_on_when_it_is_back() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start(3).await?;
     let result = stand_still(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::{ClusterView, Phase};
 use holdfast_tests::harness::{
-    Binary, Cluster, NodeOptions, Seen, Tally, Workload, WorkloadOptions, poll, serial, soak,
+    Binary, Cluster, NodeOptions, Seen, Tally, Workload, WorkloadOptions, cpu, poll, soak,
 };
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, check};
 use rand::rngs::StdRng;
@@ -166,7 +166,7 @@ async fn kill(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_shrinks_and_gets_a_new_node_while_clients_notice_only_the_kills() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
     let cluster = Cluster::launch(NODES, &NodeOptions::default()).await?;
     cluster.bootstrap().await?;
@@ -248,7 +248,7 @@ pub(super) async fn told(admin: &Admin, index: usize) -> Result<ClusterView> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_stops_writes_is_noticed_by_the_probe() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "change-stops-writes".to_owned())];
     let options = NodeOptions { args: vec![], env };
     let cluster = Cluster::start_binary(&Binary::locate_seeded()?, 1, &options).await?;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::{ClusterView, NodeId, Phase};
 use holdfast_api::gossip::{GossipView, NodeStatus};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, Metrics, Seen, poll, serial};
+use holdfast_tests::harness::{Cluster, Metrics, Seen, poll};
 
 use crate::life::admin::{Admin, Goal};
 
@@ -18,7 +18,6 @@ const REFUSALS: f64 = 3.0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_voter_stands_in_for_the_old_one_in_nothing_and_can_be_added() -> Result<()> {
-    let _turn = serial().await;
     let mut cluster = Cluster::start(3).await?;
     let result = wipe_one(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

@@ -4,7 +4,7 @@
 //! harm is done. The grant of the next claim is read from the nodes' logs, the deaths are seen by this process, and both are
 //! on the same clock. A death is seen after it happened, so an error of the measurement counts against the program.
 //!
-//! Harm comes to 25 locks at a time, at whatever point of its own renewals each of them is.
+//! Harm comes to all locks of a round at once, at whatever point of its own renewals each of them is.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +12,8 @@ use anyhow::{Context, Result, bail, ensure};
 use holdfast_api::claims::{ClaimRequest, ClaimView};
 use holdfast_api::client::Client;
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Binary, Cluster, serial};
+use holdfast_tests::harness::soak::amount;
+use holdfast_tests::harness::{Binary, Cluster, cpu};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::lock_run::grants::{granted_at, logging_grants};
@@ -20,9 +21,6 @@ use crate::lock_run::program::{Program, Running};
 use crate::lock_run::proxy::Proxy;
 use crate::lock_run::watched::Watched;
 
-/// Rounds of a scenario, and locks of a round: 100 trials.
-const ROUNDS: usize = 4;
-const LOCKS: usize = 25;
 /// Runs that are started together: each is three programs, and they must not take the time from those that renew.
 const STARTED_AT_ONCE: usize = 5;
 /// The TTL of the runs: short, so that a scenario is soon over, and long enough for a busy machine to renew in time.
@@ -33,6 +31,16 @@ const WAITER_TTL_MS: u64 = 600_000;
 const FLAGS: [&str; 4] = ["--ttl", "5s", "--kill-after", "500ms"];
 /// Says who it is and what it started, and stays.
 const STUBBORN: &str = "trap '' TERM; sleep 1000 & echo $$ $!; wait";
+
+/// Rounds of a scenario.
+fn rounds() -> usize {
+    amount(1, 4)
+}
+
+/// Locks of a round.
+fn locks() -> usize {
+    amount(10, 25)
+}
 
 /// One lock with its holder and the claim that waits for it.
 struct Trial {
@@ -123,13 +131,13 @@ async fn judge(cluster: &Cluster, trials: &mut [Trial]) -> Result<Vec<String>> {
     Ok(breaches)
 }
 
-/// 100 trials on a cluster of three, none of which may be a breach.
-async fn hundred(scenario: &str, harm: impl AsyncFn(&mut Cluster, &[Trial]) -> Result<()>) -> Result<()> {
-    let _turn = serial().await;
+/// All trials of a scenario on a cluster of three, none of which may be a breach.
+async fn trials(scenario: &str, harm: impl AsyncFn(&mut Cluster, &[Trial]) -> Result<()>) -> Result<()> {
+    let _cpu = cpu::half().await;
     let mut cluster = Cluster::start_with(3, &logging_grants()).await?;
     let program = Program::asking(&cluster.endpoints())?;
-    for round in 0..ROUNDS {
-        let mut trials = start(&cluster, &program, &format!("{scenario}-{round}"), LOCKS).await?;
+    for round in 0..rounds() {
+        let mut trials = start(&cluster, &program, &format!("{scenario}-{round}"), locks()).await?;
         harm(&mut cluster, &trials).await?;
         let breaches = judge(&cluster, &mut trials).await?;
         if !breaches.is_empty() {
@@ -147,17 +155,17 @@ fn signal_all(trials: &[Trial], signal: Signal) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_is_dead_before_the_next_grant_when_the_process_is_stopped() -> Result<()> {
-    hundred("stopped", async |_, trials| signal_all(trials, Signal::STOP)).await
+    trials("stopped", async |_, trials| signal_all(trials, Signal::STOP)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_is_dead_before_the_next_grant_when_the_process_is_killed() -> Result<()> {
-    hundred("killed", async |_, trials| signal_all(trials, Signal::KILL)).await
+    trials("killed", async |_, trials| signal_all(trials, Signal::KILL)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_is_dead_before_the_next_grant_when_its_guard_is_killed() -> Result<()> {
-    hundred("unguarded", async |_, trials| {
+    trials("unguarded", async |_, trials| {
         for trial in trials {
             kill_process(trial.guard()?, Signal::KILL)?;
         }
@@ -168,11 +176,11 @@ async fn the_command_is_dead_before_the_next_grant_when_its_guard_is_killed() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_is_dead_before_its_lease_ends_when_the_cluster_is_lost() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let mut cluster = Cluster::start_with(3, &logging_grants()).await?;
     let program = Program::asking(&cluster.endpoints())?;
-    for round in 0..ROUNDS {
-        let mut trials = start(&cluster, &program, &format!("lost-{round}"), LOCKS).await?;
+    for round in 0..rounds() {
+        let mut trials = start(&cluster, &program, &format!("lost-{round}"), locks()).await?;
         cluster.kill_all()?;
         // No keepalive can have been sent after this and answered.
         let last_lease_end = SystemTime::now() + TTL;
@@ -192,14 +200,14 @@ async fn the_command_is_dead_before_its_lease_ends_when_the_cluster_is_lost() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_is_dead_before_the_next_grant_when_the_network_is_cut() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let cluster = Cluster::start_with(3, &logging_grants()).await?;
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         // Each through another node, so that leaders and followers have their turns.
         let node = cluster.nodes()[round % cluster.nodes().len()].addresses().api;
         let proxy = Proxy::start(node).await?;
         let program = Program::asking(&[proxy.endpoint()])?;
-        let mut trials = start(&cluster, &program, &format!("cut-{round}"), LOCKS).await?;
+        let mut trials = start(&cluster, &program, &format!("cut-{round}"), locks()).await?;
         proxy.cut();
         let breaches = judge(&cluster, &mut trials).await?;
         ensure!(breaches.is_empty(), "round {round}: alive after the next grant: {breaches:?}");
@@ -213,7 +221,7 @@ async fn the_command_is_dead_before_the_next_grant_when_the_network_is_cut() -> 
 /// The measurement can fail: with a guard that ignores the end of the lease it does.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guard_that_ignores_the_end_of_the_lease_is_caught() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let cluster = Cluster::start_with(3, &logging_grants()).await?;
     let program = Program::of(Binary::locate_seeded()?, &cluster.endpoints())
         .with_env("HOLDFAST_SEEDED_BUG", "guard-ignores-deadline");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, Metrics, Seen, poll, serial};
+use holdfast_tests::harness::{Cluster, Metrics, Seen, cpu, poll};
 use reqwest::{Client, StatusCode};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -27,7 +27,7 @@ const SERVED_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_has_too_much_to_do_refuses_work_and_keeps_every_session() -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::all().await;
     let cluster = Cluster::start(3).await?;
     let result = overload(&cluster).await;
     result.map_err(|error| cluster.explain(error))

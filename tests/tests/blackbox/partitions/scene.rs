@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
     Binary, CallClient, Cluster, Network, NodeOptions, Recorder, Scratch, Seen, Tally, Workload,
-    WorkloadOptions, keep, poll, serial, soak,
+    WorkloadOptions, cpu, keep, poll, soak,
 };
 use holdfast_tests::history::{Budget, ClientId, Header, Ledger, Recording, check};
 use tokio_util::sync::CancellationToken;
@@ -104,7 +104,7 @@ pub(super) fn play(
         return Ok(());
     }
     Network::new(nodes)?.run(async move |network: Network| -> Result<()> {
-        let _turn = serial().await;
+        let _cpu = cpu::half().await;
         // Nodes gossip around what is cut, and name leaders that others do not reach: no client may notice.
         let scratch = Scratch::new()?;
         let key = scratch.path().join("gossip.key");
@@ -129,7 +129,7 @@ pub(super) fn play_seeded(
         return Ok(());
     }
     Network::new(nodes)?.run(async move |network: Network| -> Result<()> {
-        let _turn = serial().await;
+        let _cpu = cpu::half().await;
         let binary = Binary::locate_seeded()?;
         let mut recording = record(bug, network, &binary, &options(bug), scenario).await?;
         recording.history.operations.retain(|operation| OWN_CLIENTS <= operation.client.0);

@@ -1,4 +1,4 @@
-//! Two hundred watchers, and a cluster that is hurt in every way: each watcher is told every change once, in order, without a
+//! Many watchers, and a cluster that is hurt in every way: each watcher is told every change once, in order, without a
 //! gap.
 //!
 //! ```text
@@ -18,7 +18,8 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::harness::{Binary, Cluster, Mix, Nemesis, NodeOptions, Schedule, Seen, poll, serial};
+use holdfast_tests::harness::soak::amount;
+use holdfast_tests::harness::{Binary, Cluster, Mix, Nemesis, NodeOptions, Schedule, Seen, cpu, poll};
 use tokio_util::sync::CancellationToken;
 
 use takers::Takers;
@@ -68,6 +69,7 @@ struct Plan {
 }
 
 const ALL: Plan = Plan { keys: 170, each: 2, late: 20, kills: 20, snapshot: true };
+const SHORT: Plan = Plan { keys: 30, each: 1, late: 5, kills: 4, snapshot: true };
 const PART: Plan = Plan { keys: 20, each: 1, late: 5, kills: 3, snapshot: false };
 
 /// What the nodes went through.
@@ -83,21 +85,26 @@ struct Ordeal {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_hundred_watchers_are_told_every_change_once_and_in_order_through_everything() -> Result<()> {
-    let _turn = serial().await;
+async fn watchers_are_told_every_change_once_and_in_order_through_everything() -> Result<()> {
+    let _cpu = cpu::half().await;
     let began = Instant::now();
     let mut cluster = Cluster::start_with(3, &options(None)).await?;
-    let result = run(&mut cluster, ALL).await;
+    // The short run is a fifth of the full one, and must show a fifth of the evidence.
+    let (plan, part) = amount((SHORT, 5), (ALL, 1));
+    let result = run(&mut cluster, plan).await;
     let (ordeal, evidence) = result.map_err(|error| cluster.explain(error))?;
     let summary = evidence.judge()?;
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(std::io::stdout(), "watch: {summary}; {ordeal:?}; {} s", began.elapsed().as_secs())?;
-    ensure!(200 <= summary.watchers, "{} watchers", summary.watchers);
-    ensure!(ALL.kills <= ordeal.kills && 5 <= ordeal.leader_kills, "{ordeal:?}");
+    ensure!(200 / part <= summary.watchers, "{} watchers", summary.watchers);
+    ensure!(plan.kills <= ordeal.kills && 5 / part <= ordeal.leader_kills, "{ordeal:?}");
     ensure!(0.5 < ordeal.snapshots_installed && 10 <= ordeal.unbroken, "{ordeal:?}");
     ensure!(0.5 < ordeal.compacted_revision, "nothing was compacted: {ordeal:?}");
-    ensure!(200 <= summary.resumptions && 2_000 <= summary.writes && 100 <= summary.grants, "{summary}");
-    ensure!(50_000 <= summary.changes, "{summary}");
+    ensure!(
+        200 / part <= summary.resumptions && 2_000 / part <= summary.writes && 100 / part <= summary.grants,
+        "{summary}"
+    );
+    ensure!(50_000 / part <= summary.changes, "{summary}");
     Ok(())
 }
 
@@ -112,7 +119,7 @@ async fn a_stream_that_repeats_the_last_event_is_caught() -> Result<()> {
 }
 
 async fn caught(bug: &str) -> Result<()> {
-    let _turn = serial().await;
+    let _cpu = cpu::half().await;
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options(Some(bug))).await?;
     let (_, evidence) = run(&mut cluster, PART).await.map_err(|error| cluster.explain(error))?;
     match evidence.judge() {

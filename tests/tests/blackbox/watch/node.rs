@@ -5,21 +5,19 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_api::watch::{EventId, Progress};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, RefusedStream, SentEvent, Serial, serial};
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, RefusedStream, SentEvent};
 use reqwest::Method;
 use serde_json::Value;
 
 /// Longer than anything takes that must come soon.
 pub(super) const SOON: Duration = Duration::from_secs(20);
 
-/// A cluster of a test that has its turn.
+/// The cluster of a test.
 #[derive(Debug)]
 pub(super) struct Nodes {
-    // Before the turn, which ends only when the cluster is gone.
     pub(super) cluster: Cluster,
     /// Without a limit on time: streams last.
     pub(super) http: reqwest::Client,
-    _turn: Serial,
 }
 
 /// The answer to a request.
@@ -32,11 +30,10 @@ pub(super) struct Answer {
 
 impl Nodes {
     pub(super) async fn start(count: usize, args: &[&str]) -> Result<Self> {
-        let turn = serial().await;
         let args = args.iter().map(ToString::to_string).collect();
         let cluster = Cluster::start_with(count, &NodeOptions { args, env: Vec::new() }).await?;
         let http = reqwest::Client::builder().no_proxy().build()?;
-        Ok(Self { cluster, http, _turn: turn })
+        Ok(Self { cluster, http })
     }
 
     pub(super) fn url(&self, node: usize, path: &str) -> String {
