@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::act::Act;
 use crate::clients::Clients;
-use crate::cluster::{Cluster, ids, leader, voters};
+use crate::cluster::{Cluster, Members, ids, leader, voters};
 use crate::patience::{PATIENCE, insist};
 use crate::pods;
 use crate::release::TAGS;
@@ -20,13 +20,32 @@ pub(crate) async fn play(act: &Act, cluster: &Cluster) -> Result<()> {
         .await
 }
 
-async fn scaling(act: &Act, cluster: &Cluster) -> Result<()> {
+pub(crate) async fn smoke(act: &Act, cluster: &Cluster) -> Result<()> {
+    let growth = async {
+        let clients = Clients::start(cluster, "growth", None).await?;
+        grow(cluster).await?;
+        act.say(&clients.finish().await?.voluntary()?.to_string());
+        Ok(())
+    };
+    act.scene("three voters become five", growth).await?;
+    act.scene("the leader's pod is deleted, and leads no more before it ends", deleted_leader(act, cluster))
+        .await
+}
+
+/// Scales to five voters, and returns the members that there were before.
+async fn grow(cluster: &Cluster) -> Result<Members> {
     let before = ids(&cluster.settled().await?);
-    let clients = Clients::start(cluster, "scaling", None).await?;
     cluster.scale(5).await?.text()?;
     let grown = cluster.settled().await?;
     let is_kept = before.iter().all(|(name, id)| ids(&grown).get(name) == Some(id));
     ensure!(voters(&grown) == 5 && is_kept, "{before:?} became {:?}", ids(&grown));
+    Ok(before)
+}
+
+async fn scaling(act: &Act, cluster: &Cluster) -> Result<()> {
+    cluster.settled().await?;
+    let clients = Clients::start(cluster, "scaling", None).await?;
+    let before = grow(cluster).await?;
     cluster.scale(3).await?.text()?;
     let shrunk = ids(&cluster.settled().await?);
     ensure!(shrunk == before, "{before:?} became {shrunk:?}");

@@ -1,5 +1,6 @@
 //! kubectl and helm, as a person runs them.
 
+use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -10,15 +11,10 @@ use serde_json::{Value, json};
 use crate::patience::PATIENCE;
 use crate::program::{Said, run};
 
-/// The first minor version of Kubernetes whose API server knows the rules in a definition (CEL). Older ones refuse or drop
-/// them, so clients must not insist.
-const RULES_SINCE: u32 = 25;
-
 /// A Kubernetes cluster, and the namespace that is meant when none is named.
 #[derive(Clone, Debug)]
 pub(crate) struct Kube {
     namespace: String,
-    knows_rules: bool,
 }
 
 /// A list as kubectl prints it.
@@ -30,18 +26,15 @@ struct Items<T> {
 impl Kube {
     /// The cluster of the environment's `KUBECONFIG`.
     pub(crate) async fn connect() -> Result<Self> {
-        let answer = run("kubectl", &["version", "-o", "json"], "").await?.text()?;
-        let version: Value = serde_json::from_str(&answer).context("read the versions")?;
-        let minor = version["serverVersion"]["minor"].as_str().context("the API server has a version")?;
-        // Some distributions write `29+`.
-        let minor = minor.trim_end_matches(|c: char| !c.is_ascii_digit());
-        let minor: u32 = minor.parse().with_context(|| format!("read minor version {minor:?}"))?;
-        Ok(Self { namespace: "default".to_owned(), knows_rules: RULES_SINCE <= minor })
+        let versions = run("kubectl", &["version"], "").await?.text()?;
+        // Not through `println!`, which the test runner captures.
+        write!(std::io::stdout(), "{versions}")?;
+        Ok(Self { namespace: "default".to_owned() })
     }
 
     /// The same cluster in another namespace.
     pub(crate) fn within(&self, namespace: &str) -> Self {
-        Self { namespace: namespace.to_owned(), knows_rules: self.knows_rules }
+        Self { namespace: namespace.to_owned() }
     }
 
     /// The namespace that is meant.
@@ -73,10 +66,7 @@ impl Kube {
 
     /// Makes or changes objects, given as YAML or JSON.
     pub(crate) async fn apply(&self, manifest: &str) -> Result<()> {
-        let mut args = self.named(&["apply", "--filename", "-"]);
-        if !self.knows_rules {
-            args.push("--validate=false");
-        }
+        let args = self.named(&["apply", "--filename", "-"]);
         run("kubectl", &args, manifest).await?.text().map(drop)
     }
 
@@ -95,11 +85,9 @@ impl Kube {
 
     /// Asks for the eviction of a pod, as whoever drains a machine does.
     pub(crate) async fn evict(&self, pod: &str) -> Result<Said> {
-        let Self { namespace, .. } = self;
-        // Those that know no rules in definitions do not know the newer name either.
-        let version = if self.knows_rules { "policy/v1" } else { "policy/v1beta1" };
+        let Self { namespace } = self;
         let metadata = json!({ "name": pod, "namespace": namespace });
-        let eviction = json!({ "apiVersion": version, "kind": "Eviction", "metadata": metadata });
+        let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata });
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/eviction");
         run("kubectl", &["create", "--raw", &path, "--filename", "-"], &eviction.to_string()).await
     }
@@ -121,9 +109,6 @@ impl Kube {
     pub(crate) async fn helm_with(&self, args: &[&str], values: &Value) -> Result<()> {
         let mut args = self.named(args);
         args.extend(["--values", "-"]);
-        if !self.knows_rules {
-            args.extend(["--server-side=false", "--disable-openapi-validation"]);
-        }
         run("helm", &args, &values.to_string()).await?.text().map(drop)
     }
 

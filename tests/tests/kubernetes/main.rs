@@ -1,13 +1,14 @@
 //! Holdfast on a real Kubernetes, used as people use it: by helm, by kubectl, and by REST from pods.
 //!
 //! ```text
+//!   smoke     what CI runs: the beginning of the tour, growth to five voters, and the deletion of the leader's pod
 //!   tour      one installation for all namespaces: the README's example, refusals, changes and losses under load, helm
 //!   life      an operator for one namespace: values, backups, and operators that are killed after each kind of step
 //!   mishaps   another one: broken images, claims and status taken away by hand, two operators at once
 //! ```
 //!
-//! The tour has the Kubernetes cluster for itself, because it also measures; then the other two share it. `make e2e` runs
-//! all of it, and `HOLDFAST_E2E=life make e2e` an act alone. Without that variable nothing is touched, whatever
+//! The tour has the Kubernetes cluster for itself, because it also measures; then the last two share it. `make e2e` runs
+//! the smoke suite, and `make e2e SUITES=tour,life` others. Without that variable nothing is touched, whatever
 //! `KUBECONFIG` may say, and the test passes.
 
 mod act;
@@ -46,10 +47,10 @@ use crate::machines::Machines;
 use crate::patience::PATIENCE;
 use crate::release::{Release, chart, repository, values_within};
 
-/// The acts to play, or `all`.
+/// The acts to play, or `all`: every act but the smoke suite, which the tour includes.
 const ACTS_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const ACTS: [&str; 3] = ["tour", "life", "mishaps"];
+const ACTS: [&str; 4] = ["smoke", "tour", "life", "mishaps"];
 /// What Holdfast defines.
 const DEFINED: [&str; 3] = ["holdfastclusters", "holdfastconfigs", "holdfastbackups"];
 
@@ -65,13 +66,16 @@ async fn holdfast_keeps_its_promises_on_kubernetes() -> Result<()> {
         writeln!(std::io::stdout(), "kubernetes: not tried, because only `make e2e` asks for it")?;
         return Ok(());
     };
-    let wanted: Vec<&str> = if wanted == "all" { ACTS.to_vec() } else { wanted.split(',').collect() };
+    let wanted: Vec<&str> = if wanted == "all" { ACTS[1..].to_vec() } else { wanted.split(',').collect() };
     let unknown: Vec<_> = wanted.iter().filter(|act| !ACTS.contains(act)).collect();
     ensure!(unknown.is_empty(), "{ACTS_ENV} names {unknown:?}, and there are {ACTS:?}");
     let kube = Kube::connect().await?;
     refuse_used(&kube).await?;
     let machines = Machines::find();
     let mut failed = Vec::new();
+    let smoke = Act::new("smoke", &kube);
+    ensure!(wanted == ["smoke"] || !wanted.contains(&"smoke"), "the smoke suite runs alone");
+    failed.extend(smoke.play_if(wanted == ["smoke"], tour::smoke(&smoke)).await);
     let tour = Act::new("tour", &kube);
     failed.extend(tour.play_if(wanted.contains(&"tour"), tour::play(&tour, machines.as_ref())).await);
     tour::clean_up(&tour).await?;

@@ -21,7 +21,8 @@ const HEADING: &str = "On Kubernetes";
 /// So soon its cluster has to be ready.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 
-pub(crate) async fn play(act: &Act, machines: Option<&Machines>) -> Result<()> {
+/// Installs the operator and uses a first cluster, as the README says.
+async fn begin(act: &Act) -> Result<(Release, Cluster)> {
     let system = act.kube.within(SYSTEM);
     let (chart, values) = (chart(), values(TAGS[0]));
     let installed = Release::install(&system, RELEASE, &chart, &values);
@@ -30,6 +31,17 @@ pub(crate) async fn play(act: &Act, machines: Option<&Machines>) -> Result<()> {
     let cluster = act.scene("the README's example is ready within 90 s", founded).await?;
     act.scene("a pod takes a lock through the Service", lock_from_a_pod(&cluster)).await?;
     act.scene("`kubectl holdfast` tells how the cluster does", plugin(&cluster)).await?;
+    Ok((release, cluster))
+}
+
+pub(crate) async fn smoke(act: &Act) -> Result<()> {
+    let (_, cluster) = begin(act).await?;
+    changes::smoke(act, &cluster).await?;
+    cluster.delete().await
+}
+
+pub(crate) async fn play(act: &Act, machines: Option<&Machines>) -> Result<()> {
+    let (release, cluster) = begin(act).await?;
     act.scene("four voters or none are refused with a reason", refused_sizes(&cluster)).await?;
     act.scene("an eviction that would cost the quorum is refused", evictions(&cluster)).await?;
     let upgraded = releases::upgraded(&cluster, &release);
