@@ -10,40 +10,52 @@ IN_ENV := .ci/in-build-env
 # All commands select the whole workspace: a smaller selection can change the features of shared dependencies, and
 # so compile them again.
 SELECTION := --workspace --locked
+# Whatever is shipped or measured links RocksDB statically, and has none of the features that only tests turn on.
+IN_RELEASE_ENV := env HOLDFAST_ROCKSDB=source $(IN_ENV)
+RELEASE_BUILD := .ci/build --release --locked --package holdfast --package holdfast-operator
 
-.PHONY: bench e2e e2e-kind help image run schemathesis soak test verify
+.PHONY: bench dist e2e e2e-kind help image run schemathesis soak test verify
 
 help:
-	@echo 'make run     build, and run a cluster of three nodes on this machine until Ctrl-C'
-	@echo 'make test    build, and run all tests but those of make e2e'
-	@echo 'make bench   build for release, and measure it, with etcd beside it where there is one; takes an hour.'
-	@echo '             BENCH selects: make bench BENCH="put get --seconds 5"; BENCH=--help tells more'
-	@echo 'make image   build, and pack the image local/holdfast:dev for Kubernetes into dist/holdfast.tar, without an engine.'
-	@echo '             TAG is another tag, and PROFILE=release a build for use: make image TAG=1.0 PROFILE=release'
-	@echo 'make schemathesis  build, and ask a cluster for ten minutes all that its description allows, and all that it'
-	@echo '             does not. SECONDS is another time: make schemathesis SECONDS=60'
-	@echo 'make e2e     build, and try all of it on a Kubernetes cluster: the one of KUBECONFIG, or else three machines that'
-	@echo '             it makes, kills and takes away, which needs root and Debian 12. make e2e-kind takes kind for that'
-	@echo 'make soak    build, and run for up to an hour the tests that kill, cut and wipe again and again'
-	@echo 'make verify  check format, lints, documentation, the chart and the shape of the project; changes nothing.'
-	@echo '             HOLDFAST_BLESS=1 makes what the types and the chart give what is expected of them'
+	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
+	@echo 'make test          Run the short form of every test, except those on Kubernetes.'
+	@echo 'make verify        Check format, lints, documentation, generated files and the chart. Changes nothing;'
+	@echo '                   HOLDFAST_BLESS=1 updates the generated files.'
+	@echo 'make e2e           Run the smoke suite on the Kubernetes of KUBECONFIG, or else on a local one (needs root, Debian 12'
+	@echo '                   and micromamba). SUITES=all runs the other suites; KUBE_VERSION=1.29.4 selects another version.'
+	@echo 'make e2e-kind      The same on kind. This target has not been run yet: it needs a container engine.'
+	@echo 'make soak          Run every test at full size, and all suites on Kubernetes. Takes up to an hour.'
+	@echo 'make image         Pack the image local/holdfast:dev into dist/holdfast.tar, without a container engine.'
+	@echo '                   For production: make image TAG=1.0 PROFILE=release'
+	@echo 'make dist          Build the release archive, the image and the chart into dist/, with checksums.'
+	@echo 'make bench         Benchmark a release build beside etcd. Takes an hour; BENCH="put get --seconds 5" selects'
+	@echo '                   scenarios, and BENCH=--help lists the options.'
+	@echo 'make schemathesis  Fuzz the REST API against its OpenAPI document for ten minutes, or for SECONDS=60.'
 
 run:
-	@$(IN_ENV) cargo build $(SELECTION) --bin holdfast
+	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast
 	@.ci/run-holdfast dev --data-dir .holdfast
 
 test:
 	@$(IN_ENV) .ci/run-tests $(SELECTION)
 
 bench:
-	@$(IN_ENV) .ci/run-bench $(BENCH)
+	@$(IN_RELEASE_ENV) .ci/run-bench $(BENCH)
 
 image:
-	@$(IN_ENV) cargo build $(SELECTION) $(if $(filter release,$(PROFILE)),--release) --bin holdfast --bin holdfast-operator
+ifeq ($(PROFILE),release)
+	@$(IN_RELEASE_ENV) $(RELEASE_BUILD)
+else
+	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast --bin holdfast-operator
+endif
 	@$(IN_ENV) env PROFILE=$(PROFILE) .ci/make-image $(TAG)
 
+dist:
+	@$(IN_RELEASE_ENV) $(RELEASE_BUILD)
+	@$(IN_RELEASE_ENV) .ci/make-dist
+
 schemathesis:
-	@$(IN_ENV) cargo build $(SELECTION) --bin holdfast
+	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast
 	@$(IN_ENV) .ci/run-schemathesis $(SECONDS)
 
 e2e:
@@ -53,13 +65,14 @@ e2e-kind:
 	@$(IN_ENV) .ci/run-e2e --kind $(SELECTION)
 
 soak:
-	@$(IN_ENV) .ci/run-soak $(SELECTION)
+	@.ci/run-soak
 
 verify:
 	@$(IN_ENV) cargo fmt --all --check
+	@.ci/check-scripts
 	@$(IN_ENV) cargo clippy $(SELECTION) --all-targets -- -D warnings
-	@$(IN_ENV) cargo clippy $(SELECTION) --all-targets --features holdfast/seeded-bugs -- -D warnings
 	@$(IN_ENV) env RUSTDOCFLAGS='-D warnings' cargo doc $(SELECTION) --no-deps --document-private-items
-	@$(IN_ENV) cargo test $(SELECTION) --test tidy
+	@$(IN_ENV) .ci/build $(SELECTION) --bins --examples
 	@$(IN_ENV) .ci/check-crds $(SELECTION)
+	@$(IN_ENV) sh -c '"$$(.ci/get-chart-tools)/python" .ci/make-reference "$$CARGO_TARGET_DIR/debug"'
 	@.ci/check-chart
