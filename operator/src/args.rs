@@ -23,10 +23,10 @@ pub enum Called {
     Backup(Vec<OsString>),
 }
 
-/// Looks after Holdfast clusters on Kubernetes.
+/// Kubernetes operator for Holdfast clusters.
 ///
-/// A HoldfastCluster becomes a cluster of nodes and stays one; `kubectl holdfast`
-/// looks at clusters and says what the operator does with them.
+/// Runs one cluster per HoldfastCluster: bootstraps, scales and upgrades it, and replaces
+/// lost members. Use `kubectl holdfast` to inspect a cluster and the operator's plan.
 #[derive(Debug, Parser)]
 #[command(name = "holdfast-operator", version, verbatim_doc_comment)]
 struct Cli {
@@ -36,17 +36,17 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run the operator until it is told to stop
+    /// Run the operator until it receives SIGTERM or SIGINT
     Run(Box<RunArgs>),
-    /// Do what `kubectl holdfast` does; `kubectl-holdfast` is another name of this program
+    /// Run the kubectl plugin (same as invoking this binary as `kubectl-holdfast`)
     #[command(disable_help_flag = true)]
     Kubectl(Passed),
-    /// Write a backup of a cluster into a volume, for the Job of a HoldfastBackup
+    /// Write a backup of a cluster to a volume (run by the Job of a HoldfastBackup)
     #[command(disable_help_flag = true)]
     TakeBackup(Passed),
 }
 
-/// Arguments that somebody else reads.
+/// Arguments passed through to the subcommand's own parser.
 #[derive(Debug, Args)]
 struct Passed {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENTS")]
@@ -56,43 +56,43 @@ struct Passed {
 /// The flags of `holdfast-operator run`.
 #[derive(Debug, Clone, Args)]
 pub struct RunArgs {
-    /// The namespaces whose resources are looked after [default: all]
+    /// Namespaces to watch [default: all]
     #[arg(long, env = "HOLDFAST_OPERATOR_NAMESPACES", value_name = "NS[,NS]", value_delimiter = ',')]
     namespaces: Vec<String>,
-    /// This installation of the operator: clusters remember whose they are [default: NAMESPACE/holdfast-operator]
+    /// Id of this installation, recorded as the owner of its clusters [default: NAMESPACE/holdfast-operator]
     #[arg(long, env = "HOLDFAST_OPERATOR_ID", value_name = "ID")]
     id: Option<String>,
-    /// The repository of the nodes' image, where a resource names none
+    /// Default image repository for members; also used for backup Jobs
     #[arg(long, env = "HOLDFAST_IMAGE_REPOSITORY", value_name = "REPOSITORY")]
     image_repository: Option<String>,
-    /// Its tag
+    /// Default image tag
     #[arg(long, env = "HOLDFAST_IMAGE_TAG", value_name = "TAG")]
     image_tag: Option<String>,
-    /// Its digest, which wins over the tag
+    /// Default image digest; takes precedence over the tag
     #[arg(long, env = "HOLDFAST_IMAGE_DIGEST", value_name = "DIGEST")]
     image_digest: Option<String>,
-    /// When it is fetched: Always, IfNotPresent or Never
+    /// Default image pull policy: Always, IfNotPresent or Never
     #[arg(long, env = "HOLDFAST_IMAGE_PULL_POLICY", value_name = "POLICY", value_parser = pull_policy)]
     image_pull_policy: Option<Filled<PullPolicy>>,
-    /// The namespace that this copy runs in [default: that of its pod or kubeconfig]
+    /// Namespace of this operator replica [default: from the pod or the kubeconfig]
     #[arg(long, env = "POD_NAMESPACE", value_name = "NS")]
     pod_namespace: Option<String>,
-    /// The name of this copy [default: a random one]
+    /// Name of this operator replica, used for leader election and in events [default: random]
     #[arg(long, env = "POD_NAME", value_name = "NAME")]
     pod_name: Option<String>,
-    /// Where health checks and metrics listen, plain HTTP
+    /// Listen address for health checks and metrics (plain HTTP)
     #[arg(long, env = "HOLDFAST_OPERATOR_ADDR", value_name = "IP:PORT", default_value = "0.0.0.0:8080")]
     pub(crate) addr: SocketAddr,
-    /// The Lease by which several copies agree on who acts
+    /// Name of the Lease used for leader election among operator replicas
     #[arg(long, env = "HOLDFAST_OPERATOR_LEASE", value_name = "NAME", default_value = "holdfast-operator")]
     pub(crate) lease: String,
-    /// A ConfigMap in the operator's namespace whose cluster.yaml is a HoldfastCluster to make
+    /// ConfigMap in the operator's namespace whose cluster.yaml key holds a HoldfastCluster to apply
     #[arg(long, env = "HOLDFAST_OPERATOR_FIRST_CLUSTER", value_name = "NAME")]
     first_cluster: Option<String>,
-    /// What to log: error, warn, info, debug or trace, or a filter such as info,holdfast_operator=debug
+    /// Log level: error, warn, info, debug or trace, or a filter such as info,holdfast_operator=debug
     #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
     pub(crate) log_level: String,
-    /// How log lines look
+    /// Log format
     #[arg(long, env = "HOLDFAST_LOG_FORMAT", value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
 }
@@ -107,7 +107,7 @@ fn pull_policy(text: &str) -> Result<Filled<PullPolicy>, String> {
         "Always" => Ok(Filled(Some(PullPolicy::Always))),
         "IfNotPresent" => Ok(Filled(Some(PullPolicy::IfNotPresent))),
         "Never" => Ok(Filled(Some(PullPolicy::Never))),
-        _ => Err("it is Always, IfNotPresent or Never".to_owned()),
+        _ => Err("expected Always, IfNotPresent or Never".to_owned()),
     }
 }
 

@@ -92,8 +92,13 @@ async fn into_file(
     let (mut bytes, mut hash) = (0_u64, Sha256::new());
     loop {
         let chunk = backup.chunk().await.map_err(|error| {
-            let why = format!("it broke off after {bytes} bytes: {error}");
-            Failure::with_advice(Ending::Unavailable, &what, &why, "try again; what has come is no backup")
+            let why = format!("the download failed after {bytes} bytes: {error}");
+            Failure::with_advice(
+                Ending::Unavailable,
+                &what,
+                &why,
+                "retry the command; the partial download is not a usable backup",
+            )
         })?;
         // Only a whole backup ends without an error.
         let Some(chunk) = chunk else { break };
@@ -119,11 +124,13 @@ fn not_written(path: &Path, error: &io::Error) -> Failure {
 /// Lets the operator write the backup, and waits until it is done.
 async fn into_volume(place: &Place, cluster: &str, claim: String) -> Result<HoldfastBackup, Failure> {
     let backups: Api<HoldfastBackup> = Api::namespaced(place.kube.clone(), &place.namespace);
-    let what = format!("back up cluster {cluster} to claim {claim}");
+    let what = format!("back up cluster {cluster} to PVC {claim}");
     let failed = |error: kube::Error| Failure::of_kubernetes(&what, "create and get holdfastbackups", &error);
     let made = backups.create(&PostParams::default(), &resource(cluster, &claim)).await.map_err(failed)?;
     let name = made.name_any();
-    output::remark(&format!("holdfastbackup.holdfast.dev/{name} goes on when this command is stopped"));
+    output::remark(&format!(
+        "holdfastbackup.holdfast.dev/{name} created; the backup continues if you interrupt this command"
+    ));
     let (begun, mut told) = (Instant::now(), String::new());
     loop {
         let backup = backups.get(&name).await.map_err(failed)?;
@@ -133,8 +140,9 @@ async fn into_volume(place: &Place, cluster: &str, claim: String) -> Result<Hold
                 return Err(Failure::new(Ending::Refused, format!("cannot {what}: {why}")));
             }
             Stand::Unnoticed if NOTICE_LIMIT <= begun.elapsed() => {
-                let next = format!("see whether the operator runs; it then takes holdfastbackup/{name} up");
-                let why = "the operator has not taken notice of it";
+                let next =
+                    format!("check that the operator is running; it will then process holdfastbackup/{name}");
+                let why = "the operator has not picked up the HoldfastBackup";
                 return Err(Failure::with_advice(Ending::Unavailable, &what, why, &next));
             }
             Stand::Unnoticed => {}
@@ -177,10 +185,10 @@ fn stand(backup: &HoldfastBackup) -> Stand {
     let told = |otherwise: &str| printable(said.unwrap_or(otherwise));
     match status.phase {
         BackupPhase::Pending if status.observed_generation.is_none() && ready.is_none() => Stand::Unnoticed,
-        BackupPhase::Pending => Stand::Waiting(told("it waits for its turn")),
-        BackupPhase::Running => Stand::Waiting(told("it is being written")),
+        BackupPhase::Pending => Stand::Waiting(told("the backup is pending")),
+        BackupPhase::Running => Stand::Waiting(told("the backup is being written")),
         BackupPhase::Completed => Stand::Completed,
-        BackupPhase::Failed => Stand::Failed(told("the operator did not say why")),
+        BackupPhase::Failed => Stand::Failed(told("the operator reported no reason")),
     }
 }
 
@@ -189,7 +197,7 @@ fn volume_text(backup: &HoldfastBackup) -> String {
     let number = |number: Option<i64>| number.map_or_else(|| "?".to_owned(), |number| number.to_string());
     facts(&[
         ("backup", backup.name_any()),
-        ("claim", backup.spec.claim_name.clone()),
+        ("pvc", backup.spec.claim_name.clone()),
         ("file", status.file.unwrap_or_else(|| "?".to_owned())),
         ("revision", number(status.revision)),
         ("size", format!("{} bytes", number(status.bytes))),
@@ -234,7 +242,7 @@ mod tests {
             (Value::Null, Stand::Unnoticed),
             (json!({}), Stand::Unnoticed),
             (pending, Stand::Waiting("another backup is written to that claim".to_owned())),
-            (json!({"phase": "Running"}), Stand::Waiting("it is being written".to_owned())),
+            (json!({"phase": "Running"}), Stand::Waiting("the backup is being written".to_owned())),
             (json!({"phase": "Completed"}), Stand::Completed),
             (failed, Stand::Failed("the volume is full".to_owned())),
         ] {
@@ -249,7 +257,7 @@ mod tests {
             volume_text(&backup(done)),
             "\
 backup    prod-x7k2p
-claim     backups
+pvc       backups
 file      7f3a-812
 revision  812
 size      90000 bytes

@@ -7,11 +7,11 @@ use clap::{Args, Parser, Subcommand};
 use crate::plugin::ending::EXIT_CODES;
 use crate::plugin::output::Format;
 
-/// Look after Holdfast clusters on Kubernetes.
+/// Inspect and manage Holdfast clusters on Kubernetes.
 ///
-/// CLUSTER is the name of a HoldfastCluster. It can be left out where the namespace
-/// has only one. What is asked of the members themselves goes through the API server,
-/// as with `kubectl port-forward`, or directly when this runs in a pod.
+/// CLUSTER is the name of a HoldfastCluster. It is optional if the namespace has only
+/// one. Requests to members go through the API server, as with `kubectl port-forward`,
+/// or directly when the plugin runs in a pod.
 #[derive(Debug, Parser)]
 #[command(
     name = "kubectl-holdfast",
@@ -32,16 +32,16 @@ pub(super) struct CommandLine {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(super) struct Globals {
-    /// The Kubernetes namespace of the cluster [default: that of the context]
+    /// Kubernetes namespace of the cluster [default: the context's namespace]
     #[arg(short, long, value_name = "NS", global = true)]
     pub(super) namespace: Option<String>,
-    /// The context of the kubeconfig [default: the current one]
+    /// Kubeconfig context to use [default: the current context]
     #[arg(long, value_name = "NAME", global = true)]
     pub(super) context: Option<String>,
-    /// The kubeconfig [default: KUBECONFIG, or ~/.kube/config]
+    /// Path to the kubeconfig file [default: KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "PATH", global = true)]
     pub(super) kubeconfig: Option<PathBuf>,
-    /// How the answer looks: a table for people, or json or yaml
+    /// Output format: table, json or yaml
     #[arg(
         short,
         long,
@@ -57,12 +57,12 @@ pub(super) struct Globals {
 /// What is to be done.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Show who belongs to a cluster, how each member does, and what speaks for that
+    /// Show a cluster's members, their health and the evidence for it
     ///
-    /// Asks every member now. RAFT is what the leader hears of it, GOSSIP what the other
-    /// voters hear, KUBERNETES how its pod does, and ASKED what it answered just now.
-    /// A member is Down only when all of them agree. Where your rights are not enough for
-    /// that, it shows what the operator last wrote down, and says so.
+    /// Queries every member. NODE is its Kubernetes node, RAFT the leader's view of it,
+    /// GOSSIP the other voters' view, KUBERNETES the state of its pod, and SELF-REPORT its
+    /// own response. A member is Down only if all four sources agree. If you lack permission
+    /// to query the members, prints a warning and the status last recorded by the operator.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -70,55 +70,55 @@ pub(super) enum Command {
   kubectl holdfast status prod -n apps -o json"
     )]
     Status {
-        /// The cluster
+        /// Name of the HoldfastCluster [default: the only one in the namespace]
         #[arg(value_name = "CLUSTER")]
         cluster: Option<String>,
     },
-    /// Tell what the operator does next with a cluster, or what keeps it from that
+    /// Show the operator's next step for a cluster, or what blocks it
     #[command(after_help = "Examples:
   kubectl holdfast why
   kubectl holdfast why prod -o json | jq -r '.blockedBy[].guard'")]
     Why {
-        /// The cluster
+        /// Name of the HoldfastCluster [default: the only one in the namespace]
         #[arg(value_name = "CLUSTER")]
         cluster: Option<String>,
     },
-    /// Show who holds locks, who waits for them, and for how long
+    /// List lock holders and waiters, and how long they have held or waited
     #[command(after_help = "Examples:
   kubectl holdfast locks
   kubectl holdfast locks prod --holdfast-namespace payments --prefix jobs/")]
     Locks {
-        /// The cluster
+        /// Name of the HoldfastCluster [default: the only one in the namespace]
         #[arg(value_name = "CLUSTER")]
         cluster: Option<String>,
-        /// Holdfast's own namespace of the locks; -n is that of Kubernetes
+        /// Holdfast namespace of the locks (-n selects the Kubernetes namespace)
         #[arg(long, value_name = "NS", default_value = "default")]
         holdfast_namespace: String,
-        /// Only locks whose name begins with this
+        /// List only locks whose name starts with this prefix
         #[arg(long, value_name = "PREFIX")]
         prefix: Option<String>,
     },
-    /// Hand the leadership to another voter
+    /// Transfer leadership to another voter
     #[command(after_help = "Examples:
   kubectl holdfast transfer-leader
   kubectl holdfast transfer-leader prod --to prod-2")]
     TransferLeader {
-        /// The cluster
+        /// Name of the HoldfastCluster [default: the only one in the namespace]
         #[arg(value_name = "CLUSTER")]
         cluster: Option<String>,
-        /// The voter that is to lead [default: the one that the leader finds best]
+        /// Pod name or node id of the new leader [default: chosen by the current leader]
         #[arg(long, value_name = "POD|ID")]
         to: Option<String>,
     },
-    /// Write all that a cluster keeps into a file here, or into a volume there
+    /// Back up a cluster to a local file or to a PVC
     ///
-    /// A file has its name only when it is whole; `holdfast backup verify FILE` reads it
-    /// all again. With --claim the operator writes it, and this waits until it is done:
-    /// a new cluster can begin with such a backup, by `spec.bootstrap.fromBackup`.
+    /// FILE appears only when the backup is complete; `holdfast backup verify FILE` checks it.
+    /// With --claim, the operator writes the backup to the PVC and this command waits for it.
+    /// To restore from a PVC, set `spec.bootstrap.fromBackup` on a new HoldfastCluster.
     #[command(
         verbatim_doc_comment,
         override_usage = "kubectl holdfast backup [OPTIONS] [CLUSTER] FILE
-       kubectl holdfast backup [OPTIONS] [CLUSTER] --claim CLAIM",
+       kubectl holdfast backup [OPTIONS] [CLUSTER] --claim PVC",
         after_help = "Examples:
   kubectl holdfast backup nightly.backup
   kubectl holdfast backup prod nightly.backup --force
@@ -130,19 +130,19 @@ pub(super) enum Command {
 /// The arguments of `backup`.
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {
-    /// The cluster, if there are several
+    /// Name of the HoldfastCluster [default: the only one in the namespace]
     #[arg(value_name = "CLUSTER")]
     first: Option<String>,
-    /// The file to write
+    /// Local file to write
     #[arg(value_name = "FILE")]
     second: Option<String>,
-    /// The PersistentVolumeClaim to write to, in the cluster's namespace
-    #[arg(long, value_name = "CLAIM")]
+    /// PVC to write to, in the cluster's namespace
+    #[arg(long, value_name = "PVC")]
     claim: Option<String>,
-    /// Replace the file if there is one
+    /// Overwrite the file if it exists
     #[arg(long, conflicts_with = "claim")]
     force: bool,
-    /// Take what the asked member has: it may lack the newest, and needs no leader
+    /// Back up one member's local state; needs no leader, but may miss the latest writes
     #[arg(long, conflicts_with = "claim")]
     stale: bool,
 }
@@ -169,8 +169,8 @@ impl BackupArgs {
             (None, Some(path), None) => Ok((None, file(path))),
             (None, cluster, Some(path)) => Ok((cluster, file(path))),
             (Some(claim), cluster, None) => Ok((cluster, Destination::Claim(claim))),
-            (None, None, None) => Err("name the file to write, or a claim by --claim"),
-            (Some(_), _, Some(_)) => Err("a backup goes to a file or to a claim, not to both"),
+            (None, None, None) => Err("specify a FILE, or a PVC with --claim"),
+            (Some(_), _, Some(_)) => Err("specify either a FILE or --claim, not both"),
         }
     }
 }

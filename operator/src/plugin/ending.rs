@@ -44,13 +44,13 @@ impl Ending {
 
 /// The exit codes, for the help.
 pub(super) const EXIT_CODES: &str = "Exit codes:
-  0  done
-  1  refused, or failed
-  2  the command line is wrong
+  0  success
+  1  rejected or failed
+  2  usage error
   3  not found
-  4  in conflict with what is there
-  5  no answer, not in time, or nobody knows whether it was done
-  6  not allowed";
+  4  conflict with the current state
+  5  unavailable, timed out, or outcome unknown
+  6  permission denied";
 
 /// A command that failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -77,11 +77,12 @@ impl Failure {
     pub(super) fn of_kubernetes(what: &str, may: &str, error: &kube::Error) -> Self {
         let why = account(error);
         let kube::Error::Api(status) = error else {
-            let next = "`kubectl version` shows whether it answers, `kubectl config current-context` which one is asked";
+            let next = "check the connection with `kubectl version` and the context with \
+                        `kubectl config current-context`";
             return Self::with_advice(Ending::Unavailable, what, &why, next);
         };
         if status.is_forbidden() {
-            let next = format!("ask for a role that may {may}");
+            let next = format!("request RBAC permission to {may}");
             return Self::with_advice(Ending::Denied, what, &why, &next);
         }
         let ending = match status.code {
@@ -105,10 +106,10 @@ impl Failure {
         if let ClientError::Problem(problem) = error
             && problem.applied == Applied::Unknown
         {
-            reason.push_str("\n  beware: an earlier attempt of the same request may have been carried out");
+            reason.push_str("\n  note:  an earlier attempt of this request may have been applied");
         }
         if let Some(extra) = extra {
-            reason.push_str(&format!("\n  heard: {extra}"));
+            reason.push_str(&format!("\n  note:  {extra}"));
         }
         if let Some(next) = advice(cluster, error) {
             reason.push_str(&format!("\n  next:  {next}"));
@@ -141,9 +142,10 @@ fn advice(cluster: &str, error: &ClientError) -> Option<String> {
     match error {
         ClientError::Problem(problem) => advice_on(cluster, problem.code()),
         ClientError::Unreachable { .. } => Some(ask_why(cluster)),
-        ClientError::OutcomeUnknown { .. } => {
-            Some("it may have happened or may still happen: look first, before you try again".to_owned())
-        }
+        ClientError::OutcomeUnknown { .. } => Some(
+            "the request may have been applied or may still be; check the current state before you retry"
+                .to_owned(),
+        ),
         ClientError::Protocol { .. } | ClientError::InvalidRequest(_) => None,
     }
 }
@@ -151,17 +153,17 @@ fn advice(cluster: &str, error: &ClientError) -> Option<String> {
 fn advice_on(cluster: &str, code: ErrorCode) -> Option<String> {
     if code == ErrorCode::Unauthenticated || code == ErrorCode::Forbidden {
         let secret = names::keys_secret(cluster);
-        return Some(format!("the admin token is in the Secret {secret}: ask for a role that may get it"));
+        return Some(format!("the admin token is in Secret {secret}; request RBAC permission to get it"));
     }
     if code == ErrorCode::NamespaceNotFound {
-        let both = "--holdfast-namespace names one of Holdfast's own namespaces, -n one of Kubernetes";
+        let both = "--holdfast-namespace selects the Holdfast namespace; -n selects the Kubernetes namespace";
         return Some(both.to_owned());
     }
     (code.status() == 503).then(|| ask_why(cluster))
 }
 
 fn ask_why(cluster: &str) -> String {
-    format!("`kubectl holdfast why {cluster}` says what the operator does about it")
+    format!("run `kubectl holdfast why {cluster}` to see the operator's plan")
 }
 
 /// What is at the bottom of a failed attempt, such as "Connection refused". The attempt's own source is part of its message.
@@ -177,7 +179,7 @@ mod tests {
     use super::{EXIT_CODES, Ending, ErrorCode, Failure};
 
     fn refused(code: ErrorCode) -> Failure {
-        Failure::of_members("prod", "hand the leadership over", &Problem::new(code, "no").into(), None)
+        Failure::of_members("prod", "transfer leadership", &Problem::new(code, "no").into(), None)
     }
 
     #[test]
@@ -203,23 +205,20 @@ mod tests {
     fn a_refusal_says_what_helps() {
         let token = refused(ErrorCode::Unauthenticated);
         assert!(token.reason.ends_with(
-            "\n  next:  the admin token is in the Secret prod-keys: ask for a role that may get it"
+            "\n  next:  the admin token is in Secret prod-keys; request RBAC permission to get it"
         ));
         let leaderless = refused(ErrorCode::NoLeader);
-        assert!(
-            leaderless.reason.ends_with("`kubectl holdfast why prod` says what the operator does about it")
-        );
+        assert!(leaderless.reason.ends_with("run `kubectl holdfast why prod` to see the operator's plan"));
     }
 
     #[test]
     fn what_kubernetes_forbids_names_the_right_that_is_missing() {
         let status = Status::failure("pods is forbidden", "Forbidden").with_code(403);
-        let failure =
-            Failure::of_kubernetes("look at the pods", "list pods", &kube::Error::Api(status.boxed()));
+        let failure = Failure::of_kubernetes("list the pods", "list pods", &kube::Error::Api(status.boxed()));
         assert_eq!(failure.ending, Ending::Denied);
         assert_eq!(
             failure.reason,
-            "cannot look at the pods: pods is forbidden\n  next:  ask for a role that may list pods"
+            "cannot list the pods: pods is forbidden\n  next:  request RBAC permission to list pods"
         );
     }
 }

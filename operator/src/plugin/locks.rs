@@ -39,7 +39,7 @@ pub(super) async fn run(
         *lock = whole.map_err(failed)?.value;
     }
     if format == Format::Table && list.items.iter().all(is_free) {
-        output::remark(&format!("no lock of namespace {namespace} is held"));
+        output::remark(&format!("no locks are held in namespace {namespace}"));
         return Ok(());
     }
     output::answer(format, &list, text)
@@ -55,7 +55,7 @@ fn text(list: &LockList) -> String {
         let holders = lock.holders.iter().map(move |holder| held(lock, holder));
         holders.chain(lock.queue.iter().map(move |waiter| queued(lock, waiter)))
     });
-    table(&["LOCK", "STATE", "WHO", "MODE", "TOKEN", "FOR"], &rows.collect::<Vec<_>>())
+    table(&["LOCK", "STATE", "CLIENT", "MODE", "TOKEN", "DURATION"], &rows.collect::<Vec<_>>())
 }
 
 fn held(lock: &LockView, holder: &HolderView) -> Vec<String> {
@@ -80,7 +80,7 @@ fn queued(lock: &LockView, waiter: &QueuedView) -> Vec<String> {
     };
     vec![
         lock.name.clone(),
-        format!("waits, {}", waiter.position),
+        format!("waiting #{}", waiter.position),
         waiter.label.as_ref().unwrap_or(&waiter.session).clone(),
         mode,
         "-".to_owned(),
@@ -124,11 +124,11 @@ mod tests {
         assert_eq!(
             text(&list),
             "\
-LOCK          STATE     WHO       MODE            TOKEN  FOR
-jobs/nightly  held      worker-7  exclusive       41     3m12s
-jobs/nightly  waits, 1  worker-9  exclusive       -      1m2s
-jobs/nightly  waits, 2  s3        exclusive       -      850ms
-downloads     held      fetcher   2 of 4 permits  40     5s
+LOCK          STATE       CLIENT    MODE            TOKEN  DURATION
+jobs/nightly  held        worker-7  exclusive       41     3m12s
+jobs/nightly  waiting #1  worker-9  exclusive       -      1m2s
+jobs/nightly  waiting #2  s3        exclusive       -      850ms
+downloads     held        fetcher   2 of 4 permits  40     5s
 "
         );
     }

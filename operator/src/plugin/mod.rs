@@ -43,7 +43,9 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let line = CommandLine::parse_from(arguments);
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return end(&Failure::new(Ending::Refused, format!("cannot start threads: {error}"))),
+        Err(error) => {
+            return end(&Failure::new(Ending::Refused, format!("cannot start the async runtime: {error}")));
+        }
     };
     let outcome = runtime.block_on(async {
         tokio::select! {
@@ -75,8 +77,8 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Failur
         }
         Command::Backup(args) => {
             let (cluster, destination) = args.read().map_err(|why| {
-                let next = "`kubectl holdfast backup --help` shows examples";
-                Failure::with_advice(Ending::Usage, "make a backup", why, next)
+                let next = "see `kubectl holdfast backup --help` for examples";
+                Failure::with_advice(Ending::Usage, "take a backup", why, next)
             })?;
             backup::run(&place.await?, cluster.as_deref(), destination, format).await
         }

@@ -15,11 +15,11 @@ use crate::plugin::ending::{Ending, Failure};
 /// The form of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// Tables for people.
+    /// Human-readable tables.
     Table,
     /// JSON.
     Json,
-    /// The same as YAML.
+    /// YAML.
     Yaml,
 }
 
@@ -34,10 +34,8 @@ pub(super) fn answer<T: Serialize>(
 ) -> Result<(), Failure> {
     print(&match format {
         Format::Table => text(value),
-        Format::Json => {
-            serde_json::to_string_pretty(value).expect("an answer is plain data, which always is JSON") + "\n"
-        }
-        Format::Yaml => serde_yaml::to_string(value).expect("an answer is plain data, which always is YAML"),
+        Format::Json => serde_json::to_string_pretty(value).expect("the output serializes to JSON") + "\n",
+        Format::Yaml => serde_yaml::to_string(value).expect("the output serializes to YAML"),
     })
 }
 
@@ -45,7 +43,7 @@ fn print(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            Failure::new(Ending::ReaderGone, "nobody reads the output any more")
+            Failure::new(Ending::ReaderGone, "standard output was closed")
         } else {
             Failure::new(Ending::Refused, format!("cannot write the output: {error}"))
         }

@@ -41,7 +41,8 @@ pub(super) async fn run(place: &Place, cluster: Option<&str>, format: Format) ->
         Ok((observed, members)) => Report::of_look(&cluster, &observed, members),
         Err(why) => {
             output::remark(&format!(
-                "This is what the operator last wrote down. The members were not asked: {why}"
+                "warning: showing the status last recorded by the operator, because the members could not \
+                 be queried: {why}"
             ));
             Report::of_status(&cluster)
         }
@@ -63,7 +64,7 @@ async fn look(
     let image = ImageSpec { repository: some.clone(), tag: some, ..ImageSpec::default() };
     let desired = validate(cluster, &image).map_err(|faults| {
         let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
-        format!("the resource is not valid: {}", faults.join("; "))
+        format!("the HoldfastCluster is invalid: {}", faults.join("; "))
     })?;
     let pods = place.pods(&cluster.name_any()).await.map_err(|failure| failure.reason)?;
     if let Some(first) = pods.first() {
@@ -150,6 +151,9 @@ struct Evidence {
     gossip: String,
     kubernetes: String,
     asked: String,
+    /// The table cells for the same four sources. The values above are JSON output and must stay stable.
+    #[serde(skip)]
+    cells: [String; 4],
 }
 
 impl Report {
@@ -206,13 +210,14 @@ impl Report {
         ];
         facts.extend(self.revision.map(|revision| ("revision", revision.to_string())));
         if self.is_held_back {
-            let by = format!("held back: `kubectl holdfast why {}` says by what", self.cluster);
+            let by = format!("blocked; run `kubectl holdfast why {}` for details", self.cluster);
             facts.push(("next", format!("{} ({by})", self.next_step)));
         } else if !self.next_step.is_empty() {
             facts.push(("next", self.next_step.clone()));
         }
         let rows: Vec<Vec<String>> = self.members.iter().map(|member| self.row(member, now)).collect();
-        let headings = ["MEMBER", "ROLE", "STATE", "FOR", "MACHINE", "RAFT", "GOSSIP", "KUBERNETES", "ASKED"];
+        let headings =
+            ["MEMBER", "ROLE", "STATE", "DURATION", "NODE", "RAFT", "GOSSIP", "KUBERNETES", "SELF-REPORT"];
         let shown = if self.is_live { &headings[..] } else { &headings[..5] };
         let mut text = format!("{}\n{}", terminal::facts(&facts), terminal::table(shown, &rows));
         for member in self.members.iter().filter(|member| member.state != MemberState::Alive) {
@@ -227,7 +232,7 @@ impl Report {
         let alive = voters().filter(|voter| voter.state == MemberState::Alive).count();
         match voters().count() {
             0 => "none".to_owned(),
-            count => format!("{alive} of {count} are alive, {} are needed", count / 2 + 1),
+            count => format!("{alive} of {count} alive, quorum is {}", count / 2 + 1),
         }
     }
 
@@ -242,8 +247,8 @@ impl Report {
             output::age(member.since.0, now),
             member.machine.clone().unwrap_or_else(unknown),
         ];
-        if let Some(Evidence { raft, gossip, kubernetes, asked }) = &member.evidence {
-            row.extend([raft, gossip, kubernetes, asked].map(String::clone));
+        if let Some(evidence) = &member.evidence {
+            row.extend_from_slice(&evidence.cells);
         }
         row
     }
@@ -272,9 +277,45 @@ impl Member {
 }
 
 impl Evidence {
-    fn of(Sources { raft, gossip, kubernetes, node }: &Sources) -> Self {
+    fn cells(Sources { raft, gossip, kubernetes, node }: &Sources) -> [String; 4] {
+        let GossipSays { dead_by, alive_by, of } = *gossip;
+        let raft = match raft {
+            RaftSays::Hears => "ok".to_owned(),
+            RaftSays::Lags(lag) => format!("lagging by {lag}"),
+            RaftSays::Differs => "state differs".to_owned(),
+            RaftSays::Silent => "unreachable".to_owned(),
+            RaftSays::NoMember => "not a member".to_owned(),
+            RaftSays::NoLeader => "no leader".to_owned(),
+        };
+        let gossip = match dead_by {
+            0 => format!("{alive_by}/{of} alive"),
+            _ => format!("{alive_by}/{of} alive, {dead_by} dead"),
+        };
+        let kubernetes = match kubernetes {
+            KubernetesSays::Ready => "ready",
+            KubernetesSays::NotReady(_) => "not ready",
+            KubernetesSays::Ending => "terminating",
+            KubernetesSays::NoPod => "no pod",
+            KubernetesSays::MachineSilent { .. } => "node NotReady",
+            KubernetesSays::MachineGone { .. } => "node deleted",
+        };
+        let node = match node {
+            NodeSays::Does(Phase::Waiting) => "waiting to join",
+            NodeSays::Does(Phase::Electing) => "electing",
+            NodeSays::Does(Phase::Synchronizing) => "catching up",
+            NodeSays::Does(Phase::Serving) => "serving",
+            NodeSays::Does(Phase::NoQuorum) => "no quorum",
+            NodeSays::Does(Phase::Removed) => "removed",
+            NodeSays::Nothing => "no response",
+        };
+        [raft, gossip, kubernetes.to_owned(), node.to_owned()]
+    }
+
+    fn of(sources: &Sources) -> Self {
+        let Sources { raft, gossip, kubernetes, node } = sources;
         let GossipSays { dead_by, alive_by, of } = *gossip;
         Self {
+            cells: Self::cells(sources),
             raft: match raft {
                 RaftSays::Hears => "heard".to_owned(),
                 RaftSays::Lags(lag) => format!("heard, lacks {lag}"),
@@ -332,7 +373,7 @@ mod tests {
                 "phase": "Running", "clusterId": "7f3a",
                 "leader": {"member": "prod-0", "nodeId": NodeId(1), "term": 3},
                 "members": [
-                    member("prod-0", 1, "Alive", "the leader hears it"),
+                    member("prod-0", 1, "Alive", "in contact with the leader"),
                     member("prod-1", 2, "Down", "CrashLoopBackOff"),
                 ],
                 "plan": {
@@ -357,12 +398,12 @@ cluster  prod
 id       7f3a
 phase    Running
 leader   prod-0 (0000000000000001) in term 3
-voters   1 of 2 are alive, 2 are needed
-next     rest when all nodes are well (held back: `kubectl holdfast why prod` says by what)
+voters   1 of 2 alive, quorum is 2
+next     rest when all nodes are well (blocked; run `kubectl holdfast why prod` for details)
 
-MEMBER  ROLE    STATE  FOR   MACHINE
-prod-0  leader  Alive  1h0m  machine-a
-prod-1  voter   Down   1h0m  machine-a
+MEMBER  ROLE    STATE  DURATION  NODE
+prod-0  leader  Alive  1h0m      machine-a
+prod-1  voter   Down   1h0m      machine-a
 
 prod-1 is Down: CrashLoopBackOff
 "
@@ -410,7 +451,7 @@ prod-1 is Down: CrashLoopBackOff
             node: NodeSays::Nothing,
         };
         let members = vec![
-            member(0, MemberState::Alive, "the leader hears it", heard),
+            member(0, MemberState::Alive, "in contact with the leader", heard),
             member(1, MemberState::Down, "CrashLoopBackOff", silent),
         ];
         assert_eq!(
@@ -420,13 +461,13 @@ cluster   prod
 id        7f3a
 phase     Running
 leader    prod-0 (0000000000000001) in term 4
-voters    1 of 2 are alive, 2 are needed
+voters    1 of 2 alive, quorum is 2
 revision  812
-next      rest when all nodes are well (held back: `kubectl holdfast why prod` says by what)
+next      rest when all nodes are well (blocked; run `kubectl holdfast why prod` for details)
 
-MEMBER  ROLE    STATE  FOR   MACHINE  RAFT    GOSSIP                     KUBERNETES  ASKED
-prod-0  leader  Alive  2m5s  -        heard   heard by 1 of 1            ready       serves
-prod-1  voter   Down   2m5s  -        silent  heard by 0 of 1, not by 1  not ready   silent
+MEMBER  ROLE    STATE  DURATION  NODE  RAFT         GOSSIP             KUBERNETES  SELF-REPORT
+prod-0  leader  Alive  2m5s      -     ok           1/1 alive          ready       serving
+prod-1  voter   Down   2m5s      -     unreachable  0/1 alive, 1 dead  not ready   no response
 
 prod-1 is Down: CrashLoopBackOff
 "
@@ -436,6 +477,6 @@ prod-1 is Down: CrashLoopBackOff
     #[test]
     fn a_resource_that_no_operator_has_seen_is_told_so() {
         let new = HoldfastCluster { status: None, ..cluster() };
-        assert!(Report::of_status(&new).text(now()).starts_with("No operator has looked at prod yet."));
+        assert!(Report::of_status(&new).text(now()).starts_with("No operator has reconciled prod yet."));
     }
 }

@@ -19,7 +19,8 @@ use crate::plugin::forward::Forward;
 /// How long a call is tried: several elections fit in, and a person still waits for the answer.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
 /// What to do where no cluster is.
-const OTHER_NAMESPACES: &str = "`kubectl get hfc -A` lists those of all namespaces, -n names one";
+const OTHER_NAMESPACES: &str =
+    "list the clusters of all namespaces with `kubectl get hfc -A`, then select a namespace with -n";
 
 /// A Kubernetes namespace, and who asks.
 pub(super) struct Place {
@@ -40,7 +41,9 @@ impl Place {
         let (config, is_inside) = config(globals).await?;
         let namespace = globals.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let kube = kubernetes::client(config);
-        let kube = kube.map_err(|error| Failure::of_kubernetes("speak to Kubernetes", "do that", &error))?;
+        let kube = kube.map_err(|error| {
+            Failure::of_kubernetes("create the Kubernetes client", "access the API server", &error)
+        })?;
         Ok(Self { kube, namespace, is_inside })
     }
 
@@ -57,7 +60,7 @@ impl Place {
             return found.map(|_| name.to_owned()).map_err(|error| self.no_cluster(name, &error));
         }
         let listed = clusters.list_metadata(&ListParams::default()).await;
-        let what = format!("list the clusters of namespace {namespace}");
+        let what = format!("list the clusters in namespace {namespace}");
         let listed = listed.map_err(|error| no_cluster(&what, &error))?;
         only_one(namespace, listed.iter().map(ResourceExt::name_any).collect())
     }
@@ -79,7 +82,7 @@ impl Place {
     }
 
     fn no_cluster(&self, name: &str, error: &kube::Error) -> Failure {
-        no_cluster(&format!("look at cluster {name} of namespace {}", self.namespace), error)
+        no_cluster(&format!("get cluster {name} in namespace {}", self.namespace), error)
     }
 
     /// The pods of a cluster that run a node, in the order of their slots.
@@ -89,7 +92,7 @@ impl Place {
     pub(super) async fn pods(&self, cluster: &str) -> Result<Vec<NodePod>, Failure> {
         let of_cluster = ListParams::default().labels(&format!("{}={cluster}", names::LABEL_CLUSTER));
         let pods = self.pod_api().list(&of_cluster).await;
-        let pods = pods.map_err(|error| Failure::of_kubernetes("look at the pods", "list pods", &error))?;
+        let pods = pods.map_err(|error| Failure::of_kubernetes("list the pods", "list pods", &error))?;
         let mut found: Vec<NodePod> = pods.iter().filter_map(|pod| NodePod::of(cluster, pod)).collect();
         found.sort_by_key(|pod| pod.slot);
         Ok(found)
@@ -104,9 +107,14 @@ impl Place {
         // Those that take requests first; the others can still give what they have.
         pods.sort_by_key(|pod| !pod.is_ready);
         let Some(first) = pods.first() else {
-            let what = format!("ask cluster {cluster}");
-            let next = format!("`kubectl holdfast why {cluster}` says what the operator does about it");
-            return Err(Failure::with_advice(Ending::Unavailable, &what, "none of its pods runs", &next));
+            let what = format!("connect to cluster {cluster}");
+            let next = format!("run `kubectl holdfast why {cluster}` to see the operator's plan");
+            return Err(Failure::with_advice(
+                Ending::Unavailable,
+                &what,
+                "none of its pods is running",
+                &next,
+            ));
         };
         self.check_right(first).await?;
         let token = self.admin_token(cluster).await?;
@@ -129,9 +137,9 @@ impl Place {
             return Ok(Way::Direct(SocketAddr::new(pod.ip, API_PORT)));
         }
         let forward = Forward::to(self.pod_api(), pod.name.clone(), API_PORT).await;
-        forward.map(Way::Forwarded).map_err(|error| {
-            Failure::new(Ending::Refused, format!("cannot listen on a port of this machine: {error}"))
-        })
+        forward
+            .map(Way::Forwarded)
+            .map_err(|error| Failure::new(Ending::Refused, format!("cannot listen on a local port: {error}")))
     }
 
     /// The admin token; none where the caller may not read it, or the cluster has none.
@@ -159,7 +167,7 @@ impl Place {
         }
         match self.pod_api().portforward(&pod.name, &[API_PORT]).await {
             Err(error) if is_forbidden(&error) => {
-                let what = format!("reach pod {}", pod.name);
+                let what = format!("port-forward to pod {}", pod.name);
                 Err(Failure::of_kubernetes(&what, "get and create pods/portforward", &error))
             }
             // A pod that cannot be reached is no reason to ask no other.
@@ -178,8 +186,8 @@ async fn config(globals: &Globals) -> Result<(Config, bool), Failure> {
     let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
     let unusable = |error: KubeconfigError| {
         let next =
-            "--kubeconfig or KUBECONFIG names the file, and --context one of `kubectl config get-contexts`";
-        Failure::with_advice(Ending::Usage, "find out which Kubernetes is meant", &error.to_string(), next)
+            "set --kubeconfig or KUBECONFIG, and choose a --context from `kubectl config get-contexts`";
+        Failure::with_advice(Ending::Usage, "load the kubeconfig", &error.to_string(), next)
     };
     if let Some(path) = kubeconfig {
         let read = Kubeconfig::read_from(path).map_err(unusable)?;
@@ -194,16 +202,16 @@ async fn config(globals: &Globals) -> Result<(Config, bool), Failure> {
 
 /// The one cluster that is meant when none was named.
 fn only_one(namespace: &str, clusters: Vec<String>) -> Result<String, Failure> {
-    let what = "tell which cluster is meant";
+    let what = "select a cluster";
     match <[String; 1]>::try_from(clusters) {
         Ok([only]) => Ok(only),
         Err(none) if none.is_empty() => {
-            let why = format!("there is none in namespace {namespace}");
+            let why = format!("namespace {namespace} has no HoldfastCluster");
             Err(Failure::with_advice(Ending::NotFound, what, &why, OTHER_NAMESPACES))
         }
         Err(several) => {
-            let why = format!("namespace {namespace} has {}", several.join(", "));
-            Err(Failure::with_advice(Ending::Usage, what, &why, "give its name"))
+            let why = format!("namespace {namespace} has several: {}", several.join(", "));
+            Err(Failure::with_advice(Ending::Usage, what, &why, "specify the cluster name"))
         }
     }
 }
@@ -216,9 +224,9 @@ fn no_cluster(what: &str, error: &kube::Error) -> Failure {
         // Where the kind itself is missing, Kubernetes names no object.
         let is_kind_known = status.details.as_ref().is_some_and(|details| !details.name.is_empty());
         return if is_kind_known {
-            Failure::with_advice(Ending::NotFound, what, "there is none", OTHER_NAMESPACES)
+            Failure::with_advice(Ending::NotFound, what, "not found", OTHER_NAMESPACES)
         } else {
-            let why = "this Kubernetes knows no HoldfastCluster";
+            let why = "the HoldfastCluster CRD is not installed";
             Failure::with_advice(
                 Ending::NotFound,
                 what,
@@ -228,11 +236,11 @@ fn no_cluster(what: &str, error: &kube::Error) -> Failure {
         };
     }
     if let kube::Error::SerdeError(error) = error {
-        let next = "use the plugin of the operator's version: it is in the same image";
+        let next = "use the plugin version that matches the operator; it is included in the operator's image";
         return Failure::with_advice(
             Ending::Refused,
             what,
-            &format!("the resource is not understood: {error}"),
+            &format!("cannot parse the resource: {error}"),
             next,
         );
     }
@@ -322,7 +330,8 @@ mod tests {
         assert_eq!(several.ending, Ending::Usage);
         assert_eq!(
             several.reason,
-            "cannot tell which cluster is meant: namespace apps has prod, test\n  next:  give its name"
+            "cannot select a cluster: namespace apps has several: prod, test\n  next:  specify the cluster \
+             name"
         );
     }
 
@@ -331,9 +340,9 @@ mod tests {
         let status = |json| kube::Error::Api(serde_json::from_value::<Status>(json).unwrap().boxed());
         let object = json!({"reason": "NotFound", "code": 404, "message": "x", "details": {"name": "prod"}});
         let kind = json!({"reason": "NotFound", "code": 404, "message": "x", "details": {}});
-        assert!(no_cluster("look", &status(object)).reason.starts_with("cannot look: there is none\n"));
+        assert!(no_cluster("look", &status(object)).reason.starts_with("cannot look: not found\n"));
         assert!(
-            no_cluster("look", &status(kind)).reason.contains("this Kubernetes knows no HoldfastCluster")
+            no_cluster("look", &status(kind)).reason.contains("the HoldfastCluster CRD is not installed")
         );
     }
 

@@ -19,7 +19,7 @@ pub(super) async fn run(
     format: Format,
 ) -> Result<(), Failure> {
     let what =
-        to.map_or_else(|| "hand the leadership over".to_owned(), |to| format!("hand the leadership to {to}"));
+        to.map_or_else(|| "transfer leadership".to_owned(), |to| format!("transfer leadership to {to}"));
     let cluster = place.cluster_name(cluster).await?;
     let members = place.reach(&cluster).await?;
     let failed = |error: ClientError| members.failed(&what, &error);
@@ -35,14 +35,14 @@ fn voter(view: &ClusterView, what: &str, named: &str) -> Result<NodeId, Failure>
     let found = voters().find(|member| member.name == named || member.id.to_string() == named);
     found.map(|member| member.id).ok_or_else(|| {
         let names: Vec<&str> = voters().map(|member| &*member.name).collect();
-        let why = format!("no voter has the name or the id {named}");
-        Failure::with_advice(Ending::NotFound, what, &why, &format!("name one of {}", names.join(", ")))
+        let why = format!("no voter has the name or id {named}");
+        Failure::with_advice(Ending::NotFound, what, &why, &format!("specify one of {}", names.join(", ")))
     })
 }
 
 fn text(view: &ClusterView, TransferView { leader, term }: &TransferView) -> String {
     let name = view.members.iter().find(|member| member.id == *leader).map_or("?", |member| &*member.name);
-    format!("{} ({leader}) leads in term {term}\n", printable(name))
+    format!("{} ({leader}) is the leader in term {term}\n", printable(name))
 }
 
 #[cfg(test)]
@@ -70,17 +70,17 @@ mod tests {
     fn a_voter_is_named_by_its_pod_or_its_id() {
         assert_eq!(voter(&view(), "x", "prod-1"), Ok(NodeId(2)));
         assert_eq!(voter(&view(), "x", "0000000000000001"), Ok(NodeId(1)));
-        let learner = voter(&view(), "hand the leadership to prod-2", "prod-2").unwrap_err();
+        let learner = voter(&view(), "transfer leadership to prod-2", "prod-2").unwrap_err();
         assert_eq!(
             learner.reason,
-            "cannot hand the leadership to prod-2: no voter has the name or the id prod-2\n  \
-             next:  name one of prod-0, prod-1"
+            "cannot transfer leadership to prod-2: no voter has the name or id prod-2\n  next:  specify one \
+             of prod-0, prod-1"
         );
     }
 
     #[test]
     fn the_new_leader_is_told_by_name_and_id() {
         let handed = TransferView { leader: NodeId(2), term: 4 };
-        assert_eq!(text(&view(), &handed), "prod-1 (0000000000000002) leads in term 4\n");
+        assert_eq!(text(&view(), &handed), "prod-1 (0000000000000002) is the leader in term 4\n");
     }
 }

@@ -97,7 +97,8 @@ impl Why {
         let mut text = format!("{cluster} is {}.\n", printable(phase));
         if !is_current {
             text.push_str(&format!(
-                "The operator has not looked at the latest change of the resource. If that lasts, see whether it runs:\n  {OPERATORS}\n"
+                "The operator has not reconciled the latest change to the resource. If this persists, check \
+                 that it is running:\n  {OPERATORS}\n"
             ));
         }
         if let Some(intent) = intent {
@@ -105,7 +106,7 @@ impl Why {
         }
         let is_stalled = concerns.iter().any(|condition| condition.type_ == "Stalled");
         if next_step.is_empty() && intent.is_none() && !is_stalled {
-            text.push_str("Nothing is to be done.\n");
+            text.push_str("No changes are pending.\n");
         }
         // A step that is under way is also the next one, unless something holds it back.
         if !next_step.is_empty() && (intent.is_none() || !blocked_by.is_empty()) {
@@ -116,7 +117,7 @@ impl Why {
                 vec![blocked.guard.clone(), output::age(blocked.since.0, now), blocked.reason.clone()]
             };
             let rows: Vec<Vec<String>> = blocked_by.iter().map(row).collect();
-            text.push_str(&format!("\n{}", table(&["HELD BACK BY", "FOR", "BECAUSE"], &rows)));
+            text.push_str(&format!("\n{}", table(&["BLOCKED BY", "DURATION", "REASON"], &rows)));
         }
         text.push_str(&told(concerns, now));
         text.push_str(&warned);
@@ -124,13 +125,13 @@ impl Why {
             let row = |past: &PastStep| {
                 let outcome = match past.outcome {
                     Outcome::Done => "done",
-                    Outcome::Void => "given up",
+                    Outcome::Void => "abandoned",
                 };
                 let ago = format!("{} ago", output::age(past.ended.0, now));
                 vec![past.step.clone(), past.about.clone(), outcome.to_owned(), ago]
             };
             let rows: Vec<Vec<String>> = past_steps.iter().map(row).collect();
-            text.push_str(&format!("\n{}", table(&["LAST STEPS", "ABOUT", "OUTCOME", "ENDED"], &rows)));
+            text.push_str(&format!("\n{}", table(&["RECENT STEPS", "TARGET", "OUTCOME", "ENDED"], &rows)));
         }
         text
     }
@@ -139,14 +140,14 @@ impl Why {
 /// What there is to say of a resource that no operator has looked at.
 pub(super) fn unseen(cluster: &str) -> String {
     format!(
-        "No operator has looked at {cluster} yet. If that lasts, see whether one runs, and whether it sees to this namespace:\n  \
-         {OPERATORS}\n"
+        "No operator has reconciled {cluster} yet. If this persists, check that one is running and watches \
+         this namespace:\n  {OPERATORS}\n"
     )
 }
 
 fn under_way(intent: &Intent, now: Timestamp) -> String {
     let because = if intent.reason.is_empty() { String::new() } else { format!(": {}", intent.reason) };
-    let text = format!("Under way for {}: {}{because}", output::age(intent.since.0, now), intent.step);
+    let text = format!("In progress for {}: {}{because}", output::age(intent.since.0, now), intent.step);
     printable(&text) + "\n"
 }
 
@@ -242,16 +243,16 @@ mod tests {
 prod is Updating.
 Next: restart prod-1 with the new template
 
-HELD BACK BY   FOR    BECAUSE
-UpdateStalled  8m0s   prod-2 cannot pull its image
-QuorumMargin   4m10s  no more voter can be spared
+BLOCKED BY     DURATION  REASON
+UpdateStalled  8m0s      prod-2 cannot pull its image
+QuorumMargin   4m10s     no more voter can be spared
 
 Stalled=True for 8m0s: UpdateStalled
   The new template does not start.
   Revert the last change of the resource.
 
-LAST STEPS  ABOUT       OUTCOME  ENDED
-DeletePod   pod prod-2  done     10m0s ago
+RECENT STEPS  TARGET      OUTCOME  ENDED
+DeletePod     pod prod-2  done     10m0s ago
 "
         );
     }
@@ -262,16 +263,16 @@ DeletePod   pod prod-2  done     10m0s ago
             json!({"step": "AddMember", "since": "2026-03-01T11:59:48Z", "reason": "prod-2 waits to join"});
         let plan = json!({"nextStep": "AddMember: pod prod-2"});
         let told = text(json!({"observedGeneration": 3, "phase": "Scaling", "intent": intent, "plan": plan}));
-        assert_eq!(told, "prod is Scaling.\nUnder way for 12s: AddMember: prod-2 waits to join\n");
+        assert_eq!(told, "prod is Scaling.\nIn progress for 12s: AddMember: prod-2 waits to join\n");
     }
 
     #[test]
     fn an_operator_that_is_done_is_told_apart_from_one_that_is_away() {
         let done = json!({"observedGeneration": 3, "phase": "Running"});
-        assert_eq!(text(done), "prod is Running.\nNothing is to be done.\n");
+        assert_eq!(text(done), "prod is Running.\nNo changes are pending.\n");
         let behind = json!({"observedGeneration": 2, "phase": "Running"});
-        assert!(text(behind).contains("not looked at the latest change"));
-        assert!(text(Value::Null).starts_with("No operator has looked at prod yet."));
+        assert!(text(behind).contains("not reconciled the latest change"));
+        assert!(text(Value::Null).starts_with("No operator has reconciled prod yet."));
     }
 
     #[test]
@@ -292,8 +293,8 @@ DeletePod   pod prod-2  done     10m0s ago
 prod is Paused.
 Next: go on
 
-HELD BACK BY  FOR   BECAUSE
-Paused        2m0s  spec.paused is set
+BLOCKED BY  DURATION  REASON
+Paused      2m0s      spec.paused is set
 
 WARNINGS              SEEN      MESSAGE
 OwnedByOtherOperator  2m0s ago  cluster prod belongs to another operator
