@@ -142,15 +142,15 @@ impl<'a> Facts<'a> {
         }
         let (voters, wanted) = (self.quorum.map_or(0, |quorum| quorum.voters), self.desired.size.voters());
         if i64::from(voters) != i64::from(wanted) {
-            return said(Truth::False, "Scaling", format!("{voters} nodes vote, {wanted} are wanted"));
+            return said(Truth::False, "Scaling", format!("voters: {voters} current, {wanted} desired"));
         }
         let outdated = self.outdated();
         if !outdated.is_empty() {
-            let message = format!("made from another template: {}", outdated.join(", "));
+            let message = format!("pods with an outdated template: {}", outdated.join(", "));
             return said(Truth::False, "Updating", message);
         }
         if matches!(self.plan.decision, Decision::Step(_)) {
-            return said(Truth::False, "StepUnderWay", "a step is being taken");
+            return said(Truth::False, "StepUnderWay", "a step is in progress");
         }
         // What is paused may be as it should be, and so is all but its volumes when those cannot grow.
         let is_lasting = |guard: Guard| matches!(guard, Guard::Paused | Guard::VolumeExpansion);
@@ -160,13 +160,13 @@ impl<'a> Facts<'a> {
         if self.quorum.is_some_and(|quorum| quorum.healthy_voters < quorum.voters) {
             return said(Truth::False, Guard::VoterNotHealthy.name(), available.message.clone());
         }
-        said(Truth::True, "AsDesired", "all nodes vote and are as the resource says")
+        said(Truth::True, "AsDesired", "all members are voters and match the spec")
     }
 
     fn reconciling(self) -> Said {
         match &self.plan.decision {
-            Decision::Done => said(Truth::False, "Settled", "there is nothing to do"),
-            Decision::Step(_) => said(Truth::True, self.doing(), "a step is being taken"),
+            Decision::Done => said(Truth::False, "Settled", "no changes are pending"),
+            Decision::Step(_) => said(Truth::True, self.doing(), "a step is in progress"),
             Decision::Hold(hold) => {
                 let waits = hold.reasons.iter().find(|blocked| !needs_somebody(blocked.guard));
                 let stands = hold.reasons.iter().any(|blocked| stands_still(blocked.guard));
@@ -183,7 +183,7 @@ impl<'a> Facts<'a> {
     fn stalled(self) -> Said {
         match self.held().find(|(guard, _)| stands_still(*guard)) {
             Some((guard, reason)) => said(Truth::True, guard.name(), reason),
-            None => said(Truth::False, "NotStalled", "nothing waits for anybody"),
+            None => said(Truth::False, "NotStalled", "no manual action is required"),
         }
     }
 
@@ -191,7 +191,7 @@ impl<'a> Facts<'a> {
         let answers = self.observed.slots.values().any(|seen| seen.answer.is_some());
         if let (Some(_), Some(quorum)) = (self.observed.led(), self.quorum) {
             let message = format!(
-                "{} of {} voters are well, {} are needed",
+                "{} of {} voters are healthy; quorum is {}",
                 quorum.healthy_voters, quorum.voters, quorum.size
             );
             let spare = 0 < quorum.margin || quorum.voters == 1;
@@ -205,23 +205,23 @@ impl<'a> Facts<'a> {
         }
         let pods = || self.observed.slots.values().filter_map(|seen| seen.pod.as_ref());
         if self.desired.is_hibernating && pods().next().is_none() {
-            return said(Truth::False, "Hibernated", "all nodes are stopped and their data is kept");
+            return said(Truth::False, "Hibernated", "all members are stopped; their data is retained");
         }
         if self.plan.activity != Activity::Idle {
-            return said(Truth::False, self.plan.activity.name(), "no node leads yet");
+            return said(Truth::False, self.plan.activity.name(), "the cluster has no leader yet");
         }
         if !answers && pods().any(|pod| pod.is_ready) {
             let message =
-                "nodes are ready for Kubernetes and do not answer the operator: is there a NetworkPolicy?";
+                "pods are ready but do not respond to the operator; check whether a NetworkPolicy blocks it";
             return said(Truth::Unknown, "Unreachable", message);
         }
-        said(Truth::False, "NoLeader", "no node leads")
+        said(Truth::False, "NoLeader", "the cluster has no leader")
     }
 
     fn progressing(self) -> Said {
         match &self.plan.decision {
-            Decision::Done => said(Truth::False, "Reconciled", "there is nothing to do"),
-            Decision::Step(_) => said(Truth::True, self.doing(), "a step is being taken"),
+            Decision::Done => said(Truth::False, "Reconciled", "no changes are pending"),
+            Decision::Step(_) => said(Truth::True, self.doing(), "a step is in progress"),
             Decision::Hold(_) if self.is_held_by(Guard::Paused) => {
                 said(Truth::False, "Paused", "spec.paused is set")
             }
@@ -244,7 +244,7 @@ impl<'a> Facts<'a> {
             said(Truth::True, reason, each.collect::<Vec<_>>().join("; "))
         };
         if self.desired.is_hibernating {
-            return said(Truth::False, "Hibernated", "all nodes are to be stopped");
+            return said(Truth::False, "Hibernated", "spec.hibernate is set");
         }
         let (lost, down, suspect) =
             (ill(MemberState::DataLost), ill(MemberState::Down), ill(MemberState::Suspect));
@@ -261,25 +261,28 @@ impl<'a> Facts<'a> {
             return said(
                 Truth::True,
                 "DiskAlmostFull",
-                format!("the volume of {pod} {room}: raise spec.storage.size"),
+                format!("the volume of {pod} {room}; increase spec.storage.size"),
             );
         }
         if let Some(machine) = quorum_on_one(voters()) {
-            let message = format!("machine {machine} holds a quorum: when it fails, so does the cluster");
+            let message = format!(
+                "Kubernetes node {machine} hosts a quorum of the voters; if it fails, the cluster becomes \
+                 unavailable"
+            );
             return said(Truth::True, "QuorumOnOneNode", message);
         }
         if voters().next().is_some() && ill(MemberState::Unknown).len() == voters().count() {
-            return said(Truth::Unknown, "NotObserved", "nobody could say how the members do");
+            return said(Truth::Unknown, "NotObserved", "the health of the voters is unknown");
         }
-        said(Truth::False, "AsExpected", "all voters are well")
+        said(Truth::False, "AsExpected", "all voters are healthy")
     }
 
     fn up_to_date(self) -> Said {
         let outdated = self.outdated();
         if outdated.is_empty() {
-            return said(Truth::True, "AllUpdated", "all pods are made from the present template");
+            return said(Truth::True, "AllUpdated", "all pods use the current template");
         }
-        let pods = format!("made from another template: {}", outdated.join(", "));
+        let pods = format!("pods with an outdated template: {}", outdated.join(", "));
         if let Some((guard, reason)) = self.held().find(|(guard, _)| *guard == Guard::UpdateStalled) {
             return said(Truth::False, guard.name(), format!("{reason} ({pods})"));
         }
@@ -297,11 +300,12 @@ impl<'a> Facts<'a> {
             views().find(|(_, view)| view.cluster_id.is_some() && view.cluster_id.as_deref() != known);
         if let (Some(known), Some((pod, view))) = (known, foreign) {
             let other = view.cluster_id.as_deref().unwrap_or_default();
-            let message = format!("{pod} belongs to cluster {other}, not to {known}");
+            let message = format!("{pod} belongs to cluster {other}, expected {known}");
             return said(Truth::False, "Mismatch", message);
         }
         if 1 < ids.len() {
-            let message = format!("the nodes belong to several clusters: {}", Vec::from_iter(ids).join(", "));
+            let message =
+                format!("the members belong to different clusters: {}", Vec::from_iter(ids).join(", "));
             return said(Truth::False, "Mismatch", message);
         }
         let mut seen = BTreeMap::new();
@@ -313,31 +317,34 @@ impl<'a> Facts<'a> {
             }
         }
         if ids.is_empty() {
-            return said(Truth::Unknown, "NotObserved", "no member answers");
+            return said(Truth::Unknown, "NotObserved", "no member responds");
         }
-        said(Truth::True, "Consistent", "all nodes that answer belong to one cluster")
+        said(Truth::True, "Consistent", "all responding members belong to the same cluster")
     }
 
     fn storage(self) -> Said {
         let claims = || self.slots().filter_map(|(pod, seen)| Some((pod, seen.claim.as_ref()?)));
         let of = |pod: &str| format!("{}-{pod}", names::DATA_VOLUME);
         if let Some((pod, _)) = claims().find(|(_, claim)| claim.is_deleting) {
-            let message = format!("claim {} is being deleted; its pod or a finalizer may keep it", of(&pod));
+            let message =
+                format!("PVC {} is being deleted; its pod or a finalizer may block the deletion", of(&pod));
             return said(Truth::False, "ClaimTerminating", message);
         }
         for (pod, claim) in claims() {
             match &claim.volume {
                 VolumeState::Lost => {
-                    let message = format!("the volume of claim {} no longer exists", of(&pod));
+                    let message = format!("the volume of PVC {} no longer exists", of(&pod));
                     return said(Truth::False, "Lost", message);
                 }
                 VolumeState::OnGoneMachine(machine) => {
-                    let message =
-                        format!("the volume of claim {} is on machine {machine}, which is gone", of(&pod));
+                    let message = format!(
+                        "the volume of PVC {} is on Kubernetes node {machine}, which no longer exists",
+                        of(&pod)
+                    );
                     return said(Truth::False, "MachineGone", message);
                 }
                 VolumeState::Pending => {
-                    let message = format!("claim {} waits for a volume", of(&pod));
+                    let message = format!("PVC {} is not bound yet", of(&pod));
                     return said(Truth::False, "Pending", message);
                 }
                 VolumeState::Bound | VolumeState::Unknown => {}
@@ -348,18 +355,18 @@ impl<'a> Facts<'a> {
         }
         if self.plan.activity == Activity::GrowingVolumes {
             let size = &self.desired.storage.size.0;
-            return said(Truth::False, "Expanding", format!("the volumes grow to {size}"));
+            return said(Truth::False, "Expanding", format!("expanding the volumes to {size}"));
         }
         if claims().next().is_none() {
-            return said(Truth::Unknown, "NotObserved", "there are no claims yet");
+            return said(Truth::Unknown, "NotObserved", "no PVCs exist yet");
         }
         let wanted = Amount::of(&self.desired.storage.size);
         if claims().any(|(_, claim)| wanted < claim.requested.as_ref().and_then(Amount::of)) {
             let message =
-                "each claim has its volume; some are larger than spec.storage.size, because none can shrink";
+                "all PVCs are bound; some are larger than spec.storage.size because volumes cannot shrink";
             return said(Truth::True, "Bound", message);
         }
-        said(Truth::True, "Bound", "each claim has its volume")
+        said(Truth::True, "Bound", "all PVCs are bound")
     }
 
     fn repair(self) -> Said {
@@ -370,21 +377,23 @@ impl<'a> Facts<'a> {
             return said(
                 Truth::False,
                 "ManualMode",
-                "spec.repair.mode is Manual: lost members are reported only",
+                "spec.repair.mode is Manual: lost members are reported but not replaced",
             );
         }
         if let Some((_, reason)) = self.held().find(|(guard, _)| *guard == Guard::ReplacementRate) {
             return said(Truth::False, "RateLimited", reason);
         }
         match self.quorum {
-            None => said(Truth::False, "NoLeader", "no member is replaced while nobody leads"),
+            None => said(Truth::False, "NoLeader", "members are not replaced while there is no leader"),
             Some(quorum) if quorum.margin < 0 => {
-                said(Truth::False, "QuorumLost", "no member is replaced without a quorum")
+                said(Truth::False, "QuorumLost", "members are not replaced without a quorum")
             }
-            Some(quorum) if 1 < quorum.voters - quorum.healthy_voters => {
-                said(Truth::False, "MultipleMembersDown", "no data is deleted while several members are away")
-            }
-            Some(_) => said(Truth::True, "Allowed", "a lost member would be replaced"),
+            Some(quorum) if 1 < quorum.voters - quorum.healthy_voters => said(
+                Truth::False,
+                "MultipleMembersDown",
+                "no data is deleted while more than one voter is unavailable",
+            ),
+            Some(_) => said(Truth::True, "Allowed", "lost members are replaced automatically"),
         }
     }
 
@@ -393,21 +402,17 @@ impl<'a> Facts<'a> {
             let secret = names::keys_secret(&self.desired.identity.name);
             return said(Truth::False, "KeysMissing", format!("Secret {secret} is missing or lacks a key"));
         }
-        let message = "nodes authenticate each other and administrators need a token; clients do not \
-                       authenticate, and nothing but gossip is encrypted: let only trusted pods reach port 7700, by a \
-                       NetworkPolicy";
+        let message = "members authenticate each other and admin requests need a token, but clients are not \
+             authenticated and only gossip is encrypted; use a NetworkPolicy to restrict port 7700 to \
+             trusted pods";
         said(Truth::False, "ClientsOpen", message)
     }
 
     fn paused(self) -> Said {
         if self.desired.is_paused {
-            return said(
-                Truth::True,
-                "BySpec",
-                "the operator changes nothing: unset spec.paused to let it go on",
-            );
+            return said(Truth::True, "BySpec", "the operator makes no changes; unset spec.paused to resume");
         }
-        said(Truth::False, "NotPaused", "the operator looks after the cluster")
+        said(Truth::False, "NotPaused", "the operator is reconciling the cluster")
     }
 }
 
@@ -415,7 +420,7 @@ impl<'a> Facts<'a> {
 fn short_disk(seen: &SlotSeen) -> Option<&'static str> {
     match seen.answer.as_ref()?.cluster.disk?.room {
         DiskRoom::Ample => None,
-        DiskRoom::Reserve => Some("is almost full, and writes that add data are refused"),
+        DiskRoom::Reserve => Some("is almost full, so writes that add data are rejected"),
         DiskRoom::Spent | DiskRoom::Exhausted => Some("is full"),
     }
 }
@@ -441,15 +446,16 @@ fn quorum_lost(facts: Facts<'_>) -> String {
         .filter(|(_, view)| view.cluster_id.is_some())
         .max_by_key(|(_, view)| (view.term, view.applied_index));
     let Some((pod, ClusterView { term, applied_index, .. })) = newest else {
-        return ". No member answers. Bring back the pods and machines whose data may be whole. If there are none, only a backup \
-                helps: another HoldfastCluster begins with it (spec.bootstrap.fromBackup)"
+        return ". No member responds. Recover the pods and Kubernetes nodes whose data may be intact. If \
+                there are none, create a new HoldfastCluster from a backup (spec.bootstrap.fromBackup)"
             .to_owned();
     };
     format!(
-        ". Bring the others back if you can: their data may be whole. If they are lost for ever, {pod} has the newest \
-         data that can be reached (term {term}, index {applied_index}). Save it: kubectl -n {namespace} exec {pod} -c {} \
-         -- holdfast backup --stale --token-file {KEYS_PATH}/{} - > saved.backup. Then put the file into a volume \
-         claim and make another HoldfastCluster that begins with it (spec.bootstrap.fromBackup)",
+        ". Recover the other members if you can: their data may be intact. If they are permanently lost, \
+         {pod} has the newest reachable data (term {term}, index {applied_index}). Back it up: kubectl -n \
+         {namespace} exec {pod} -c {} -- holdfast backup --stale --token-file {KEYS_PATH}/{} - > \
+         saved.backup. Then copy the file to a PVC and create a new HoldfastCluster from it \
+         (spec.bootstrap.fromBackup)",
         names::CONTAINER,
         names::SECRET_ADMIN_TOKEN,
     )

@@ -77,7 +77,7 @@ async fn visit(cluster: Arc<Guarded>, context: Arc<Context>) -> Result<Action, R
         context.warn(&reference, "ReconcileFailed", error.to_string()).await;
     }
     if looked.is_ok() && 1 < context.memories.succeeded(&reference) {
-        info!(cluster = name, namespace, "the cluster is looked after again");
+        info!(cluster = name, namespace, "reconcile succeeded after earlier failures");
     }
     Ok(looked?.map_or_else(Action::await_change, Action::requeue))
 }
@@ -90,9 +90,9 @@ fn after_failure(cluster: Arc<Guarded>, error: &ReconcileError, context: Arc<Con
     let failures = context.memories.failed(&cluster.object_ref(&()));
     let (name, namespace) = (cluster.name_any(), cluster.namespace());
     if failures == 2 {
-        warn!(cluster = name, namespace, %error, "the cluster cannot be looked after; it is tried again and again");
+        warn!(cluster = name, namespace, %error, "reconcile failed; retrying with backoff");
     } else {
-        debug!(cluster = name, namespace, %error, failures, "a look failed");
+        debug!(cluster = name, namespace, %error, failures, "reconcile failed");
     }
     Action::requeue(RETRY_MAX.min(Duration::from_secs(1 << failures.min(5))))
 }
@@ -106,7 +106,7 @@ fn note<T>(context: &Context, ended: Result<T, controller::Error<ReconcileError,
         Err(controller::Error::ObjectNotFound(gone)) => {
             context.memories.forget(gone.namespace.as_deref().unwrap_or_default(), &gone.name);
         }
-        Err(controller::Error::QueueError(error)) => debug!(%error, "a watch broke off and is begun again"),
-        Err(controller::Error::RunnerError(error)) => error!(%error, "nothing is looked at any more"),
+        Err(controller::Error::QueueError(error)) => debug!(%error, "Kubernetes watch failed; restarting it"),
+        Err(controller::Error::RunnerError(error)) => error!(%error, "cluster controller stopped"),
     }
 }

@@ -13,9 +13,7 @@ const TERMINATION_LOG: &str = "/dev/termination-log";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Ending {
     /// Nothing says where Kubernetes is.
-    #[error(
-        "there is no way to Kubernetes: run the operator in a pod, or name a kubeconfig in KUBECONFIG ({0})"
-    )]
+    #[error("cannot configure the Kubernetes client: run the operator in a pod, or set KUBECONFIG ({0})")]
     Usage(String),
     /// The port for probes and metrics is taken, or failed.
     #[error("cannot listen on {addr} for probes and metrics: {source}")]
@@ -27,7 +25,7 @@ pub(crate) enum Ending {
         source: std::io::Error,
     },
     /// Threads, signals or the controllers failed. A new process may do better.
-    #[error("the operator cannot go on: {0}")]
+    #[error("fatal operator error: {0}")]
     Defect(String),
 }
 
@@ -62,7 +60,7 @@ impl Ending {
 
 /// Leaves the last words of this process, a line of JSON, in its log and where Kubernetes looks for them.
 pub(crate) fn leave(words: &impl Serialize) {
-    let line = serde_json::to_string(words).expect("last words are plain data, which always is JSON");
+    let line = serde_json::to_string(words).expect("the termination message serializes to JSON");
     // Standard error may be closed, and outside of Kubernetes nobody reads termination messages.
     let _ = writeln!(std::io::stderr(), "{line}");
     if let Ok(mut file) = std::fs::OpenOptions::new().write(true).truncate(true).open(TERMINATION_LOG) {

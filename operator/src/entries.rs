@@ -152,13 +152,13 @@ pub(crate) fn log<T>(ended: Result<T, controller::Error<CallError, watcher::Erro
         // An object may be gone before its turn comes.
         Ok(_) | Err(controller::Error::ObjectNotFound(_)) => {}
         Err(controller::Error::ReconcilerFailed(error, object)) if error.is_stale() => {
-            tracing::debug!(%object, %error, "somebody else was quicker");
+            tracing::debug!(%object, %error, "object changed concurrently; retrying");
         }
         Err(controller::Error::ReconcilerFailed(error, object)) => {
-            tracing::warn!(%object, %error, "failed to look after an object");
+            tracing::warn!(%object, %error, "reconcile failed; retrying");
         }
-        Err(controller::Error::QueueError(error)) => tracing::debug!(%error, "a watch broke off"),
-        Err(controller::Error::RunnerError(error)) => tracing::error!(%error, "a controller stopped"),
+        Err(controller::Error::QueueError(error)) => tracing::debug!(%error, "Kubernetes watch failed"),
+        Err(controller::Error::RunnerError(error)) => tracing::error!(%error, "controller stopped"),
     }
 }
 

@@ -50,7 +50,7 @@ impl Events {
             secondary: slot.map(|slot| pod_of(cluster, slot)),
         };
         if let Err(error) = self.0.publish(&event, cluster).await {
-            debug!(reason, error = account(&error), "an event is not written");
+            debug!(reason, error = account(&error), "failed to write an event");
         }
     }
 }

@@ -150,14 +150,20 @@ impl<'a> Case<'a> {
         let raft = RaftSays::of(self.led, Some(member));
         let is_elsewhere = names::slot_of_pod(self.cluster, &member.name).is_none();
         let (state, reason) = if raft.is_heard() {
-            (MemberState::Alive, "the leader hears it, but it is in no pod of this cluster".to_owned())
+            (
+                MemberState::Alive,
+                "in contact with the leader, but not running in a pod of this cluster".to_owned(),
+            )
         } else if is_elsewhere {
             (
                 MemberState::Suspect,
-                "the leader does not hear it, and it is in no pod of this cluster".to_owned(),
+                "unreachable from the leader, and not running in a pod of this cluster".to_owned(),
             )
         } else {
-            (MemberState::DataLost, format!("another node is in {}: the disk was emptied", member.name))
+            (
+                MemberState::DataLost,
+                format!("pod {} now runs a different member: its disk was wiped", member.name),
+            )
         };
         MemberEvidence {
             name: member.name.clone(),
@@ -235,10 +241,14 @@ impl<'a> Case<'a> {
     ) -> (MemberState, String) {
         let since = self.since(last_look, MemberState::Down);
         match gone_machine(seen) {
-            Some(machine) if self.grace_seconds <= self.now.duration_since(since).as_secs() => {
-                (MemberState::DataLost, format!("its volume was on {machine}, which is gone"))
-            }
-            Some(machine) => (MemberState::Down, format!("its volume is on {machine}, which is gone")),
+            Some(machine) if self.grace_seconds <= self.now.duration_since(since).as_secs() => (
+                MemberState::DataLost,
+                format!("its volume was on Kubernetes node {machine}, which no longer exists"),
+            ),
+            Some(machine) => (
+                MemberState::Down,
+                format!("its volume is on Kubernetes node {machine}, which no longer exists"),
+            ),
             None => (MemberState::Down, kubernetes.to_string()),
         }
     }
@@ -253,9 +263,9 @@ impl<'a> Case<'a> {
 
 /// Proof that the data of a slot is gone or damaged. Nothing else is one: no crash, no missing image, no length of time.
 fn loss(seen: Option<&SlotSeen>) -> Option<String> {
-    let Some(seen) = seen else { return Some("its pod and its claim are gone".to_owned()) };
+    let Some(seen) = seen else { return Some("its pod and PVC no longer exist".to_owned()) };
     match (&seen.pod, &seen.claim) {
-        (None, None) => Some("its pod and its claim are gone".to_owned()),
+        (None, None) => Some("its pod and PVC no longer exist".to_owned()),
         (_, Some(claim)) if claim.volume == VolumeState::Lost => Some("its volume is lost".to_owned()),
         (Some(pod), _) if !pod.is_ready => {
             let end = pod.unsettled_end().filter(|end| says_damaged(end));

@@ -34,9 +34,9 @@ enum FirstClusterError {
     Kubernetes(#[from] CallError),
     #[error("the ConfigMap has no cluster.yaml")]
     Missing,
-    #[error("cluster.yaml is no YAML: {0}")]
+    #[error("cluster.yaml is not valid YAML: {0}")]
     Yaml(#[from] serde_yaml::Error),
-    #[error("cluster.yaml is no HoldfastCluster with a name")]
+    #[error("cluster.yaml must be a HoldfastCluster with metadata.name")]
     NoCluster,
 }
 
@@ -48,7 +48,7 @@ pub(crate) async fn run(kube: kube::Client, namespace: String, config_map: Strin
         let trouble = trouble.unwrap_or_default();
         // The same trouble is told once, for as long as it lasts.
         if !trouble.is_empty() && trouble != told {
-            warn!(config_map, namespace, error = trouble, "the first cluster is not applied");
+            warn!(config_map, namespace, error = trouble, "failed to apply the first cluster");
         }
         told = trouble;
         sleep(PERIOD).await;
@@ -57,7 +57,8 @@ pub(crate) async fn run(kube: kube::Client, namespace: String, config_map: Strin
 
 async fn apply(kube: &kube::Client, namespace: &str, config_map: &str) -> Result<(), FirstClusterError> {
     let config_maps: Api<ConfigMap> = Api::namespaced(kube.clone(), namespace);
-    let found = config_maps.get_opt(config_map).await.map_err(failed("read the first cluster"))?;
+    let found =
+        config_maps.get_opt(config_map).await.map_err(failed("read the ConfigMap of the first cluster"))?;
     let Some(found) = found else { return Ok(()) };
     let text = found.data.as_ref().and_then(|data| data.get(KEY)).ok_or(FirstClusterError::Missing)?;
     let hash = format!("{:x}", Sha256::digest(text));
@@ -73,11 +74,11 @@ async fn apply(kube: &kube::Client, namespace: &str, config_map: &str) -> Result
         .patch(name, &params, &Patch::Apply(&cluster))
         .await
         .map_err(failed("apply the first cluster"))?;
-    info!(cluster = name, namespace, "the first cluster is as the chart says");
+    info!(cluster = name, namespace, "applied the first cluster from its ConfigMap");
     let applied = BTreeMap::from([(ANNOTATION_APPLIED, hash)]);
     let patch = json!({"metadata": {"resourceVersion": found.resource_version(), "annotations": applied}});
     let noted = config_maps.patch(config_map, &PatchParams::default(), &Patch::Merge(patch)).await;
-    noted.map_err(failed("note that the first cluster was applied"))?;
+    noted.map_err(failed("mark the ConfigMap of the first cluster as applied"))?;
     Ok(())
 }
 

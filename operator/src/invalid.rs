@@ -51,7 +51,7 @@ pub(crate) async fn tell_unreadable(context: &Context, broken: &InvalidObject) -
     context.metrics.left_alone(namespace, name, Guard::InvalidSpec);
     let kind = ApiResource::erase::<HoldfastCluster>(&());
     let clusters: Api<DynamicObject> = Api::namespaced_with(context.kube.clone(), namespace, &kind);
-    let raw = clusters.get(name).await.map_err(failed("read a resource that is not valid"))?;
+    let raw = clusters.get(name).await.map_err(failed("read the invalid HoldfastCluster"))?;
     let earlier = raw.data["status"]["conditions"].clone();
     let earlier: Vec<Condition> = serde_json::from_value(earlier).unwrap_or_default();
     let mut next = earlier.clone();
@@ -64,7 +64,7 @@ pub(crate) async fn tell_unreadable(context: &Context, broken: &InvalidObject) -
         "status": {"conditions": next, "phase": Guard::InvalidSpec.name()},
     });
     let patched = clusters.patch_status(name, &changing(), &Patch::Merge(patch)).await;
-    patched.map_err(failed("tell that a resource is not valid"))?;
+    patched.map_err(failed("update the status of the invalid HoldfastCluster"))?;
     event(context, &raw.object_ref(&kind), error.clone()).await;
     Ok(())
 }

@@ -49,19 +49,19 @@ const ALL: [Invariant; 16] = [
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Broken {
     /// What the step is about is not there, or another one is.
-    #[error("what the step is about has changed since it was chosen")]
+    #[error("the step's target has changed since the step was planned")]
     Stale,
     /// The resource is paused.
-    #[error("spec.paused is set; unset it to let the operator go on")]
+    #[error("spec.paused is set; unset it to resume")]
     Paused,
     /// Nobody leads.
-    #[error("nobody leads the cluster, so nobody can say whether this is safe")]
+    #[error("the cluster has no leader, so the operator cannot verify that the step is safe")]
     NoLeader,
     /// A change is half done.
-    #[error("a membership change is half done; the nodes finish it by themselves")]
+    #[error("a membership change is in progress (joint consensus); the members complete it automatically")]
     ChangeInFlight,
     /// Too few voters would answer.
-    #[error("{live} of {voters} voters would answer, and {needed} have to")]
+    #[error("only {live} of {voters} voters would be available; quorum is {needed}")]
     QuorumAtRisk {
         /// Voters that answer.
         live: usize,
@@ -71,30 +71,33 @@ pub enum Broken {
         needed: usize,
     },
     /// Nobody would vote.
-    #[error("the last voter stays")]
+    #[error("the last voter cannot be removed")]
     LastVoter,
     /// Another voter could not take over the work.
-    #[error("every other voter has to be well first; {0}")]
+    #[error("all other voters must be healthy first; {0}")]
     NotWell(String),
     /// The member is wanted, and its data may be whole.
-    #[error("{0} is wanted, and its data may be whole")]
+    #[error("{0} is still needed and its data may be intact")]
     StillNeeded(String),
     /// The leader has to hand over first.
-    #[error("{0} leads and has to hand over first")]
+    #[error("{0} is the leader and must transfer leadership first")]
     Leads(String),
     /// The node lacks too much of the log, or does not answer.
     #[error("{0} has not caught up")]
     NotCaughtUp(String),
     /// Two learners have to be ready before a second node votes.
-    #[error("two nodes have to catch up before the first of them votes: a cluster of two survives no loss")]
+    #[error(
+        "two learners must catch up before either is promoted: a cluster of two voters tolerates no failure"
+    )]
     OneOfTwo,
     /// The node may not join.
     #[error(
-        "the node in {0} may not join yet: another member of that name still runs, or its slot is not wanted"
+        "{0} cannot join yet: a member of that name still exists, its node id was removed, or its ordinal \
+         is beyond spec.replicas"
     )]
     NotWelcome(String),
     /// Not all witnesses agree, or not for long enough.
-    #[error("{member} may come back with its data: {reason}")]
+    #[error("{member} may still recover with its data: {reason}")]
     NotLost {
         /// The member.
         member: String,
@@ -102,25 +105,28 @@ pub enum Broken {
         reason: String,
     },
     /// Lost members are not replaced without being told to.
-    #[error("spec.repair.mode is Manual; delete claim {claim} and its pod yourself, or set the mode to Auto")]
+    #[error("spec.repair.mode is Manual; delete PVC {claim} and its pod manually, or set the mode to Auto")]
     Manual {
         /// The claim.
         claim: String,
     },
     /// Too many claims were deleted lately.
     #[error(
-        "{count} members were replaced within the hour, and spec.repair.replacementsPerHourMax allows no \
-         more; look into why they are lost before you raise it"
+        "replacement limit reached ({count} in the last hour); find out why members are being lost before \
+         you raise spec.repair.replacementsPerHourMax"
     )]
     TooMany {
         /// How many.
         count: usize,
     },
     /// While a claim is being deleted, Kubernetes makes no pod in other slots.
-    #[error("{0} has no pod, and would get none while a claim is being deleted")]
+    #[error(
+        "pod {0} is missing or terminating, and Kubernetes would not recreate it while a PVC is being \
+         deleted"
+    )]
     SlotWithoutPod(String),
     /// Somebody else has a say in a claim's deletion.
-    #[error("claim {claim} has the finalizer {finalizer}; whoever set it has to let the claim go first")]
+    #[error("PVC {claim} has the finalizer {finalizer}; its owner must remove it first")]
     Finalizer {
         /// The claim.
         claim: String,
@@ -128,7 +134,7 @@ pub enum Broken {
         finalizer: String,
     },
     /// The machine of the pod does not answer.
-    #[error("the machine of {pod} does not answer; {}", bring_back(.machine))]
+    #[error("the Kubernetes node of {pod} is unreachable; {}", bring_back(.machine))]
     MachineUnreachable {
         /// The pod.
         pod: String,
@@ -137,27 +143,27 @@ pub enum Broken {
     },
     /// The pod's claim is being deleted: a restart would lose the data.
     #[error(
-        "the claim of {0} is being deleted, and its data goes with the pod; make a backup, or let three nodes \
-         vote: then another one takes its place"
+        "the PVC of {0} is being deleted, so its data is lost when the pod stops; take a backup, or scale \
+         to three voters so that the member can be replaced"
     )]
     ClaimGoing(String),
     /// A member would have no pod.
-    #[error("{held} pods are needed, so that every member has one")]
+    #[error("the replica count must be at least {held} so that every member has a pod")]
     MemberWithoutPod {
         /// So many.
         held: u32,
     },
     /// The claim of a slot that is to be filled is there already.
     #[error(
-        "claim {0} is still there from an earlier node, and has to be gone before a new one gets its slot; \
-         delete it if nobody needs what is in it"
+        "PVC {0} is left over from an earlier member and must be deleted before a new member can use its \
+         ordinal; delete it if its data is not needed"
     )]
     ClaimInTheWay(String),
     /// Another resource made the claim.
-    #[error("claim {0} was made by another resource; delete it yourself if nobody needs what is in it")]
+    #[error("PVC {0} was not created by this HoldfastCluster; delete it manually if its data is not needed")]
     NotOurs(String),
     /// There is data, or another node was told to begin.
-    #[error("a cluster begins only where there is no data of one, and only as its grant says")]
+    #[error("bootstrap is allowed only if no cluster data exists, and only as authorized in status.grant")]
     NotGranted,
 }
 

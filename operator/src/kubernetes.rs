@@ -155,12 +155,12 @@ impl KnownAbilities {
         let groups = match (kube.list_api_groups().await, known.as_ref()) {
             (Ok(groups), _) => groups,
             (Err(_), Some((_, abilities))) => return Ok(abilities.clone()),
-            (Err(error), None) => return Err(failed("ask which APIs there are")(error)),
+            (Err(error), None) => return Err(failed("list the API groups")(error)),
         };
         let versions = groups.groups.into_iter().flat_map(|group| group.versions);
         let abilities = Abilities::among(&versions.map(|version| version.group_version).collect::<Vec<_>>());
         if known.is_none() && abilities.budgets.as_ref().is_none_or(|budgets| budgets.version != "v1") {
-            info!("this Kubernetes is older than the operator is made for: it has no policy/v1");
+            info!("this Kubernetes version is older than the operator supports: policy/v1 is not available");
         }
         *known = Some((Instant::now(), abilities.clone()));
         Ok(abilities)
@@ -175,7 +175,7 @@ mod tests {
 
     fn refused(code: u16, reason: &str) -> super::CallError {
         let status = Status::failure("the object has been modified", reason).with_code(code);
-        failed("write the status")(kube::Error::Api(status.boxed()))
+        failed("update the status")(kube::Error::Api(status.boxed()))
     }
 
     #[test]
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_refusal_says_what_was_tried_in_the_words_of_the_server() {
-        assert_eq!(refused(409, "Conflict").to_string(), "write the status: the object has been modified");
+        assert_eq!(refused(409, "Conflict").to_string(), "update the status: the object has been modified");
     }
 
     #[test]

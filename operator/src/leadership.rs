@@ -82,7 +82,7 @@ where
 {
     loop {
         let Some(renewed) = stop.run_until_cancelled(candidate.wait()).await else { return Ok(()) };
-        info!(identity = candidate.identity, "this copy of the operator acts");
+        info!(identity = candidate.identity, "acquired the Lease; this replica is now the active operator");
         candidate.metrics.leads(true);
         let term = stop.child_token();
         let mut working = tokio::spawn(work(term.clone()));
@@ -98,7 +98,7 @@ where
         if let Some(ended) = ended {
             candidate.release().await;
             return Err(WorkEnded(
-                ended.map_or_else(|error| error.to_string(), |()| "they returned".to_owned()),
+                ended.map_or_else(|error| error.to_string(), |()| "no error reported".to_owned()),
             ));
         }
         // Whatever it is at may end anywhere, and that it was aborted is no news.
@@ -108,13 +108,13 @@ where
             candidate.release().await;
             return Ok(());
         }
-        warn!("this copy of the operator acts no more: it could not renew its Lease");
+        warn!("failed to renew the Lease; this replica is no longer the active operator");
     }
 }
 
 /// The work of a leader ended by itself.
 #[derive(Debug, thiserror::Error)]
-#[error("the controllers ended by themselves: {0}")]
+#[error("the controllers stopped unexpectedly: {0}")]
 pub(crate) struct WorkEnded(String);
 
 impl Candidate {
@@ -127,12 +127,12 @@ impl Candidate {
                 Ok(Ok(true)) => return began,
                 Ok(Ok(false)) => None,
                 Ok(Err(error)) => Some(error.to_string()),
-                Err(_) => Some("it does not answer".to_owned()),
+                Err(_) => Some("request timed out".to_owned()),
             };
             if let Some(error) = &error
                 && !was_told
             {
-                warn!(error, "the operator waits for the API server");
+                warn!(error, "cannot acquire the Lease: API server request failed; retrying");
             }
             was_told = error.is_some();
             sleep(RETRY).await;
@@ -147,7 +147,7 @@ impl Candidate {
             match timeout_at(renewed + RENEW_DEADLINE, self.attempt(&mut Sighting::default())).await {
                 Ok(Ok(true)) => renewed = began,
                 Ok(Ok(false)) | Err(_) => return,
-                Ok(Err(error)) => debug!(%error, "the Lease is not renewed yet"),
+                Ok(Err(error)) => debug!(%error, "failed to renew the Lease; retrying"),
             }
         }
     }
@@ -179,7 +179,7 @@ impl Candidate {
         } else {
             self.leases.create(&making(), lease).await
         };
-        written.map_err(failed("take the Lease"))?;
+        written.map_err(failed("write the Lease"))?;
         Ok(())
     }
 
@@ -187,8 +187,8 @@ impl Candidate {
     async fn release(&self) {
         match timeout(TRY, self.give_back()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(%error, "the Lease is not given back, and expires"),
-            Err(_) => debug!("the Lease is not given back, and expires"),
+            Ok(Err(error)) => debug!(%error, "failed to release the Lease; it will expire"),
+            Err(_) => debug!("failed to release the Lease; it will expire"),
         }
     }
 

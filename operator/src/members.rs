@@ -65,7 +65,7 @@ pub enum ServiceClientError {
     #[error(transparent)]
     Token(#[from] CallError),
     /// The token or the address is of no use.
-    #[error("make a client of the cluster: {0}")]
+    #[error("create a client for the cluster: {0}")]
     Build(#[from] BuildError),
 }
 

@@ -115,35 +115,43 @@ impl Metrics {
         let registry = &mut self.registry;
         registry.register(
             "operator_leading",
-            "Whether this copy of the operator is the one that acts",
+            "1 if this operator replica holds the leader election Lease, otherwise 0",
             self.leading.clone(),
         );
         registry.register(
             "operator_reconciles",
-            "Looks at clusters, by how they ended",
+            "Reconciles of HoldfastCluster resources, by result",
             self.reconciles.clone(),
         );
         registry.register_with_unit(
             "operator_reconcile_duration",
-            "Time that a look at a cluster takes, with its step",
+            "Duration of a HoldfastCluster reconcile, including the step it executes",
             Unit::Seconds,
             self.reconcile_duration.clone(),
         );
-        registry.register("operator_steps", "Steps, by how they ended", self.steps.clone());
+        registry.register(
+            "operator_steps",
+            "Steps that the operator attempted, by step and result",
+            self.steps.clone(),
+        );
         registry.register(
             "operator_holds",
-            "Clusters with a step that is held back, by the guard that says no",
+            "Reasons that currently block a cluster's next step, summed over all clusters, by guard",
             self.holds.clone(),
         );
         registry.register(
             "cluster_quorum_margin",
-            "Voters that may still fail; below 0 there is no quorum",
+            "Number of additional voters that can fail without losing quorum; negative if quorum is lost",
             self.margin.clone(),
         );
-        registry.register("cluster_members", "Members by how they do", self.members.clone());
+        registry.register(
+            "cluster_members",
+            "Number of members of the cluster, by state",
+            self.members.clone(),
+        );
         registry.register_with_unit(
             "cluster_step_age",
-            "For how long the present step has been under way",
+            "Time since the cluster's current step started",
             Unit::Seconds,
             self.step_age.clone(),
         );

@@ -48,7 +48,7 @@ async fn readyz(State(health): State<Health>) -> Response {
     if health.is_ready.load(Ordering::Relaxed) {
         return (StatusCode::OK, "ok\n").into_response();
     }
-    (StatusCode::SERVICE_UNAVAILABLE, "the API server has not answered yet\n").into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, "no response from the API server yet\n").into_response()
 }
 
 async fn metrics(State(health): State<Health>) -> Response {

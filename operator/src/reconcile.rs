@@ -150,7 +150,7 @@ pub(crate) enum ReconcileError {
         source: ActError,
     },
     /// It took so long that somebody does not answer.
-    #[error("the API server did not answer for {0:?}")]
+    #[error("reconcile timed out after {0:?} waiting for the API server")]
     Silent(Duration),
 }
 
@@ -255,8 +255,8 @@ impl<'a> Visit<'a> {
     async fn tell_other_owner(&self, owner: &str) {
         let Identity { name, namespace, .. } = &self.desired.identity;
         let note = format!(
-            "cluster {name} belongs to the operator {owner}, and this one is {0}. To hand it over: kubectl -n \
-             {namespace} annotate statefulset {name} {1}={0} --overwrite",
+            "cluster {name} is owned by operator {owner}, not by this operator ({0}). To transfer \
+             ownership, run: kubectl -n {namespace} annotate statefulset {name} {1}={0} --overwrite",
             self.context.operator,
             holdfast_crds::names::ANNOTATION_OPERATOR,
         );
@@ -290,7 +290,7 @@ impl<'a> Visit<'a> {
         }
         troubles.retain(|trouble| !trouble.is_stale());
         for trouble in troubles {
-            debug!(cluster = identity.name, %trouble, "something around the pods is not as wanted");
+            debug!(cluster = identity.name, %trouble, "failed to apply a child resource");
             self.context.warn(&self.reference, "ChildNotApplied", trouble.to_string()).await;
         }
     }
@@ -363,7 +363,7 @@ impl<'a> Visit<'a> {
         };
         let look = Box::pin(observe::look(&self.context.kube, &fresh)).await?;
         if let Err(broken) = invariants::check(step, &self.desired, &look.observed, self.now) {
-            debug!(cluster = identity.name, step = step.name(), %broken, "a step is not taken");
+            debug!(cluster = identity.name, step = step.name(), %broken, "step skipped as unsafe or stale");
             self.context.metrics.stepped(step.name(), Ended::Stale);
             return Ok(SOON);
         }
@@ -417,7 +417,7 @@ impl<'a> Visit<'a> {
                 Ok(REFUSED)
             }
             Err(error) if error.is_stale() => {
-                debug!(cluster, step = name, %error, "a step is chosen anew");
+                debug!(cluster, step = name, %error, "step is stale; planning again");
                 metrics.stepped(name, Ended::Stale);
                 Ok(SOON)
             }

@@ -28,7 +28,7 @@ pub fn main(args: &RunArgs) -> ExitCode {
     telemetry::start(&args.log_level, args.log_format);
     let runtime = match Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return Ending::Defect(format!("start threads: {error}")).report(),
+        Err(error) => return Ending::Defect(format!("start the async runtime: {error}")).report(),
     };
     let ended = runtime.block_on(run(args));
     // Calls that are under way may end anywhere.
@@ -60,10 +60,10 @@ async fn run(args: &RunArgs) -> Result<(), Ending> {
             led.map_err(|ended| Ending::Defect(ended.to_string()))
         }
         served = serve(listener, Health { metrics, is_ready }) => match served {
-            Ok(()) => Err(Ending::Defect("the port for probes and metrics was closed".to_owned())),
+            Ok(()) => Err(Ending::Defect("the server for probes and metrics stopped".to_owned())),
             Err(source) => Err(Ending::Address { addr, source }),
         },
-        error = cancel_on_signal(&stop) => Err(Ending::Defect(format!("listen to signals: {error}"))),
+        error = cancel_on_signal(&stop) => Err(Ending::Defect(format!("install signal handlers: {error}"))),
     }
 }
 

@@ -91,7 +91,7 @@ pub(crate) fn of_invalid(
     conditions::invalid(&mut next.conditions, message, generation, now);
     next.phase = Some(guard.clone());
     next.plan = PlanStatus {
-        next_step: "go on when the resource is valid".to_owned(),
+        next_step: "continue once the spec is valid".to_owned(),
         blocked_by: vec![BlockedBy { guard, reason: message.to_owned(), since }],
     };
     next.observed_generation = generation;

@@ -154,8 +154,7 @@ fn identity(cluster: &HoldfastCluster, faults: &mut Faults) -> Identity {
     let metadata = &cluster.metadata;
     let mut given = |field: &str, value: &Option<String>| {
         value.clone().unwrap_or_else(|| {
-            faults
-                .add(format!("metadata.{field}"), "it is missing: this resource was never on an API server");
+            faults.add(format!("metadata.{field}"), "missing; the resource was not read from an API server");
             String::new()
         })
     };
@@ -181,15 +180,16 @@ fn check_rules(cluster: &HoldfastCluster, faults: &mut Faults) {
 fn size(replicas: i32, faults: &mut Faults) -> ClusterSize {
     ClusterSize::new(replicas).unwrap_or_else(|| {
         let reason = match replicas {
-            0 => "a cluster has at least one node; `spec.hibernate` stops all nodes and keeps their data"
-                .to_owned(),
-            ..0 => "a cluster has 1, 3, 5 or 7 nodes".to_owned(),
+            0 => {
+                "must be at least 1; set `spec.hibernate` to stop all members and keep their data".to_owned()
+            }
+            ..0 => "must be 1, 3, 5 or 7".to_owned(),
             2 | 4 | 6 => {
                 let fewer = replicas - 1;
                 let more = replicas + 1;
-                format!("{replicas} nodes survive no more failures than {fewer}: take {fewer} or {more}")
+                format!("{replicas} members tolerate no more failures than {fewer}; use {fewer} or {more}")
             }
-            _ => "a cluster has 7 nodes at most: each write waits for more than half of them".to_owned(),
+            _ => "must be at most 7, because every write waits for a quorum".to_owned(),
         };
         faults.add("spec.replicas", reason);
         ClusterSize::ALL[0]
@@ -200,11 +200,11 @@ fn size(replicas: i32, faults: &mut Faults) -> ClusterSize {
 fn whole_image(own: &ImageSpec, inherited: &ImageSpec, faults: &mut Faults) -> Image {
     let image = over(own, inherited);
     let reference = image_reference(&image).unwrap_or_else(|| {
-        faults.add("spec.image.repository", "neither the resource nor the operator names one");
+        faults.add("spec.image.repository", "required, because the operator has no default repository");
         String::new()
     });
     if image.tag.is_none() && image.digest.is_none() {
-        faults.add("spec.image.tag", "neither the resource nor the operator names a tag or a digest");
+        faults.add("spec.image.tag", "a tag or digest is required, because the operator has no default");
     }
     Image {
         reference,
@@ -221,11 +221,15 @@ fn check_resources(resources: &ResourcesSpec, faults: &mut Faults) {
             if !is_resource(name) {
                 faults.add(
                     field(),
-                    "there is cpu, memory, ephemeral-storage, and what has a domain in its name",
+                    "unknown resource; use cpu, memory, ephemeral-storage, hugepages-<size> or a \
+                     domain-prefixed name",
                 );
             }
             if Amount::of(quantity).is_none_or(|amount| amount < Amount::ZERO) {
-                faults.add(field(), format!("{:?} is not an amount, such as 250m or 512Mi", quantity.0));
+                faults.add(
+                    field(),
+                    format!("{:?} is not a non-negative quantity, such as 250m or 512Mi", quantity.0),
+                );
             }
         }
     }
@@ -235,11 +239,14 @@ fn check_resources(resources: &ResourcesSpec, faults: &mut Faults) {
         if let Some(request) = requests.get(name)
             && Amount::of(request).is_some_and(|least| most < least)
         {
-            let reason = format!("the limit {} is below the request {}: change either", limit.0, request.0);
+            let reason = format!(
+                "the limit {} is below the request {}; raise the limit or lower the request",
+                limit.0, request.0
+            );
             faults.add(field(), reason);
         }
         if name == "memory" && most < MEMORY_MIN {
-            faults.add(field(), format!("{} is too little for a node: it needs 256Mi at least", limit.0));
+            faults.add(field(), format!("{} is too low; a member needs at least 256Mi", limit.0));
         }
     }
 }
@@ -254,14 +261,20 @@ fn is_resource(name: &str) -> bool {
 fn check_labels(field: &str, labels: &BTreeMap<String, String>, faults: &mut Faults) {
     check_keys(field, labels, faults);
     for (key, value) in labels.iter().filter(|(_, value)| !is_label(value)) {
-        let reason = format!("{value:?} is no value of a label: up to 63 letters, digits, '-', '_' and '.'");
+        let reason = format!(
+            "{value:?} is not a valid label value; use up to 63 letters, digits, '-', '_' and '.', starting \
+             and ending with a letter or digit"
+        );
         faults.add(format!("{field}.{key}"), reason);
     }
 }
 
 fn check_keys(field: &str, map: &BTreeMap<String, String>, faults: &mut Faults) {
     for key in map.keys().filter(|key| !is_key(key)) {
-        faults.add(field, format!("{key:?} is no name: it is like `team` or `example.com/team`"));
+        faults.add(
+            field,
+            format!("{key:?} is not a valid key; use a name such as `team` or `example.com/team`"),
+        );
     }
 }
 

@@ -19,12 +19,13 @@ pub(super) async fn grow(
     size: &Quantity,
 ) -> Result<Taken, ActError> {
     let (claims, name): (Api<PersistentVolumeClaim>, _) = (scene.api(), claim(scene, slot));
-    let claim = read(&claims, &name, uid, "read a volume claim").await?;
+    let claim = read(&claims, &name, uid, "read the PVC").await?;
     let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
-    match change(&claims, &claim, patch, "let a volume claim grow").await {
+    match change(&claims, &claim, patch, "expand the PVC").await {
         // A quota is against it, or a storage class that the operator may not read.
         Err(ActError::Kubernetes(error)) if error.is_forbidden() => {
-            let reason = format!("{error}; see to that, or set spec.storage.size back. All else goes on");
+            let reason =
+                format!("{error}; fix the cause or revert spec.storage.size (other steps are not blocked)");
             Ok(Taken::Held(Blocked { guard: Guard::VolumeExpansion, reason }))
         }
         changed => changed.map(|()| Taken::Done),
@@ -39,17 +40,17 @@ pub(super) async fn delete(
 ) -> Result<Taken, ActError> {
     let seen = scene.look.observed.slots.get(&slot).and_then(|seen| seen.claim.as_ref());
     let Some(seen) = seen.filter(|claim| claim.uid == uid) else {
-        return Err(ActError::Stale("the volume claim is gone by now"));
+        return Err(ActError::Stale("the PVC no longer exists"));
     };
     if seen.is_deleting {
         return Ok(Taken::UnderWay);
     }
     let (claims, name): (Api<PersistentVolumeClaim>, _) = (scene.api(), claim(scene, slot));
     if keeps_volume {
-        let claim = read(&claims, &name, uid, "read a volume claim").await?;
+        let claim = read(&claims, &name, uid, "read the PVC").await?;
         keep_volume(scene.kube, &claim).await?;
     }
-    delete_object(&claims, &name, uid, DeleteParams::default(), "delete a volume claim").await
+    delete_object(&claims, &name, uid, DeleteParams::default(), "delete the PVC").await
 }
 
 /// A volume outlives its claim only if it says so itself.
@@ -58,7 +59,8 @@ async fn keep_volume(kube: &kube::Client, claim: &PersistentVolumeClaim) -> Resu
     let volumes: Api<PersistentVolume> = Api::all(kube.clone());
     let patch = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
     let patched = volumes.patch(name, &changing(), &Patch::Merge(patch)).await;
-    patched.map_err(failed("keep a volume whose claim goes (spec.storage.onScaleIn)"))?;
+    patched
+        .map_err(failed("set the PersistentVolume's reclaim policy to Retain (spec.storage.onScaleIn)"))?;
     Ok(())
 }
 

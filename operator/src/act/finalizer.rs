@@ -25,7 +25,7 @@ pub(crate) async fn set_finalizer(
     let patch =
         json!({"metadata": {"resourceVersion": cluster.resource_version(), "finalizers": finalizers}});
     let patched = clusters.patch_metadata(&cluster.name_any(), &changing(), &Patch::Merge(patch)).await;
-    patched.map_err(failed("set the finalizer"))?;
+    patched.map_err(failed("update the finalizer"))?;
     Ok(true)
 }
 

@@ -29,7 +29,7 @@ pub(super) async fn add(scene: Scene<'_>, slot: Slot, node: NodeId, log_id: &str
     let answer = scene.look.observed.slots.get(&slot).and_then(|seen| seen.answer.as_ref());
     let Some(itself) = answer.map(|answer| &answer.cluster.this_node).filter(|itself| itself.id == node)
     else {
-        return Err(ActError::Stale("another node is in that pod by now"));
+        return Err(ActError::Stale("the pod now runs a different member"));
     };
     let request = AddMemberRequest {
         id: node,
@@ -40,12 +40,12 @@ pub(super) async fn add(scene: Scene<'_>, slot: Slot, node: NodeId, log_id: &str
         role: JoinRole::Voter,
         expected_membership_log_id: log_id.to_owned(),
     };
-    outcome("let a node join", leader(scene)?.add_member(&request).await)
+    outcome("add a learner", leader(scene)?.add_member(&request).await)
 }
 
 pub(super) async fn promote(scene: Scene<'_>, node: NodeId, log_id: &str) -> Result<Taken, ActError> {
     let request = PromoteRequest { expected_membership_log_id: log_id.to_owned() };
-    outcome("let a learner vote", leader(scene)?.promote_member(node, &request).await)
+    outcome("promote a learner", leader(scene)?.promote_member(node, &request).await)
 }
 
 pub(super) async fn remove(scene: Scene<'_>, node: NodeId, log_id: &str) -> Result<Taken, ActError> {
@@ -54,24 +54,25 @@ pub(super) async fn remove(scene: Scene<'_>, node: NodeId, log_id: &str) -> Resu
 
 pub(super) async fn transfer(scene: Scene<'_>, from: NodeId, to: NodeId) -> Result<Taken, ActError> {
     if scene.look.observed.led().map(|led| led.node_id) != Some(from) {
-        return Err(ActError::Stale("another node leads by now"));
+        return Err(ActError::Stale("the leader has changed"));
     }
     let request = TransferRequest { to: Some(to) };
-    outcome("hand the leadership over", leader(scene)?.transfer_leader(&request).await)
+    outcome("transfer leadership", leader(scene)?.transfer_leader(&request).await)
 }
 
 /// A client of the node that leads.
 fn leader(scene: Scene<'_>) -> Result<Client, ActError> {
     let observed = &scene.look.observed;
     let slot = observed.led().and_then(|led| observed.slot_of(led.node_id));
-    client(scene, slot.ok_or(ActError::Stale("no node leads by now"))?)
+    client(scene, slot.ok_or(ActError::Stale("the cluster no longer has a leader"))?)
 }
 
 /// A client of the node in a slot, for calls that change something.
 pub(super) fn client(scene: Scene<'_>, slot: Slot) -> Result<Client, ActError> {
     let pod = scene.look.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
-    let address =
-        pod.and_then(|pod| pod.ip.as_deref()).ok_or(ActError::Stale("the pod has no address by now"))?;
+    let address = pod
+        .and_then(|pod| pod.ip.as_deref())
+        .ok_or(ActError::Stale("the pod no longer has an IP address"))?;
     Ok(scene.look.members.client(address)?.with_attempt_timeout(PATIENCE).with_deadline(PATIENCE))
 }
 
@@ -86,7 +87,7 @@ pub(super) fn outcome<T>(
         return Ok(Taken::Held(Blocked { guard, reason: format!("{doing}: {error}") }));
     }
     if code.is_some_and(|code| CHANGED.contains(&code)) {
-        return Err(ActError::Stale("the membership is another one by now"));
+        return Err(ActError::Stale("the membership has changed"));
     }
     // What a proxy refuses, it refuses again, and no look will tell.
     let is_of_cluster = !matches!(error, ClientError::Protocol { .. });

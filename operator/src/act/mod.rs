@@ -74,7 +74,7 @@ pub(crate) enum ActError {
         source: Box<ClientError>,
     },
     /// A member cannot even be asked.
-    #[error("make a client of a member: {0}")]
+    #[error("create a client for a member: {0}")]
     Client(#[from] BuildError),
 }
 
@@ -147,7 +147,7 @@ pub(crate) async fn write_status(
     let clusters: Api<HoldfastCluster> =
         Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
     let next = HoldfastCluster { status: Some(status), ..cluster.clone() };
-    clusters.replace_status(&next.name_any(), &making(), &next).await.map_err(failed("write the status"))
+    clusters.replace_status(&next.name_any(), &making(), &next).await.map_err(failed("update the status"))
 }
 
 impl Scene<'_> {
@@ -196,7 +196,7 @@ where
     if object.uid().as_deref() == Some(uid) {
         Ok(object)
     } else {
-        Err(ActError::Stale("another object has that name by now"))
+        Err(ActError::Stale("the object was replaced by another of the same name"))
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn delete(
 ) -> Result<Taken, ActError> {
     let seen = scene.look.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
     let Some(pod) = seen.filter(|pod| pod.uid == uid) else {
-        return Err(ActError::Stale("the pod is gone by now"));
+        return Err(ActError::Stale("the pod no longer exists"));
     };
     if pod.is_deleting {
         return Ok(Taken::UnderWay);
@@ -30,7 +30,7 @@ pub(super) async fn delete(
         DeletionWay::Evict => evict(&pods, &name, uid).await,
         // A pod is never forced: without its kubelet's word it may still run.
         DeletionWay::Delete => {
-            delete_object(&pods, &name, uid, DeleteParams::default(), "delete a pod").await
+            delete_object(&pods, &name, uid, DeleteParams::default(), "delete the pod").await
         }
     }
 }
@@ -41,10 +41,10 @@ pub(super) async fn delete(
 async fn evict(pods: &Api<Pod>, name: &str, uid: &str) -> Result<Taken, ActError> {
     let eviction = json!({"metadata": {"name": name}, "deleteOptions": {"preconditions": {"uid": uid}}});
     let evicted = pods.create_subresource::<_, Status>("eviction", name, &making(), &eviction).await;
-    match evicted.map_err(failed("evict a pod")) {
+    match evicted.map_err(failed("evict the pod")) {
         Ok(_) => Ok(Taken::Done),
         Err(error) if error.is_too_many_requests() => {
-            let reason = format!("the disruption budget lets {name} not go yet ({error})");
+            let reason = format!("the PodDisruptionBudget does not allow evicting {name} yet ({error})");
             Ok(Taken::Held(Blocked { guard: Guard::QuorumMargin, reason }))
         }
         Err(error) => Err(error.into()),

@@ -16,7 +16,7 @@ pub(super) async fn create(scene: Scene<'_>, replicas: u32) -> Result<Taken, Act
     let lineage = scene.look.observed.status.cluster_id.as_deref();
     let set = build::stateful_set(scene.desired, replicas, lineage, scene.operator);
     let sets: Api<StatefulSet> = scene.api();
-    sets.create(&making(), &set).await.map_err(failed("make the StatefulSet"))?;
+    sets.create(&making(), &set).await.map_err(failed("create the StatefulSet"))?;
     Ok(Taken::Done)
 }
 
@@ -27,10 +27,10 @@ pub(super) async fn set_replicas(scene: Scene<'_>, uid: &str, from: u32, to: u32
         return Ok(Taken::Done);
     }
     if replicas != i64::from(from) {
-        return Err(ActError::Stale("the StatefulSet makes another number of pods by now"));
+        return Err(ActError::Stale("the StatefulSet's replica count has changed"));
     }
     let patch = json!({"spec": {"replicas": to}});
-    change(&sets, &set, patch, "let the StatefulSet make another number of pods").await?;
+    change(&sets, &set, patch, "scale the StatefulSet").await?;
     Ok(Taken::Done)
 }
 
@@ -40,7 +40,7 @@ pub(super) async fn update_template(
     spec_hash: &SpecHash,
 ) -> Result<Taken, ActError> {
     if *spec_hash != scene.desired.spec_hash {
-        return Err(ActError::Stale("another pod template is wanted by now"));
+        return Err(ActError::Stale("the desired pod template has changed"));
     }
     let (sets, set) = present(scene, uid).await?;
     let template = build::pod_template(&scene.desired.identity, &scene.desired.pods);
@@ -52,14 +52,14 @@ pub(super) async fn update_template(
     ]);
     let patch = serde_json::from_value(patch).expect("these are operations of a JSON patch");
     let patched = sets.patch(&set.name_any(), &changing(), &Patch::Json::<()>(patch)).await;
-    patched.map_err(failed("give the StatefulSet another pod template"))?;
+    patched.map_err(failed("update the StatefulSet's pod template"))?;
     Ok(Taken::Done)
 }
 
 pub(super) async fn orphan(scene: Scene<'_>, uid: &str) -> Result<Taken, ActError> {
     let name = names::stateful_set(&scene.desired.identity.name);
     let sets: Api<StatefulSet> = scene.api();
-    delete(&sets, &name, uid, DeleteParams::orphan(), "delete the StatefulSet and leave its pods").await
+    delete(&sets, &name, uid, DeleteParams::orphan(), "delete the StatefulSet and orphan its pods").await
 }
 
 pub(super) async fn present(

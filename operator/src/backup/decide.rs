@@ -123,7 +123,7 @@ pub(super) fn decide(stage: &Stage, job: Option<&JobFound>) -> Deed {
         (Stage::Running { .. }, Some(job)) => follow(job),
         (Stage::Running { is_overdue: false }, None) => Deed::MakeJob,
         (Stage::Running { is_overdue: true }, None) => {
-            let message = "its Job is gone and left no report: make another HoldfastBackup";
+            let message = "the backup Job is gone and left no result; create a new HoldfastBackup";
             Deed::Fail(Told::new("JobGone", message))
         }
         (Stage::Over, Some(job)) => Deed::DeleteJob { uid: job.uid.clone() },
@@ -134,16 +134,22 @@ pub(super) fn decide(stage: &Stage, job: Option<&JobFound>) -> Deed {
 fn begin(start: &Start) -> Deed {
     let wait = |reason, message: &str| Deed::Wait(Told::new(reason, message));
     match start.cluster {
-        ClusterSeen::Missing => wait("ClusterNotFound", "there is no such HoldfastCluster in this namespace"),
-        ClusterSeen::Hibernating => wait("ClusterHibernating", "the cluster hibernates: wake it up first"),
+        ClusterSeen::Missing => {
+            wait("ClusterNotFound", "the HoldfastCluster in spec.clusterRef does not exist in this namespace")
+        }
+        ClusterSeen::Hibernating => {
+            wait("ClusterHibernating", "the cluster is hibernated; unset its spec.hibernate first")
+        }
         ClusterSeen::There if !start.has_image => {
             wait("ImageUnknown", "the operator was started without HOLDFAST_IMAGE_REPOSITORY")
         }
         ClusterSeen::There if !start.has_claim => {
-            wait("ClaimNotFound", "there is no such PersistentVolumeClaim in this namespace")
+            wait("ClaimNotFound", "the PVC in spec.claimName does not exist in this namespace")
         }
         ClusterSeen::There => match &start.busy {
-            Some(other) => wait("ClaimBusy", &format!("{other} is being written to the same claim")),
+            Some(other) => {
+                wait("ClaimBusy", &format!("waiting for backup {other}, which is writing to the same PVC"))
+            }
             None => Deed::Begin,
         },
     }

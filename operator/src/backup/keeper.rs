@@ -76,8 +76,10 @@ impl Keeper {
             Deed::Begin => self.write(backup, standing::begun(backup, now)).await?,
             Deed::MakeJob => self.make_job(backup).await?,
             Deed::Complete(report) => {
-                let note =
-                    format!("{} has revision {}, {} bytes", report.file, report.revision, report.bytes);
+                let note = format!(
+                    "wrote backup {} at revision {}, {} bytes",
+                    report.file, report.revision, report.bytes
+                );
                 self.write(backup, standing::completed(backup, report, now)).await?;
                 self.tell(backup, EventType::Normal, "Completed", &note).await;
             }
@@ -117,7 +119,7 @@ impl Keeper {
             None => ClusterSeen::Missing,
         };
         let claims: Api<PersistentVolumeClaim> = self.beside(backup);
-        let claim = claims.get_opt(claim_name).await.map_err(failed("read the claim of a backup"))?;
+        let claim = claims.get_opt(claim_name).await.map_err(failed("read the backup PVC"))?;
         let backups: Api<Guarded> = self.beside(backup);
         let others =
             backups.list(&ListParams::default()).await.map_err(failed("list the HoldfastBackups"))?;
@@ -138,11 +140,11 @@ impl Keeper {
     async fn job(&self, backup: &HoldfastBackup) -> Result<Option<JobFound>, CallError> {
         let uid = backup.uid().unwrap_or_default();
         let jobs: Api<Job> = self.beside(backup);
-        let job = jobs.get_opt(&job::name(&uid)).await.map_err(failed("read the Job of a backup"))?;
+        let job = jobs.get_opt(&job::name(&uid)).await.map_err(failed("read the backup Job"))?;
         let Some(job) = job else { return Ok(None) };
         let pods: Api<Pod> = self.beside(backup);
         let own = ListParams::default().labels(&format!("{LABEL_BACKUP}={uid}"));
-        let pods = pods.list(&own).await.map_err(failed("list the pods of a backup"))?;
+        let pods = pods.list(&own).await.map_err(failed("list the pods of the backup Job"))?;
         Ok(Some(JobFound {
             uid: job.uid().unwrap_or_default(),
             is_deleting: job.metadata.deletion_timestamp.is_some(),
@@ -158,7 +160,7 @@ impl Keeper {
             // Another look was quicker.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             Err(error) => {
-                let error = failed("make the Job of a backup")(error);
+                let error = failed("create the backup Job")(error);
                 self.tell(backup, EventType::Warning, "JobRefused", &error.to_string()).await;
                 Err(error)
             }
@@ -173,7 +175,7 @@ impl Keeper {
         match jobs.delete(&name, &params).await {
             Ok(_) => Ok(()),
             Err(error) if is_not_found(&error) => Ok(()),
-            Err(error) => Err(failed("delete the Job of a backup")(error)),
+            Err(error) => Err(failed("delete the backup Job")(error)),
         }
     }
 
@@ -185,7 +187,7 @@ impl Keeper {
         let told = HoldfastBackup { status: Some(status), ..backup.clone() };
         let backups: Api<HoldfastBackup> = self.beside(backup);
         let written = backups.replace_status(&backup.name_any(), &making(), &told).await;
-        written.map(|_| ()).map_err(failed("write the status"))
+        written.map(|_| ()).map_err(failed("update the status"))
     }
 
     async fn tell(&self, backup: &HoldfastBackup, type_: EventType, reason: &str, note: &str) {

@@ -21,7 +21,7 @@ pub(super) fn waiting(backup: &HoldfastBackup, told: Told, now: Timestamp) -> Ho
 
 /// It begins.
 pub(super) fn begun(backup: &HoldfastBackup, now: Timestamp) -> HoldfastBackupStatus {
-    let message = "a Job writes it".to_owned();
+    let message = "a Job is writing the backup".to_owned();
     let said = Said { truth: Truth::False, reason: "Running", message };
     HoldfastBackupStatus { started: Some(Time(now)), ..at(backup, BackupPhase::Running, said, now) }
 }
@@ -29,7 +29,7 @@ pub(super) fn begun(backup: &HoldfastBackup, now: Timestamp) -> HoldfastBackupSt
 /// It is there.
 pub(super) fn completed(backup: &HoldfastBackup, report: Report, now: Timestamp) -> HoldfastBackupStatus {
     let Report { file, revision, bytes, cluster_id } = report;
-    let message = "it was written and read back".to_owned();
+    let message = "the backup was written and verified".to_owned();
     let said = Said { truth: Truth::True, reason: "Completed", message };
     HoldfastBackupStatus {
         file: Some(file),

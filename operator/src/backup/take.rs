@@ -31,14 +31,14 @@ const DRAFT: &str = "next-backup";
 /// What the last backup in a volume reported.
 const RECORD: &str = ".last-backup.json";
 
-/// Takes a backup of the cluster that HOLDFAST_ENDPOINT names into a folder, and reports it in the termination message
+/// Back up the cluster at HOLDFAST_ENDPOINT to a directory and report the result in the termination message
 #[derive(Debug, Parser)]
 #[command(name = "take-backup", bin_name = "holdfast-operator take-backup", no_binary_name = true)]
 struct TakeArgs {
-    /// Names the backup: one that is there already is not taken again
+    /// Backup id; if the directory's latest backup has this id, it is reported instead of taken again
     #[arg(long)]
     id: String,
-    /// Where it is written to
+    /// Directory to write the backup to
     #[arg(long, value_name = "PATH")]
     folder: PathBuf,
 }
@@ -94,9 +94,9 @@ fn take(args: &TakeArgs, back_up: impl FnOnce(&Path) -> anyhow::Result<Taken>) -
     let file = folder.join(&report.file);
     let record = Record { id: id.clone(), report };
     // On the disk before the file has its name: else a backup could be there that nobody can tell from another one.
-    write_record(&folder.join(RECORD), &record).context("write down what was taken")?;
-    fs::rename(&draft, &file).with_context(|| format!("name the backup {}", file.display()))?;
-    File::open(folder).and_then(|folder| folder.sync_all()).context("write the folder to the disk")?;
+    write_record(&folder.join(RECORD), &record).context("write the backup record")?;
+    fs::rename(&draft, &file).with_context(|| format!("rename the backup to {}", file.display()))?;
+    File::open(folder).and_then(|folder| folder.sync_all()).context("sync the backup directory")?;
     Ok(record.report)
 }
 
@@ -122,11 +122,11 @@ fn back_up(draft: &Path) -> anyhow::Result<Taken> {
     if !output.status.success() {
         let why = String::from_utf8_lossy(&output.stderr);
         match why.trim() {
-            "" => bail!("holdfast backup ended with {}", output.status),
+            "" => bail!("holdfast backup failed with {}", output.status),
             why => bail!("{}", why.strip_prefix("error: ").unwrap_or(why)),
         }
     }
-    serde_json::from_slice(&output.stdout).context("read what holdfast backup says")
+    serde_json::from_slice(&output.stdout).context("parse the output of holdfast backup")
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub(crate) async fn mark(kube: &kube::Client, look: &Look, cluster: &str, namesp
         let pod = look.pods.get(&slot)?;
         Some(async move {
             if let Err(error) = write(pods, pod, mark, now).await {
-                debug!(pod = pod.name_any(), %error, "a pod is not marked");
+                debug!(pod = pod.name_any(), %error, "failed to update the pod's role label or conditions");
             }
         })
     });
@@ -54,7 +54,7 @@ async fn write(pods: &Api<Pod>, pod: &Pod, mark: Mark, now: Timestamp) -> Result
     if !conditions.is_empty() {
         let patch = json!({"metadata": {"resourceVersion": version}, "status": {"conditions": conditions}});
         let patched = pods.patch_status(&name, &changing(), &Patch::Strategic(patch)).await;
-        patched.map_err(failed("write the conditions of the pod"))?;
+        patched.map_err(failed("update the pod's conditions"))?;
     }
     Ok(())
 }

@@ -32,8 +32,8 @@ pub(crate) enum ChildError {
     Kubernetes(#[from] CallError),
     /// An object of that name is there, and was not made for a cluster.
     #[error(
-        "{doing}: somebody else has one that is named {name}; give the HoldfastCluster another name, or \
-         delete that one"
+        "{doing}: an object named {name} already exists and does not belong to this cluster; delete it, or \
+         use another name for the HoldfastCluster"
     )]
     Foreign {
         /// What could not be done.
@@ -43,8 +43,8 @@ pub(crate) enum ChildError {
     },
     /// This Kubernetes has no such kind of object.
     #[error(
-        "spec.monitoring.serviceMonitor is set, and this Kubernetes has no ServiceMonitors; install the \
-         Prometheus operator, or unset it"
+        "spec.monitoring.serviceMonitor is set, but the ServiceMonitor CRD is not installed; install the \
+         Prometheus operator, or unset the field"
     )]
     NoServiceMonitors,
 }
@@ -71,8 +71,8 @@ pub(crate) async fn apply(
     let services: Api<Service> = Api::namespaced(kube.clone(), &desired.identity.namespace);
     let (nodes, clients) = (plain(&build::nodes_service(desired)), plain(&build::client_service(desired)));
     let (nodes, clients, budget, monitor) = tokio::join!(
-        put(&services, desired, &nodes, "apply the Service of the nodes"),
-        put(&services, desired, &clients, "apply the Service for clients"),
+        put(&services, desired, &nodes, "apply the headless Service"),
+        put(&services, desired, &clients, "apply the client Service"),
         budget(kube, abilities, desired, voters),
         service_monitor(kube, abilities, desired),
     );
@@ -121,7 +121,7 @@ async fn budget(
     };
     let mut budget = plain(&budget);
     budget["apiVersion"] = Value::String(kind.api_version.clone());
-    put(&objects(kube, kind, desired), desired, &budget, "apply the disruption budget").await
+    put(&objects(kube, kind, desired), desired, &budget, "apply the PodDisruptionBudget").await
 }
 
 async fn service_monitor(
@@ -156,14 +156,16 @@ async fn remove(
         Ok(None) => return Ok(()),
         // Who may not look has never made one.
         Err(error) if is_forbidden(&error) => return Ok(()),
-        Err(error) => return Err(failed("look for what is not wanted any longer")(error).into()),
+        Err(error) => {
+            return Err(failed("check for an obsolete PodDisruptionBudget or ServiceMonitor")(error).into());
+        }
     };
     if !found.owner_references().iter().any(|owner| owner.uid == desired.identity.uid) {
         return Ok(());
     }
     let itself = Preconditions { uid: found.uid(), resource_version: None };
     let deleted = objects.delete(name, &DeleteParams::background().preconditions(itself)).await;
-    match deleted.map_err(failed("delete what is not wanted any longer")) {
+    match deleted.map_err(failed("delete an obsolete PodDisruptionBudget or ServiceMonitor")) {
         Ok(_) => Ok(()),
         Err(error) if error.is_stale() => Ok(()),
         Err(error) => Err(error.into()),
@@ -184,7 +186,10 @@ pub(crate) fn may_make_keys(observed: &Observed) -> bool {
 pub(crate) async fn make_keys(kube: &kube::Client, desired: &Desired) -> Result<(), CallError> {
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &desired.identity.namespace);
     let random = [(); 3].map(|()| rand::random::<[u8; 32]>());
-    secrets.create(&making(), &build::keys(desired, random)).await.map_err(failed("make the keys"))?;
+    secrets
+        .create(&making(), &build::keys(desired, random))
+        .await
+        .map_err(failed("create the keys Secret"))?;
     Ok(())
 }
 
@@ -208,8 +213,11 @@ mod tests {
         let troubles = Box::pin(apply(&kube, &abilities, &desired, Some(3))).await;
         let troubles: Vec<String> = troubles.iter().map(ToString::to_string).collect();
         let [foreign, missing] = &troubles[..] else { panic!("{troubles:?}") };
-        assert!(foreign.starts_with("apply the Service for clients: somebody else has one"), "{foreign}");
-        assert!(missing.contains("has no ServiceMonitors"), "{missing}");
+        assert!(
+            foreign.starts_with("apply the client Service: an object named prod already exists"),
+            "{foreign}"
+        );
+        assert!(missing.contains("ServiceMonitor CRD is not installed"), "{missing}");
         assert_eq!(server.object("services/prod"), Some(theirs));
         assert_eq!(server.changes(), ["PATCH services/prod-nodes"]);
     }

@@ -220,11 +220,12 @@ impl Cause {
     /// The same in words.
     pub(super) const fn note(self) -> &'static str {
         match self {
-            Self::Created => "wrote the value: there was none",
-            Self::Updated => "wrote the value: the resource wants another one than before",
-            Self::Corrected => "wrote the value again: somebody else had changed it",
+            Self::Created => "created the key",
+            Self::Updated => "updated the key to the desired value",
+            Self::Corrected => "restored the desired value: the key was changed outside this resource",
             Self::TakenOver => {
-                "wrote the value over somebody else's: conflictPolicy says so, or this resource is older"
+                "overwrote an existing value: conflictPolicy is Overwrite, or a newer HoldfastConfig had \
+                 written it"
             }
         }
     }
@@ -253,9 +254,9 @@ impl Release {
         match self {
             Self::Retained | Self::Gone | Self::Duplicate | Self::ClusterGone => None,
             Self::OtherPast => Some(
-                "the key stays as it is: the cluster was restored or begun anew since the value was written",
+                "the key was not deleted: the cluster was restored or recreated after the value was written",
             ),
-            Self::Changed => Some("the key stays as it is: somebody else wrote what is there"),
+            Self::Changed => Some("the key was not deleted: its current value was written by another client"),
         }
     }
 }
@@ -304,21 +305,22 @@ pub(super) fn decide(case: &Case) -> Deed {
 /// The value that is wanted and the look at its key, where there are both.
 fn reachable(case: &Case) -> Result<(&Value, &Look), Hindrance> {
     if let Some(rival) = &case.rival {
-        let message = format!("{rival} is older and keeps the same key: delete one of the two");
+        let message = format!("the older HoldfastConfig {rival} manages the same key; delete one of the two");
         return Err(Hindrance::new(Reason::Duplicate, message));
     }
     let wanted = case.wanted.as_ref().map_err(Clone::clone)?;
     let (reason, message) = match &case.store {
         Store::Seen(look) => return Ok((wanted, look)),
-        Store::NoCluster => {
-            (Reason::ClusterNotFound, "there is no such HoldfastCluster in this namespace".to_owned())
-        }
+        Store::NoCluster => (
+            Reason::ClusterNotFound,
+            "the HoldfastCluster in spec.clusterRef does not exist in this namespace".to_owned(),
+        ),
         Store::ClusterDeleting => {
             (Reason::ClusterNotFound, "the HoldfastCluster is being deleted".to_owned())
         }
-        Store::Silent(why) => (Reason::ClusterUnavailable, format!("the cluster does not answer: {why}")),
+        Store::Silent(why) => (Reason::ClusterUnavailable, format!("the cluster is unavailable: {why}")),
         Store::NoNamespace => {
-            let message = "the cluster has no such namespace: make it with `holdfast namespace create`";
+            let message = "the Holdfast namespace does not exist; create it with `holdfast namespace create`";
             (Reason::NamespaceNotFound, message.to_owned())
         }
         Store::Refused(why) => (Reason::Refused, why.clone()),
@@ -335,7 +337,7 @@ fn keep(case: &Case, wanted: &Value, look: &Look) -> Deed {
     let drifted = |what: &str| match case.on_drift {
         DriftPolicy::Correct => write(Cause::Corrected),
         DriftPolicy::Report => {
-            let message = format!("{what}; driftPolicy: Correct writes the value again");
+            let message = format!("{what}; set driftPolicy to Correct to restore the desired value");
             Deed::Tell(Standing::Hindered(Hindrance::new(Reason::Drifted, message)))
         }
     };
@@ -344,8 +346,10 @@ fn keep(case: &Case, wanted: &Value, look: &Look) -> Deed {
     let Some(found) = &look.found else {
         return match &case.remembered {
             None => write(Cause::Created),
-            Some(_) if has_other_past => drifted("the cluster was restored or begun anew and lacks the key"),
-            Some(_) => drifted("somebody deleted the key"),
+            Some(_) if has_other_past => {
+                drifted("the cluster was restored or recreated and does not have the key")
+            }
+            Some(_) => drifted("the key was deleted by another client"),
         };
     };
     if found.value.bytes == wanted.bytes {
@@ -361,14 +365,14 @@ fn keep(case: &Case, wanted: &Value, look: &Look) -> Deed {
     match (Whose::of(found, case, look), case.on_conflict) {
         (Whose::Ours, _) => write(Cause::Updated),
         (Whose::Drifted, _) if has_other_past => {
-            drifted("the cluster was restored or begun anew and has another value")
+            drifted("the cluster was restored or recreated and has a different value")
         }
-        (Whose::Drifted, _) => drifted(&format!("{} wrote another value", author(found))),
+        (Whose::Drifted, _) => drifted(&format!("the value was changed by {}", author(found))),
         (Whose::Foreign, _) if is_of_younger => write(Cause::TakenOver),
         (Whose::Foreign, ConflictPolicy::Overwrite) => write(Cause::TakenOver),
         (Whose::Foreign, ConflictPolicy::Fail) => {
             let message = format!(
-                "the key was there before, and {} wrote it; conflictPolicy: Overwrite takes it over",
+                "the key already exists and was written by {}; set conflictPolicy to Overwrite to replace it",
                 author(found)
             );
             Deed::Tell(Standing::Hindered(Hindrance::new(Reason::Conflict, message)))
@@ -377,7 +381,7 @@ fn keep(case: &Case, wanted: &Value, look: &Look) -> Deed {
 }
 
 fn author(found: &Found) -> &str {
-    found.managed_by.as_deref().unwrap_or("somebody")
+    found.managed_by.as_deref().unwrap_or("another client")
 }
 
 /// What to do about a key whose resource is being deleted.
@@ -389,8 +393,10 @@ fn let_go(case: &Case) -> Deed {
         return Deed::Release(Release::Duplicate);
     }
     let wait = |reason, why: &str| {
-        let message =
-            format!("the value cannot be deleted: {why}; deletionPolicy: Retain leaves it where it is");
+        let message = format!(
+            "cannot delete the key: {why}; set deletionPolicy to Retain to delete the resource and keep the \
+             key"
+        );
         Deed::Tell(Standing::Hindered(Hindrance { reason, message }))
     };
     let look = match &case.store {

@@ -57,9 +57,9 @@ enum Deaf {
     Client(#[from] ServiceClientError),
     #[error(transparent)]
     Watch(#[from] WatchError),
-    #[error("nothing was heard for too long")]
+    #[error("the watch timed out: no event or progress notification received")]
     Silence,
-    #[error("nobody wants to know any more")]
+    #[error("the controller has stopped")]
     Alone,
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn hear(keeper: Arc<Keeper>, looks: mpsc::Sender<ObjectRef<Guar
         rounds.tick().await;
         while let Some(ended) = ears.try_join_next() {
             if let Err(error) = ended {
-                tracing::error!(%error, "an ear broke");
+                tracing::error!(%error, "config watch task failed");
             }
         }
         open.retain(|_, ear| !ear.is_finished());
@@ -87,7 +87,7 @@ pub(super) async fn hear(keeper: Arc<Keeper>, looks: mpsc::Sender<ObjectRef<Guar
 /// Hears until it cannot, and then asks for a look at everything that it may have missed.
 async fn ear(keeper: Arc<Keeper>, place: Place, looks: mpsc::Sender<ObjectRef<Guarded>>) {
     let Err(error) = listen(&keeper, &place, &looks).await else { return };
-    tracing::debug!(%error, ?place, "hears of no changes");
+    tracing::debug!(%error, ?place, "config watch failed; polling until it is restored");
     for name in keys(&keeper.objects, &place).values().flatten() {
         if looks.send(place.object(name)).await.is_err() {
             return;

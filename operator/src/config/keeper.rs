@@ -143,7 +143,7 @@ impl Keeper {
                 let deleted = link.client.delete_config(&target.namespace, &target.key, &options);
                 match deleted.await {
                     Ok(_) => {
-                        self.tell(&config, EventType::Normal, "Deleted", "deleted the value").await;
+                        self.tell(&config, EventType::Normal, "Deleted", "deleted the key").await;
                         Ok(Next::Look(config))
                     }
                     Err(error) => self.set_back(&config, Setback::of(&error)).await,
@@ -200,7 +200,7 @@ impl Keeper {
     /// Waits before a write. That may take minutes, in which the status must not say that all is well.
     async fn wait(&self, config: &HoldfastConfig, pause: Duration) -> Result<Next, CallError> {
         if UNSETTLED < pause && told(config) == Some(standing::SYNCED) {
-            let why = "the value is changed again and again, so it is written again ever more slowly";
+            let why = "another client keeps changing the value; restoring it with increasing backoff";
             let drifted = Standing::Hindered(Hindrance::new(Reason::Drifted, why));
             self.report(config, &drifted, None).await?;
         }
@@ -211,11 +211,11 @@ impl Keeper {
     async fn set_back(&self, config: &HoldfastConfig, setback: Setback) -> Result<Next, CallError> {
         let hindrance = match setback {
             Setback::Stale(why) => {
-                tracing::debug!(config = %config.name_any(), %why, "looks again after a write");
+                tracing::debug!(config = %config.name_any(), %why, "write not confirmed; reconciling again");
                 return Ok(unsettled());
             }
             Setback::Silent(why) => {
-                Hindrance::new(Reason::ClusterUnavailable, format!("the cluster does not answer: {why}"))
+                Hindrance::new(Reason::ClusterUnavailable, format!("the cluster is unavailable: {why}"))
             }
             // The next look says so.
             Setback::NoNamespace => return Ok(unsettled()),
@@ -243,7 +243,7 @@ impl Keeper {
         }
         let (objects, name) = (self.api(config), config.name_any());
         let told = HoldfastConfig { status: Some(status), ..config.clone() };
-        objects.replace_status(&name, &making(), &told).await.map_err(failed("write the status"))?;
+        objects.replace_status(&name, &making(), &told).await.map_err(failed("update the status"))?;
         Ok(rest)
     }
 
@@ -256,7 +256,7 @@ impl Keeper {
         let metadata = json!({ "resourceVersion": config.resource_version(), "finalizers": finalizers });
         let patch = Patch::Merge(json!({ "metadata": metadata }));
         let changed = self.api(config).patch(&config.name_any(), &changing(), &patch).await;
-        changed.map(Box::new).map_err(failed("change the finalizers"))
+        changed.map(Box::new).map_err(failed("update the finalizers"))
     }
 
     async fn tell(&self, config: &HoldfastConfig, type_: EventType, reason: &str, note: &str) {

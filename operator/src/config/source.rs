@@ -35,7 +35,7 @@ type Sought<T> = Result<Result<T, Hindrance>, CallError>;
 /// [`CallError`] when the API server does not answer. A value that is not there is a [`Hindrance`].
 pub(super) async fn wanted(kube: &kube::Client, config: &HoldfastConfig) -> Sought<Value> {
     if is_moved(config) {
-        let why = "the cluster, namespace and key cannot change: set them back, or make another resource";
+        let why = "clusterRef, namespace and key are immutable; revert them, or create a new HoldfastConfig";
         return Ok(Err(invalid(why)));
     }
     let spec = &config.spec;
@@ -46,13 +46,17 @@ pub(super) async fn wanted(kube: &kube::Client, config: &HoldfastConfig) -> Soug
             return Ok(Ok(value));
         }
         (None, Some(source)) => source,
-        (Some(_), Some(_)) | (None, None) => return Ok(Err(invalid("give either value or valueFrom"))),
+        (Some(_), Some(_)) | (None, None) => {
+            return Ok(Err(invalid("set exactly one of value and valueFrom")));
+        }
     };
     let namespace = config.namespace().unwrap_or_default();
     let found = match (&source.config_map_key_ref, &source.secret_key_ref) {
         (Some(at), None) => read(kube, &namespace, at, of_config_map).await?,
         (None, Some(at)) => read(kube, &namespace, at, of_secret).await?,
-        (Some(_), Some(_)) | (None, None) => Err(invalid("give either configMapKeyRef or secretKeyRef")),
+        (Some(_), Some(_)) | (None, None) => {
+            Err(invalid("set exactly one of configMapKeyRef and secretKeyRef"))
+        }
     };
     Ok(found.map(|bytes| Value { bytes, content_type: as_stored(&spec.content_type) }))
 }
@@ -87,9 +91,9 @@ where
             Some(bytes) => return Ok(Ok(bytes)),
             None => format!("{kind} {name} has no key {key}"),
         },
-        Ok(None) => format!("there is no {kind} {name} in this namespace"),
-        Err(error) if is_forbidden(&error) => format!("the operator may not read {kind} {name}"),
-        Err(error) => return Err(failed("read the source of a value")(error)),
+        Ok(None) => format!("{kind} {name} does not exist in this namespace"),
+        Err(error) if is_forbidden(&error) => format!("the operator has no permission to read {kind} {name}"),
+        Err(error) => return Err(failed("read the ConfigMap or Secret in valueFrom")(error)),
     };
     Ok(Err(Hindrance::new(Reason::SourceMissing, why)))
 }
@@ -149,7 +153,7 @@ fn may_watch<K: Resource<DynamicType = ()>, T>(touched: &Result<T, watcher::Erro
     let is_allowed = !is_forbidden(error);
     if !is_allowed {
         let kind = K::kind(&());
-        tracing::info!(%kind, "may not watch the sources of values: they are looked at once a minute");
+        tracing::info!(%kind, "no permission to watch valueFrom sources; polling them once a minute");
     }
     is_allowed
 }

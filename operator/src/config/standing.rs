@@ -67,7 +67,7 @@ pub(super) fn next(
             status.history_id = Some(history.clone());
             status.revision = revision;
             status.value_sha256 = sha256;
-            Said { truth: Truth::True, reason: SYNCED, message: "the store has this value".to_owned() }
+            Said { truth: Truth::True, reason: SYNCED, message: "the key has the desired value".to_owned() }
         }
         Standing::Hindered(hindrance) => Said {
             truth: hindrance.reason.truth(),
@@ -115,7 +115,8 @@ mod tests {
         config.status = Some(next(&config, &synced, Some("ab".to_owned()), at(1)));
         assert_eq!(remembered(&config), Some(version.clone()));
 
-        let drifted = Standing::Hindered(Hindrance::new(Reason::Drifted, "somebody deleted the key"));
+        let drifted =
+            Standing::Hindered(Hindrance::new(Reason::Drifted, "the key was deleted by another client"));
         let status = next(&config, &drifted, Some("ab".to_owned()), at(2));
         let told: Vec<_> = status.conditions.iter().map(|c| (&*c.type_, &*c.status, &*c.reason)).collect();
         assert_eq!(told, [("Synced", "False", "Drifted"), ("Ready", "False", "Drifted")]);

@@ -171,17 +171,17 @@ impl KubernetesSays {
 /// Why a pod does not take requests, as far as Kubernetes tells.
 fn trouble(pod: &PodSeen) -> String {
     if pod.is_pending {
-        return "it waits for a machine".to_owned();
+        return "pod is not scheduled yet".to_owned();
     }
     let end = pod.unsettled_end().map(|end| match end.message.trim() {
-        "" => format!("it ended with exit code {}", end.exit_code),
-        message => format!("it ended: {message}"),
+        "" => format!("container exited with code {}", end.exit_code),
+        message => format!("container exited: {message}"),
     });
     match (&pod.waiting_reason, end) {
         (Some(reason), Some(end)) => format!("{reason}, {end}"),
         (Some(reason), None) => reason.clone(),
-        (None, Some(end)) => format!("it was started again, {end}"),
-        (None, None) => "it is not ready".to_owned(),
+        (None, Some(end)) => format!("restarted after the {end}"),
+        (None, None) => "pod is not ready".to_owned(),
     }
 }
 
@@ -196,12 +196,12 @@ impl NodeSays {
 impl fmt::Display for RaftSays {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Hears => f.write_str("the leader hears it"),
-            Self::Lags(lag) => write!(f, "it lacks {lag} entries of the log"),
-            Self::Differs => f.write_str("its state is not that of the majority"),
-            Self::Silent => f.write_str("the leader does not hear it"),
-            Self::NoMember => f.write_str("it is no member"),
-            Self::NoLeader => f.write_str("nobody leads"),
+            Self::Hears => f.write_str("in contact with the leader"),
+            Self::Lags(lag) => write!(f, "{lag} log entries behind the leader"),
+            Self::Differs => f.write_str("its state hash differs from the quorum's"),
+            Self::Silent => f.write_str("unreachable from the leader"),
+            Self::NoMember => f.write_str("not a member"),
+            Self::NoLeader => f.write_str("the cluster has no leader"),
         }
     }
 }
@@ -209,21 +209,21 @@ impl fmt::Display for RaftSays {
 impl fmt::Display for GossipSays {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { dead_by, alive_by, of } = self;
-        write!(f, "of {of} other voters {alive_by} hear it and {dead_by} do not")
+        write!(f, "gossip: {alive_by} of {of} other voters report it alive, {dead_by} report it dead")
     }
 }
 
 impl fmt::Display for KubernetesSays {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ready => f.write_str("its pod is ready"),
+            Self::Ready => f.write_str("pod is ready"),
             Self::NotReady(reason) => f.write_str(reason),
-            Self::Ending => f.write_str("its pod is ending"),
-            Self::NoPod => f.write_str("it has no pod"),
+            Self::Ending => f.write_str("pod is terminating"),
+            Self::NoPod => f.write_str("pod does not exist"),
             Self::MachineSilent { machine, since } => {
-                write!(f, "its machine {machine} has not answered since {since:.0}")
+                write!(f, "Kubernetes node {machine} has been NotReady since {since:.0}")
             }
-            Self::MachineGone { machine } => write!(f, "its machine {machine} is gone"),
+            Self::MachineGone { machine } => write!(f, "Kubernetes node {machine} no longer exists"),
         }
     }
 }
@@ -231,13 +231,13 @@ impl fmt::Display for KubernetesSays {
 impl fmt::Display for NodeSays {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Does(Phase::Waiting) => "it waits to be told what to join",
-            Self::Does(Phase::Electing) => "it looks for a leader",
-            Self::Does(Phase::Synchronizing) => "it catches up",
-            Self::Does(Phase::Serving) => "it serves",
-            Self::Does(Phase::NoQuorum) => "it leads, but no quorum answers",
-            Self::Does(Phase::Removed) => "it was removed",
-            Self::Nothing => "it does not answer the operator",
+            Self::Does(Phase::Waiting) => "waiting to join a cluster",
+            Self::Does(Phase::Electing) => "waiting for a leader election",
+            Self::Does(Phase::Synchronizing) => "catching up",
+            Self::Does(Phase::Serving) => "serving",
+            Self::Does(Phase::NoQuorum) => "leader without a quorum",
+            Self::Does(Phase::Removed) => "removed from the cluster",
+            Self::Nothing => "not responding to the operator",
         })
     }
 }

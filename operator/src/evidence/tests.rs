@@ -79,7 +79,7 @@ fn last_words_say_nothing_of_data_with_which_the_node_was_ready_again() {
     pod.waiting_reason = None;
     pod.has_been_ready = true;
     let member = of(&world, &observed, 1);
-    assert_eq!((member.state, member.reason.as_str()), (MemberState::Down, "it is not ready"));
+    assert_eq!((member.state, member.reason.as_str()), (MemberState::Down, "pod is not ready"));
 }
 
 #[test]

@@ -38,7 +38,9 @@ pub(super) fn only_lost_data_is_deleted(step: &Step, situation: &Situation<'_>) 
     let lost_seconds = situation.now.duration_since(node.since).as_secs();
     let grace_seconds = i64::from(situation.desired.repair.grace_seconds);
     if lost_seconds < grace_seconds {
-        return not_lost(format!("it is out for {lost_seconds} s, and replaced after {grace_seconds} s"));
+        return not_lost(format!(
+            "down for {lost_seconds} s; the grace period before replacement is {grace_seconds} s"
+        ));
     }
     let is_unsure = |voter: &&MemberEvidence| {
         voter.node != node.node && !matches!(voter.state, MemberState::Alive | MemberState::DataLost)

@@ -11,11 +11,13 @@ use crate::observed::NodeAnswer;
 ///
 /// `host` is how the node's own advertised addresses begin.
 pub(super) async fn of(members: &Members, address: &str, pod: &str, host: &str) -> Option<NodeAnswer> {
-    let client = members.client(address).inspect_err(|error| debug!(pod, %error, "cannot ask a node"));
+    let client = members
+        .client(address)
+        .inspect_err(|error| debug!(pod, %error, "failed to create a client for a member"));
     let answer = answer(&client.ok()?, pod).await?;
     let (name, api) = (&answer.cluster.name, &answer.cluster.this_node.api);
     if name != pod || !api.starts_with(host) {
-        debug!(pod, address, name, api, "another node answers at the address of a pod");
+        debug!(pod, address, name, api, "a different member responded at the pod's address");
         return None;
     }
     Some(answer)
@@ -24,6 +26,6 @@ pub(super) async fn of(members: &Members, address: &str, pod: &str, host: &str) 
 /// What a node answers, if it does in time.
 pub(crate) async fn answer(client: &Client, pod: &str) -> Option<NodeAnswer> {
     let (cluster, gossip) = tokio::join!(Box::pin(client.cluster()), Box::pin(client.gossip()));
-    let cluster = cluster.inspect_err(|error| debug!(pod, %error, "a node does not answer")).ok()?;
+    let cluster = cluster.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?;
     Some(NodeAnswer { cluster: cluster.value, gossip: gossip.ok().map(|gossip| gossip.value) })
 }

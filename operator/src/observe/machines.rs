@@ -25,7 +25,10 @@ fn note(what: &'static str, error: &kube::Error) {
     static SAID: Once = Once::new();
     if is_forbidden(error) {
         SAID.call_once(|| {
-            info!("the operator may not read {what}: members on lost machines are reported and not replaced");
+            info!(
+                "no permission to read {what}; members on lost Kubernetes nodes are reported but not \
+                 replaced"
+            );
         });
     } else {
         debug!(error = account(error), "cannot read {what}");

@@ -67,8 +67,8 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<L
         },
         // By name and not by label: a StatefulSet takes any claim that has the right name, so no such claim may be
         // overlooked.
-        async { claims.list(&ListParams::default()).await.map_err(failed("list the volume claims")) },
-        async { secrets.get_opt(&names::keys_secret(&name)).await.map_err(failed("read the keys")) },
+        async { claims.list(&ListParams::default()).await.map_err(failed("list the PVCs")) },
+        async { secrets.get_opt(&names::keys_secret(&name)).await.map_err(failed("read the keys Secret")) },
         restoring_job(kube, cluster, &name, &namespace),
     )?;
     let in_slots = |pod: Pod| Some((Slot(names::slot_of_pod(&name, &pod.name_any())?), pod));
@@ -101,7 +101,7 @@ async fn restoring_job(
         return Ok(None);
     }
     let jobs: Api<Job> = Api::namespaced(kube.clone(), namespace);
-    let found = jobs.get_opt(&names::restore_job(name)).await.map_err(failed("read the restoring Job"))?;
+    let found = jobs.get_opt(&names::restore_job(name)).await.map_err(failed("read the restore Job"))?;
     Ok(found.filter(|job| job.labels().get(names::LABEL_CLUSTER).is_some_and(|cluster| cluster == name)))
 }
 

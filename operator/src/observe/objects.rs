@@ -157,7 +157,7 @@ pub(crate) fn job_state(job: &Job) -> JobState {
         JobState::Succeeded
     } else if let Some(failed) = holds("Failed") {
         let why = failed.message.clone().or_else(|| failed.reason.clone());
-        JobState::Failed(why.unwrap_or_else(|| "it gave up".to_owned()))
+        JobState::Failed(why.unwrap_or_else(|| "the Job failed without giving a reason".to_owned()))
     } else {
         JobState::Running
     }

@@ -24,7 +24,7 @@ pub(super) fn take_down(situation: &Situation<'_>) -> Option<Proposal> {
     let has_own_pods = set.is_none_or(is_own);
     if let Some((slot, pod)) = situation.pods().find(|(_, pod)| has_own_pods && !pod.is_deleting) {
         if pod.owner_uid.is_some() {
-            return Some(ending(situation, Activity::Deleting, "delete the claims"));
+            return Some(ending(situation, Activity::Deleting, "delete the PVCs"));
         }
         let (way, reason) = (DeletionWay::Delete, PodReason::Replaced);
         return step(Step::DeletePod { slot, pod_uid: pod.uid.clone(), way, reason });
@@ -51,7 +51,7 @@ pub(super) fn hibernate(situation: &Situation<'_>) -> Option<Proposal> {
             Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 0 }
         }
         None | Some(_) if situation.pods().next().is_some() => {
-            return Some(ending(situation, Activity::Hibernating, "leave the nodes stopped"));
+            return Some(ending(situation, Activity::Hibernating, "complete hibernation"));
         }
         None | Some(_) => {
             return Some(Proposal { activity: Activity::Idle, decision: Decision::Done });
@@ -62,9 +62,16 @@ pub(super) fn hibernate(situation: &Situation<'_>) -> Option<Proposal> {
 
 fn ending(situation: &Situation<'_>, activity: Activity, next: &str) -> Proposal {
     if let Some(machine) = situation.pods().find_map(|(_, pod)| Situation::silent_machine(pod)) {
-        let reason =
-            format!("a pod cannot end, because its machine does not answer; {}", bring_back(machine));
+        let reason = format!(
+            "a pod cannot terminate because its Kubernetes node is unreachable; {}",
+            bring_back(machine)
+        );
         return Proposal::hold(activity, next, Guard::MachineUnreachable, reason);
     }
-    Proposal::hold(activity, next, Guard::InFlight, "the pods are ending; that takes up to a minute each")
+    Proposal::hold(
+        activity,
+        next,
+        Guard::InFlight,
+        "the pods are terminating, which takes up to a minute each",
+    )
 }

@@ -18,7 +18,7 @@ use crate::plan::past::has_bootstrapped;
 use crate::plan::stateful_set::replicas_with_claims;
 use crate::plan::{Activity, Guard, PodReason, Proposal, Situation, Step};
 
-const BEGIN: &str = "begin the cluster";
+const BEGIN: &str = "bootstrap the cluster";
 
 /// Reached only while no cluster is known and there is no data of one.
 pub(super) fn begin(situation: &Situation<'_>) -> Option<Proposal> {
@@ -54,7 +54,7 @@ fn as_granted(situation: &Situation<'_>, grant: &Grant) -> Proposal {
     if let Some((other, _)) = situation.claims().find(|(other, _)| *other != slot) {
         let claim = names::claim(situation.cluster(), other.0);
         let reason =
-            format!("claim {claim} is there before the cluster; delete it if nobody needs what is in it");
+            format!("PVC {claim} already exists before bootstrap; delete it if its data is not needed");
         return Proposal::hold(activity, BEGIN, Guard::ForeignData, reason);
     }
     if let Some(proposal) = make_room(situation, slot) {
@@ -75,8 +75,8 @@ fn as_granted(situation: &Situation<'_>, grant: &Grant) -> Proposal {
     }
     if situation.desired.from_backup.is_some() {
         let reason = format!(
-            "the restored node came up without data; delete claim {} and leave the rest as it is: then the backup is \
-             restored once more",
+            "the restored member started without data; delete only PVC {}, and the operator restores the \
+             backup again",
             names::claim(situation.cluster(), slot.0)
         );
         return Proposal::hold(activity, BEGIN, Guard::RestoreFailed, reason);
@@ -89,7 +89,7 @@ fn as_granted(situation: &Situation<'_>, grant: &Grant) -> Proposal {
         );
     }
     if has_bootstrapped(&situation.observed.status) {
-        return all_lost(situation, "the node that was to begin the cluster has lost its data");
+        return all_lost(situation, "the member chosen to bootstrap the cluster has lost its data");
     }
     Proposal::step(activity, Step::BindGrant { claim_uid: claim.uid.clone(), node })
 }
@@ -115,8 +115,8 @@ fn make_room(situation: &Situation<'_>, slot: Slot) -> Option<Proposal> {
     }
     let is_going = claim.is_some() || situation.pod(slot).is_some();
     is_going.then(|| {
-        let reason = format!("claim {} is being deleted", names::claim(situation.cluster(), slot.0));
-        Proposal::hold(Activity::Restoring, "restore the backup once more", Guard::InFlight, reason)
+        let reason = format!("PVC {} is being deleted", names::claim(situation.cluster(), slot.0));
+        Proposal::hold(Activity::Restoring, "restore the backup again", Guard::InFlight, reason)
     })
 }
 
@@ -131,22 +131,22 @@ fn restore(situation: &Situation<'_>) -> Option<Proposal> {
     let (guard, reason) = match &restore.state {
         JobState::Running => {
             let reason = format!(
-                "job {job} restores {file} of claim {claim_name}; if that does not end, its pod says why"
+                "Job {job} is restoring {file} from PVC {claim_name}; if it does not finish, check its pod"
             );
             (Guard::InFlight, reason)
         }
         JobState::Failed(why) => {
             let reason = format!(
-                "job {job} could not restore {file} of claim {claim_name}: {why}. Its pod's log says more. Mend that and \
-                 delete the job: then it is tried again. To begin with another backup, delete HoldfastCluster {cluster} and \
-                 claim {}, and make the cluster again",
+                "Job {job} failed to restore {file} from PVC {claim_name}: {why}. Check its pod's log, fix \
+                 the cause and delete the Job to retry. To use a different backup, delete HoldfastCluster \
+                 {cluster} and PVC {}, then create the cluster again",
                 names::claim(cluster, situation.granted_slot().0)
             );
             (Guard::RestoreFailed, reason)
         }
         JobState::Succeeded => return None,
     };
-    Some(Proposal::hold(Activity::Restoring, "start the restored node", guard, reason))
+    Some(Proposal::hold(Activity::Restoring, "start the restored member", guard, reason))
 }
 
 /// `status` was lost in the middle of a restoration: its Job tells.
@@ -169,11 +169,13 @@ fn ask_all(situation: &Situation<'_>) -> Proposal {
     }
     match situation.claims().find(|(slot, _)| situation.answer(*slot).is_none()) {
         Some((slot, _)) => {
-            let reason =
-                format!("every node has to say first whose data it has; {}", situation.account(slot));
+            let reason = format!(
+                "every member must first report which cluster its data belongs to; {}",
+                situation.account(slot)
+            );
             Proposal::hold(Activity::Restarting, BEGIN, Guard::Unreachable, reason)
         }
-        None => all_lost(situation, "there are claims, and every one of them is empty"),
+        None => all_lost(situation, "PVCs exist, but all of them are empty"),
     }
 }
 
@@ -181,8 +183,8 @@ fn ask_all(situation: &Situation<'_>) -> Proposal {
 pub(super) fn all_lost(situation: &Situation<'_>, what: &str) -> Proposal {
     let cluster = situation.cluster();
     let reason = format!(
-        "{what}; if there is a backup, make another HoldfastCluster from it, and if nothing was of worth, \
-         delete {cluster} and its claims and make it again"
+        "{what}; create a new HoldfastCluster from a backup, or, if the data is not needed, delete \
+         {cluster} and its PVCs and create it again"
     );
     Proposal::hold(Activity::Idle, BEGIN, Guard::AllDataLost, reason)
 }

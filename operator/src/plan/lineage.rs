@@ -6,7 +6,7 @@ use holdfast_crds::names;
 use crate::observed::{Observed, SlotSeen};
 use crate::plan::{Activity, Guard, Proposal, Situation, Step};
 
-const LOOK: &str = "take the cluster up";
+const LOOK: &str = "adopt the existing cluster";
 
 /// Data of a cluster that `status` knows nothing of: it begins at this very moment, or `status` was lost, or the data is
 /// older than this resource.
@@ -22,8 +22,8 @@ pub(super) fn take_up(situation: &Situation<'_>) -> Option<Proposal> {
     let left: Vec<String> = left.map(|(slot, _)| names::claim(situation.cluster(), slot.0)).collect();
     if !situation.desired.storage.adopt_existing && !left.is_empty() {
         return hold(format!(
-            "an earlier HoldfastCluster of this name left claims behind: {}; set spec.storage.adoptExisting to take their \
-             data over, or delete them to begin anew",
+            "an earlier HoldfastCluster of this name left PVCs behind: {}; set spec.storage.adoptExisting \
+             to adopt their data, or delete them to start empty",
             left.join(", ")
         ));
     }
@@ -38,15 +38,16 @@ pub(super) fn take_up(situation: &Situation<'_>) -> Option<Proposal> {
                 && !situation.desired.storage.adopt_existing
             {
                 return hold(format!(
-                    "there is data of a cluster that this resource did not begin: {}. Set spec.storage.adoptExisting to \
-                     take it over, or delete the claims and their pods to begin anew",
+                    "data exists from a cluster that this resource did not bootstrap: {}. Set \
+                     spec.storage.adoptExisting to adopt it, or delete the PVCs and their pods to start \
+                     empty",
                     holders(situation).join("; ")
                 ));
             }
             Some(Proposal::step(Activity::Founding, Step::Latch { cluster_id: (*one).to_owned() }))
         }
         _ => hold(format!(
-            "there is data of several clusters: {}. Keep one, and delete the claims and pods of the others",
+            "data exists from several clusters: {}. Keep one, and delete the PVCs and pods of the others",
             holders(situation).join("; ")
         )),
     }
@@ -56,11 +57,14 @@ pub(super) fn take_up(situation: &Situation<'_>) -> Option<Proposal> {
 fn holders(situation: &Situation<'_>) -> Vec<String> {
     let set = situation.observed.stateful_set.as_ref().and_then(|set| set.cluster_id.as_deref());
     let name = names::stateful_set(situation.cluster());
-    let set =
-        set.map(|id| format!("StatefulSet {name} is marked with {id} (delete it if that is another one)"));
+    let set = set.map(|id| {
+        format!(
+            "StatefulSet {name} is annotated with cluster id {id} (delete it if that is the wrong cluster)"
+        )
+    });
     let claims = situation.slots().flat_map(|(slot, _)| {
         let claim = names::claim(situation.cluster(), slot.0);
-        situation.lineages_in(slot).into_iter().map(move |id| format!("claim {claim} has {id}"))
+        situation.lineages_in(slot).into_iter().map(move |id| format!("PVC {claim} belongs to cluster {id}"))
     });
     claims.chain(set).collect()
 }
@@ -78,9 +82,10 @@ pub(super) fn refuse_foreign(situation: &Situation<'_>) -> Option<Proposal> {
     let (slot, other) = foreign?;
     let claim = names::claim(situation.cluster(), slot.0);
     let reason = format!(
-        "claim {claim} has data of cluster {other}, not of {own}; delete it and its pod if nobody needs it"
+        "PVC {claim} has data of cluster {other}, expected {own}; delete it and its pod if the data is not \
+         needed"
     );
-    Some(Proposal::hold(Activity::Idle, "look after the cluster", Guard::ForeignData, reason))
+    Some(Proposal::hold(Activity::Idle, "reconcile the cluster", Guard::ForeignData, reason))
 }
 
 /// The id is written wherever there is data, before anything else is done with it.

@@ -16,10 +16,10 @@ pub(super) fn await_leader(situation: &Situation<'_>) -> Option<Proposal> {
     }
     // Also true if there is none.
     if situation.claims().all(|(slot, _)| situation.waiting(slot).is_some()) {
-        return Some(all_lost(situation, "the cluster had begun, and every claim is empty"));
+        return Some(all_lost(situation, "the cluster was bootstrapped earlier, but no PVC has its data"));
     }
     let (guard, reason) = without_leader(situation);
-    Some(Proposal::hold(Activity::Idle, "look after the cluster once it has a leader", guard, reason))
+    Some(Proposal::hold(Activity::Idle, "reconcile the cluster once it has a leader", guard, reason))
 }
 
 /// Why nobody leads, and what helps.
@@ -38,30 +38,31 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
             return (Guard::InFlight, "the voters are electing a leader".to_owned());
         }
         let reason = format!(
-            "{answering} of {count} voters answer the operator, and elect no leader: can they reach each other at port \
-             7701? Their logs say what keeps them from it"
+            "{answering} of {count} voters respond to the operator but have not elected a leader; check \
+             that they can reach each other on port 7701, and check their logs"
         );
         return (Guard::QuorumLost, reason);
     }
     let silent = each(&away, |voter| voter.sources.kubernetes.to_string());
     if away.iter().any(|voter| voter.sources.kubernetes == KubernetesSays::Ready) {
         let reason = format!(
-            "nodes are ready for Kubernetes and do not answer the operator; is there a NetworkPolicy? {silent}"
+            "pods are ready but do not respond to the operator; check whether a NetworkPolicy blocks it; \
+             {silent}"
         );
         return (Guard::Unreachable, reason);
     }
     if is_new {
-        return (Guard::CatchingUp, format!("the nodes are starting; {silent}"));
+        return (Guard::CatchingUp, format!("the members are starting; {silent}"));
     }
-    let answer = format!("{answering} of {count} voters answer, and {needed} have to");
+    let answer = format!("{answering} of {count} voters respond; quorum is {needed}");
     let reason = if count - lost.len() < needed {
         let lost = each(&lost, |voter| voter.reason.clone());
         format!(
-            "{answer}; too many have lost their data for that ever to be ({lost}). Make another HoldfastCluster that \
-             begins with a backup (spec.bootstrap.fromBackup)"
+            "{answer}; too many voters have lost their data to regain quorum ({lost}). Create a new \
+             HoldfastCluster from a backup (spec.bootstrap.fromBackup)"
         )
     } else {
-        format!("{answer}; bring back {} of these: {silent}", needed - answering)
+        format!("{answer}; recover at least {} of these members: {silent}", needed - answering)
     };
     (Guard::QuorumLost, reason)
 }
@@ -76,8 +77,9 @@ fn each(members: &[&MemberEvidence], tell: fn(&MemberEvidence) -> String) -> Str
 /// A change that a crash left half done is finished by the nodes.
 pub(super) fn await_change(situation: &Situation<'_>) -> Option<Proposal> {
     situation.led?.joint.as_ref()?;
-    let reason = "a membership change is half done; the nodes finish it by themselves";
-    Some(Proposal::hold(Activity::Idle, "go on when it is finished", Guard::InFlight, reason))
+    let reason =
+        "a membership change is in progress (joint consensus); the members complete it automatically";
+    Some(Proposal::hold(Activity::Idle, "continue after the membership change", Guard::InFlight, reason))
 }
 
 /// Members that never come back, and learners and dead voters that nobody wants.

@@ -108,7 +108,7 @@ pub(super) fn report(situation: &Situation<'_>) -> Option<Proposal> {
     });
     let left = situation.pods().filter(|(slot, _)| situation.replicas() <= slot.0).map(|(slot, pod)| {
         let name = names::pod(situation.cluster(), slot.0);
-        let reason = format!("pod {name} is not wanted any more and has not ended yet");
+        let reason = format!("pod {name} is no longer needed but has not terminated yet");
         match Situation::silent_machine(pod) {
             Some(machine) => blocked(Guard::MachineUnreachable, format!("{reason}; {}", bring_back(machine))),
             None => blocked(Guard::InFlight, reason),
@@ -118,14 +118,14 @@ pub(super) fn report(situation: &Situation<'_>) -> Option<Proposal> {
         let name = names::claim(situation.cluster(), slot.0);
         if let Some(finalizer) = claim.foreign_finalizers.first() {
             let reason = format!(
-                "claim {name} is being deleted and has the finalizer {finalizer}; whoever set it has to let it go"
+                "PVC {name} is being deleted but has the finalizer {finalizer}; its owner must remove it"
             );
             return blocked(Guard::ClaimTerminating, reason);
         }
         let Some(pod) = situation.pod(slot) else {
-            return blocked(Guard::InFlight, format!("claim {name} is being deleted"));
+            return blocked(Guard::InFlight, format!("PVC {name} is being deleted"));
         };
-        let reason = format!("claim {name} is being deleted once its pod has ended");
+        let reason = format!("PVC {name} will be deleted once its pod has terminated");
         if let Some(machine) = Situation::silent_machine(pod) {
             return blocked(Guard::MachineUnreachable, format!("{reason}; {}", bring_back(machine)));
         }
@@ -133,8 +133,8 @@ pub(super) fn report(situation: &Situation<'_>) -> Option<Proposal> {
             return blocked(Guard::InFlight, reason);
         }
         let reason = format!(
-            "claim {name} is being deleted, and the only data of the cluster goes when its pod ends; make \
-             a backup, or let three nodes vote: then another one takes its place"
+            "PVC {name} is being deleted, so the only copy of the cluster's data is lost when its pod \
+             stops; take a backup, or scale to three voters so that the member can be replaced"
         );
         blocked(Guard::ClaimTerminating, reason)
     });
@@ -142,14 +142,14 @@ pub(super) fn report(situation: &Situation<'_>) -> Option<Proposal> {
     let small = small.filter(|_| situation.observed.can_grow_volumes == Some(false)).map(|(slot, _)| {
         let name = names::claim(situation.cluster(), slot.0);
         let reason = format!(
-            "claim {name} is smaller than spec.storage.size, and its storage class does not let volumes grow; set \
-             allowVolumeExpansion there, or set the size back. All else goes on"
+            "PVC {name} is smaller than spec.storage.size, but its StorageClass does not allow expansion; \
+             set allowVolumeExpansion on the StorageClass, or revert the size (other steps are not blocked)"
         );
         blocked(Guard::VolumeExpansion, reason)
     });
     let reasons: Vec<Blocked> = ailments.chain(left).chain(claims).chain(small).collect();
     let is_starting = reasons.iter().any(|blocked| blocked.guard == Guard::VoterNotHealthy);
     let activity = if is_starting { Activity::Restarting } else { Activity::Idle };
-    let hold = Hold { next: "finish".to_owned(), reasons };
+    let hold = Hold { next: "finish reconciling".to_owned(), reasons };
     (!hold.reasons.is_empty()).then_some(Proposal { activity, decision: Decision::Hold(hold) })
 }

@@ -47,10 +47,10 @@ pub(super) fn replace_outdated(situation: &Situation<'_>) -> Option<Proposal> {
     if let Some((stalled, pod)) = situation.stalled() {
         let account = situation.account(stalled);
         let (guard, reason) = if situation.is_hopeless(pod) {
-            let advice = "a pod does not come up with the present template; mend the spec, or set it back";
+            let advice = "a pod fails to start with the current template; fix or revert the spec";
             (Guard::UpdateStalled, format!("{advice}. {account}"))
         } else {
-            (Guard::CatchingUp, format!("the last pod that was restarted has to come up first; {account}"))
+            (Guard::CatchingUp, format!("the previously restarted pod must become ready first; {account}"))
         };
         return Some(Proposal::hold(Activity::RollingUpdate, "restart the next pod", guard, reason));
     }

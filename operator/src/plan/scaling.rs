@@ -42,14 +42,14 @@ pub(super) fn grow(situation: &Situation<'_>) -> Option<Proposal> {
     }
     let is_hopeless = |slot: &Slot| situation.pod(*slot).is_some_and(|pod| situation.is_hopeless(pod));
     let (guard, advice) = if made.iter().any(is_hopeless) {
-        (Guard::UpdateStalled, "; mend what keeps it from that, or set the spec back. ")
+        (Guard::UpdateStalled, "; fix the pod that fails to start, or revert the spec. ")
     } else {
         (Guard::CatchingUp, "; ")
     };
     let accounts: Vec<String> = made.into_iter().map(|slot| situation.account(slot)).collect();
     let accounts = accounts.join("; ");
-    let reason = format!("every node that is to vote has to come up and catch up first{advice}{accounts}");
-    Some(Proposal::hold(joining(situation), "let the next node join", guard, reason))
+    let reason = format!("each new member must start and catch up first{advice}{accounts}");
+    Some(Proposal::hold(joining(situation), "add the next member", guard, reason))
 }
 
 /// Voters leave that are not wanted, the highest slot first.

@@ -230,14 +230,14 @@ impl<'a> Situation<'a> {
             return Some(member.sources.gossip.to_string());
         }
         let Some(pod) = member.slot.and_then(|slot| self.pod(slot)) else {
-            return Some("it has no pod".to_owned());
+            return Some("pod does not exist".to_owned());
         };
         if !pod.is_ready || pod.is_deleting || Self::is_unreachable(pod) {
             return Some(member.sources.kubernetes.to_string());
         }
         let ended = pod.last_end.as_ref().and_then(|end| end.at);
         let is_new = ended.is_some() && !self.is_older(ended, SETTLED_SECONDS);
-        is_new.then(|| "it was started a moment ago".to_owned())
+        is_new.then(|| "restarted a few seconds ago".to_owned())
     }
 
     /// What somebody can do about a member that does not get well by itself.
@@ -246,8 +246,8 @@ impl<'a> Situation<'a> {
             // The member itself answers nobody.
             let (leader, namespace) = (&self.led?.name, &self.desired.identity.namespace);
             return Some(format!(
-                "give it that of the leader: kubectl -n {namespace} exec {leader} -c {} -- holdfast cluster rebuild {} \
-                 --token-file {KEYS_PATH}/{}",
+                "rebuild it from the leader's state: kubectl -n {namespace} exec {leader} -c {} -- holdfast \
+                 cluster rebuild {} --token-file {KEYS_PATH}/{}",
                 names::CONTAINER,
                 member.name,
                 names::SECRET_ADMIN_TOKEN,
@@ -260,8 +260,8 @@ impl<'a> Situation<'a> {
         let is_hidden = self.claim(slot).is_some_and(|claim| claim.volume == VolumeState::Unknown);
         is_hidden.then(|| {
             format!(
-                "the operator may not look at its volume: if the disk is lost, delete claim {} and pod {}, and another \
-                 node takes its place",
+                "the operator cannot inspect its volume; if the disk is lost, delete PVC {} and pod {} to \
+                 replace the member",
                 names::claim(self.cluster(), slot.0),
                 member.name,
             )
@@ -319,7 +319,7 @@ impl<'a> Situation<'a> {
     pub(crate) fn account(&self, slot: Slot) -> String {
         match self.in_slot(slot) {
             Some(node) => self.with_remedy(node, &node.reason),
-            None => format!("{}: it has no pod yet", names::pod(self.cluster(), slot.0)),
+            None => format!("{}: pod does not exist yet", names::pod(self.cluster(), slot.0)),
         }
     }
 
@@ -342,6 +342,7 @@ impl<'a> Situation<'a> {
 /// What helps against a machine that does not answer.
 pub(crate) fn bring_back(machine: &str) -> String {
     format!(
-        "bring machine {machine} back; if it never returns, delete its Node object, and the operator goes on without it"
+        "recover Kubernetes node {machine}; if it is permanently lost, delete its Node object so that the \
+         operator can continue without it"
     )
 }

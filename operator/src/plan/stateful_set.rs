@@ -14,13 +14,13 @@ pub(super) fn await_earlier(situation: &Situation<'_>) -> Option<Proposal> {
     let name = names::stateful_set(situation.cluster());
     if set.is_deleting {
         let reason =
-            format!("StatefulSet {name} is being deleted; its successor is made as soon as it is gone");
+            format!("StatefulSet {name} is being deleted; it is recreated when the deletion completes");
         return Some(Proposal::hold(Activity::Restarting, next, Guard::EarlierResource, reason));
     }
     let Some(maker) = &set.cluster_uid else {
         let reason = format!(
-            "there is a StatefulSet {name} that no HoldfastCluster made; give this resource another name, or \
-             delete that StatefulSet if nobody needs it"
+            "StatefulSet {name} exists but was not created by a HoldfastCluster; use another name for this \
+             resource, or delete the StatefulSet if it is not needed"
         );
         return Some(Proposal::hold(Activity::Idle, next, Guard::ForeignData, reason));
     };
@@ -33,8 +33,9 @@ pub(super) fn await_earlier(situation: &Situation<'_>) -> Option<Proposal> {
         return Some(Proposal::step(Activity::Restarting, step));
     }
     let reason = format!(
-        "StatefulSet {name} was made by an earlier HoldfastCluster of this name; wait until Kubernetes has \
-         deleted it, or delete the StatefulSet yourself, or set spec.storage.adoptExisting to take it over with its data"
+        "StatefulSet {name} was created by an earlier HoldfastCluster of this name; wait for Kubernetes to \
+         delete it, delete the StatefulSet manually, or set spec.storage.adoptExisting to adopt it and its \
+         data"
     );
     Some(Proposal::hold(Activity::Idle, next, Guard::EarlierResource, reason))
 }
@@ -45,11 +46,11 @@ pub(super) fn await_keys(situation: &Situation<'_>) -> Option<Proposal> {
         return None;
     }
     let reason = format!(
-        "Secret {} is gone while nodes run with its keys; restore it, or set spec.hibernate until all pods \
-         have ended: the nodes then get new keys",
+        "Secret {} is missing or incomplete while members still use its keys; restore it, or set \
+         spec.hibernate until all pods have terminated so that new keys are generated",
         names::keys_secret(situation.cluster())
     );
-    Some(Proposal::hold(Activity::Idle, "look after the cluster", Guard::KeysMissing, reason))
+    Some(Proposal::hold(Activity::Idle, "reconcile the cluster", Guard::KeysMissing, reason))
 }
 
 /// No pod restarts by another template, so it is written at once: a pod that fails with the present one never stands in its
@@ -84,7 +85,7 @@ pub(super) fn create(situation: &Situation<'_>) -> Option<Proposal> {
     if let Some((slot, _)) = situation.pods().find(|(_, pod)| pod.owner_uid.is_some() && !pod.is_deleting) {
         let pod = names::pod(situation.cluster(), slot.0);
         let reason = format!(
-            "pod {pod} still belongs to a StatefulSet that is gone; Kubernetes frees or deletes it soon"
+            "pod {pod} is still owned by a deleted StatefulSet; Kubernetes will orphan or delete it shortly"
         );
         return Some(Proposal::hold(Activity::Restarting, "create the StatefulSet", Guard::InFlight, reason));
     }

@@ -153,31 +153,33 @@ impl Step {
     pub fn in_words(&self, cluster: &str, observed: &Observed) -> String {
         let about = self.about(cluster, observed);
         match self {
-            Self::Grant => format!("grant a node of {about} the right to begin it"),
-            Self::Restore => format!("restore the backup by {about}"),
-            Self::DeleteRestoreJob { .. } => format!("delete {about}, which is done"),
+            Self::Grant => format!("authorize the bootstrap of {about}"),
+            Self::Restore => format!("restore the backup with {about}"),
+            Self::DeleteRestoreJob { .. } => format!("clean up {about}"),
             Self::CreateStatefulSet { replicas } => format!("create {about} with {replicas} pods"),
             Self::BindGrant { node, .. } => {
-                format!("name {} as the one that begins {about}", about_node(observed, *node))
+                format!("select {} to bootstrap {about}", about_node(observed, *node))
             }
-            Self::Bootstrap { .. } => format!("begin the cluster with {about}"),
-            Self::Latch { cluster_id } => format!("mark the objects of {about} with its id {cluster_id}"),
+            Self::Bootstrap { .. } => format!("bootstrap the cluster on {about}"),
+            Self::Latch { cluster_id } => {
+                format!("record the id {cluster_id} of {about} in its status, StatefulSet and PVCs")
+            }
             Self::SetReplicas { from, to, .. } => format!("scale {about} from {from} to {to} pods"),
             Self::UpdateTemplate { .. } => format!("update the pod template of {about}"),
-            Self::OrphanStatefulSet { .. } => format!("delete {about} without its pods, to make it again"),
-            Self::GrowClaim { size, .. } => format!("grow {about} to {}", size.0),
+            Self::OrphanStatefulSet { .. } => format!("delete {about} and orphan its pods, to recreate it"),
+            Self::GrowClaim { size, .. } => format!("expand {about} to {}", size.0),
             Self::AddMember { .. } => format!("add {about} as a learner"),
-            Self::Promote { .. } => format!("let {about} vote"),
+            Self::Promote { .. } => format!("promote {about} to voter"),
             Self::RemoveMember { .. } => format!("remove {about} from the cluster"),
-            Self::TransferLeader { .. } => format!("hand the leadership to {about}"),
+            Self::TransferLeader { .. } => format!("transfer leadership to {about}"),
             Self::DeletePod { reason, .. } => match reason {
-                PodReason::Outdated => format!("restart {about}, whose template is outdated"),
-                PodReason::Stuck => format!("restart {about}, which does not come up"),
-                PodReason::Replaced => format!("delete {about}, whose node is replaced"),
-                PodReason::ClaimMissing => format!("delete {about}, whose claim is gone"),
+                PodReason::Outdated => format!("restart {about} to apply the current template"),
+                PodReason::Stuck => format!("restart {about}, which is unresponsive"),
+                PodReason::Replaced => format!("delete {about} to replace its member"),
+                PodReason::ClaimMissing => format!("delete {about}, whose PVC is missing or being deleted"),
             },
-            Self::DeleteClaim { .. } => format!("delete {about}, whose node never comes back"),
-            Self::Release => format!("let {about} go"),
+            Self::DeleteClaim { .. } => format!("delete {about}, whose data is lost or no longer needed"),
+            Self::Release => format!("remove the finalizer from {about}"),
         }
     }
 
@@ -258,10 +260,10 @@ impl Step {
 
 /// How a step about a node names it: people know pods, and ids only where nobody knows a name.
 fn about_node(observed: &Observed, node: NodeId) -> String {
-    observed.name_of(node).map_or_else(|| format!("node {node}"), str::to_owned)
+    observed.name_of(node).map_or_else(|| format!("member {node}"), str::to_owned)
 }
 
 /// How a step about a claim names it.
 fn about_claim(cluster: &str, slot: Slot) -> String {
-    format!("claim {}", names::claim(cluster, slot.0))
+    format!("PVC {}", names::claim(cluster, slot.0))
 }

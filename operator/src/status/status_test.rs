@@ -155,7 +155,7 @@ fn a_lost_quorum_names_the_newest_data_and_how_to_save_it() {
     let status = status(&observed, &held(Guard::QuorumLost, Activity::Idle), 20);
     assert_eq!(said(&status, "Available"), ("False", "QuorumLost"));
     let message = &condition(&status, "Available").message;
-    assert!(message.contains("prod-2 has the newest data"), "{message}");
+    assert!(message.contains("prod-2 has the newest reachable data"), "{message}");
     assert!(message.contains("kubectl -n apps exec prod-2"), "{message}");
     assert_eq!((status.phase.as_deref(), status.leader), (Some("QuorumLost"), None));
     assert_eq!(status.membership.map(|membership| membership.voters.len()), Some(3), "it is remembered");
@@ -208,9 +208,9 @@ fn a_step_names_members_by_their_pods() {
         let plan = plan(Decision::Step(hand_over(to)), Activity::RollingUpdate);
         status(observed, &plan, 10)
     };
-    assert_eq!(next(&observed, node(1)).plan.next_step, "hand the leadership to prod-1");
+    assert_eq!(next(&observed, node(1)).plan.next_step, "transfer leadership to prod-1");
     let unknown = next(&observed, NodeId(99)).plan.next_step;
-    assert_eq!(unknown, "hand the leadership to node 0000000000000063");
+    assert_eq!(unknown, "transfer leadership to member 0000000000000063");
 
     observed.status = next(&observed, node(1));
     begin(&mut observed.status, &hand_over(node(1)), NAME, "RollingUpdate", at(10));

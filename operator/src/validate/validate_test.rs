@@ -47,37 +47,38 @@ fn each_fault_is_named_with_what_would_be_right() {
     for (spec, told) in [
         (
             json!({"replicas": 0}),
-            "spec.replicas: a cluster has at least one node; `spec.hibernate` stops all nodes and keeps their data",
+            "spec.replicas: must be at least 1; set `spec.hibernate` to stop all members and keep their data",
         ),
-        (json!({"replicas": -3}), "spec.replicas: a cluster has 1, 3, 5 or 7 nodes"),
-        (json!({"replicas": 4}), "spec.replicas: 4 nodes survive no more failures than 3: take 3 or 5"),
-        (
-            json!({"replicas": 9}),
-            "spec.replicas: a cluster has 7 nodes at most: each write waits for more than half of them",
-        ),
+        (json!({"replicas": -3}), "spec.replicas: must be 1, 3, 5 or 7"),
+        (json!({"replicas": 4}), "spec.replicas: 4 members tolerate no more failures than 3; use 3 or 5"),
+        (json!({"replicas": 9}), "spec.replicas: must be at most 7, because every write waits for a quorum"),
         (
             json!({"resources": {"requests": {"memory": "2Gi"}}}),
-            "spec.resources.limits.memory: the limit 1Gi is below the request 2Gi: change either",
+            "spec.resources.limits.memory: the limit 1Gi is below the request 2Gi; raise the limit or lower \
+             the request",
         ),
         (
             json!({"resources": {"requests": {}, "limits": {"memory": "255Mi"}}}),
-            "spec.resources.limits.memory: 255Mi is too little for a node: it needs 256Mi at least",
+            "spec.resources.limits.memory: 255Mi is too low; a member needs at least 256Mi",
         ),
         (
             json!({"resources": {"requests": {"cpu": "-1"}}}),
-            "spec.resources.requests.cpu: \"-1\" is not an amount, such as 250m or 512Mi",
+            "spec.resources.requests.cpu: \"-1\" is not a non-negative quantity, such as 250m or 512Mi",
         ),
         (
             json!({"resources": {"requests": {"mem": "1Gi"}}}),
-            "spec.resources.requests.mem: there is cpu, memory, ephemeral-storage, and what has a domain in its name",
+            "spec.resources.requests.mem: unknown resource; use cpu, memory, ephemeral-storage, \
+             hugepages-<size> or a domain-prefixed name",
         ),
         (
             json!({"podTemplate": {"labels": {"team": "a b"}}}),
-            "spec.podTemplate.labels.team: \"a b\" is no value of a label: up to 63 letters, digits, '-', '_' and '.'",
+            "spec.podTemplate.labels.team: \"a b\" is not a valid label value; use up to 63 letters, \
+             digits, '-', '_' and '.', starting and ending with a letter or digit",
         ),
         (
             json!({"scheduling": {"nodeSelector": {"a/b/c": "x"}}}),
-            "spec.scheduling.nodeSelector: \"a/b/c\" is no name: it is like `team` or `example.com/team`",
+            "spec.scheduling.nodeSelector: \"a/b/c\" is not a valid key; use a name such as `team` or \
+             `example.com/team`",
         ),
         // The rest are rules of the definition, which have tests of their own.
         (json!({"storage": {"size": "1Mi"}}), "spec.storage.size: a node needs a volume of at least 1Gi"),

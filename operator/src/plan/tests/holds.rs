@@ -51,7 +51,7 @@ fn a_machine_that_never_returns_is_to_be_forgotten() {
     says(
         &world,
         &world.observe(),
-        "bring machine machine-2 back; if it never returns, delete its Node object",
+        "recover Kubernetes node machine-2; if it is permanently lost, delete its Node object",
     );
 }
 
@@ -62,7 +62,7 @@ fn a_disk_that_the_operator_may_not_look_at_is_for_somebody_else_to_judge() {
     let mut observed = world.observe();
     observed.slots.get_mut(&Slot(2)).and_then(|seen| seen.claim.as_mut()).unwrap().volume =
         VolumeState::Unknown;
-    says(&world, &observed, "if the disk is lost, delete claim data-prod-2 and pod prod-2");
+    says(&world, &observed, "if the disk is lost, delete PVC data-prod-2 and pod prod-2");
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_majority_that_lost_its_data_calls_for_a_backup() {
     world.elect();
     world.remember_members();
     world.now += SignedDuration::from_secs(1_000);
-    says(&world, &world.observe(), "begins with a backup (spec.bootstrap.fromBackup)");
+    says(&world, &world.observe(), "new HoldfastCluster from a backup (spec.bootstrap.fromBackup)");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn voters_that_elect_nobody_may_not_reach_each_other() {
     for member in &mut observed.status.members {
         member.state = MemberState::Suspect;
     }
-    says(&world, &observed, "can they reach each other at port 7701?");
+    says(&world, &observed, "check that they can reach each other on port 7701");
 }
 
 #[test]
@@ -101,7 +101,11 @@ fn each_claim_is_named_with_the_cluster_whose_data_it_has() {
     observed.status = HoldfastClusterStatus::default();
     observed.slots.get_mut(&Slot(1)).and_then(|seen| seen.claim.as_mut()).unwrap().cluster_id =
         Some("another".to_owned());
-    says(&world, &observed, &format!("claim data-prod-0 has {own}; claim data-prod-1 has another"));
+    says(
+        &world,
+        &observed,
+        &format!("PVC data-prod-0 belongs to cluster {own}; PVC data-prod-1 belongs to cluster another"),
+    );
 }
 
 #[test]
@@ -115,11 +119,11 @@ fn only_an_earlier_cluster_gives_up_its_stateful_set() {
         observed.clone()
     };
     let (earlier, strange) = (made_by(Some("hfc-0"), Some("locks/holdfast")), made_by(None, None));
-    says(&world, &earlier, "or delete the StatefulSet yourself");
+    says(&world, &earlier, "delete the StatefulSet manually");
     world.desired.storage.adopt_existing = true;
     let adopted = plan(&world.desired, &earlier, world.now).decision;
     assert!(matches!(adopted, Decision::Step(Step::OrphanStatefulSet { .. })), "{adopted:?}");
-    says(&world, &strange, "give this resource another name");
+    says(&world, &strange, "use another name for this resource");
 }
 
 #[test]
@@ -139,7 +143,7 @@ fn nobody_is_called_while_the_pod_of_lost_data_ends() {
     world.damage_disk(2);
     world.claims.get_mut(&2).unwrap().is_deleting = true;
     world.pods.get_mut(&2).unwrap().is_deleting = true;
-    says(&world, &world.observe(), "claim data-prod-2 is being deleted once its pod has ended");
+    says(&world, &world.observe(), "PVC data-prod-2 will be deleted once its pod has terminated");
 }
 
 #[test]

@@ -180,8 +180,8 @@ fn surplus_nodes_are_removed_before_any_of_their_pods_ends() {
             "RemoveMember prod-4",
             "RemoveMember prod-3",
             "SetReplicas statefulset prod",
-            "DeleteClaim claim data-prod-3",
-            "DeleteClaim claim data-prod-4",
+            "DeleteClaim PVC data-prod-3",
+            "DeleteClaim PVC data-prod-4",
         ],
     );
     world.resize(1);
@@ -191,8 +191,8 @@ fn surplus_nodes_are_removed_before_any_of_their_pods_ends() {
             "RemoveMember prod-2",
             "RemoveMember prod-1",
             "SetReplicas statefulset prod",
-            "DeleteClaim claim data-prod-1",
-            "DeleteClaim claim data-prod-2",
+            "DeleteClaim PVC data-prod-1",
+            "DeleteClaim PVC data-prod-2",
         ],
     );
 }
@@ -208,7 +208,7 @@ fn a_size_that_is_changed_back_takes_effect_in_the_middle() {
     leads_to(
         &mut world,
         &[
-            "DeleteClaim claim data-prod-4",
+            "DeleteClaim PVC data-prod-4",
             "DeletePod pod prod-4",
             "AddMember pod prod-4",
             "Latch cluster prod",
@@ -233,7 +233,7 @@ fn damaged_data_is_deleted_after_a_grace_period() {
     leads_to(
         &mut world,
         &[
-            "DeleteClaim claim data-prod-2",
+            "DeleteClaim PVC data-prod-2",
             "DeletePod pod prod-2",
             "RemoveMember prod-2",
             "AddMember pod prod-2",
@@ -257,7 +257,7 @@ fn claims_that_went_with_surplus_nodes_are_no_replacements() {
         world.settle();
     }
     world.damage_disk(2);
-    assert_eq!(world.settle()[0], "DeleteClaim claim data-prod-2");
+    assert_eq!(world.settle()[0], "DeleteClaim PVC data-prod-2");
 }
 
 #[test]
@@ -294,8 +294,8 @@ fn a_lost_member_is_replaced_before_surplus_ones_leave() {
             "RemoveMember prod-4",
             "RemoveMember prod-3",
             "SetReplicas statefulset prod",
-            "DeleteClaim claim data-prod-3",
-            "DeleteClaim claim data-prod-4",
+            "DeleteClaim PVC data-prod-3",
+            "DeleteClaim PVC data-prod-4",
         ],
     );
 }
@@ -310,11 +310,11 @@ fn a_surplus_member_that_is_down_leaves_first() {
         "RemoveMember prod-3",
         "RemoveMember prod-4",
         "SetReplicas statefulset prod",
-        "DeleteClaim claim data-prod-4",
+        "DeleteClaim PVC data-prod-4",
     ];
     assert_eq!(world.steps, steps);
     world.machines[3] = None;
-    leads_to(&mut world, &["DeleteClaim claim data-prod-3"]);
+    leads_to(&mut world, &["DeleteClaim PVC data-prod-3"]);
 }
 
 #[test]
@@ -445,9 +445,9 @@ fn volumes_grow_while_all_nodes_run() {
     leads_to(
         &mut world,
         &[
-            "GrowClaim claim data-prod-0",
-            "GrowClaim claim data-prod-1",
-            "GrowClaim claim data-prod-2",
+            "GrowClaim PVC data-prod-0",
+            "GrowClaim PVC data-prod-1",
+            "GrowClaim PVC data-prod-2",
             "OrphanStatefulSet statefulset prod",
             "CreateStatefulSet statefulset prod",
         ],
@@ -502,9 +502,9 @@ fn a_deleted_resource_takes_its_data_along_if_that_is_wanted() {
             Deletion::Delete,
             vec![
                 "SetReplicas statefulset prod",
-                "DeleteClaim claim data-prod-0",
-                "DeleteClaim claim data-prod-1",
-                "DeleteClaim claim data-prod-2",
+                "DeleteClaim PVC data-prod-0",
+                "DeleteClaim PVC data-prod-1",
+                "DeleteClaim PVC data-prod-2",
                 "Release cluster prod",
             ],
         ),
