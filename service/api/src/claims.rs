@@ -1,5 +1,5 @@
-//! Claims: `/v1/namespaces/{ns}/locks/{name}/claims`. A claim is one attempt to hold one lock, or, as a candidate, to lead
-//! one election.
+//! Claims: `/v1/namespaces/{ns}/locks/{name}/claims`. A claim is one request to acquire a lock. In an
+//! election, a claim is called a candidate.
 
 use std::{fmt, str::FromStr};
 
@@ -7,21 +7,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::locks::HolderView;
 
-/// What a claim is made on. Locks and elections have separate name spaces.
+/// The kind of resource that a claim is for: a lock or an election. A lock and an election with the same name
+/// are unrelated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum ContestKind {
-    /// A lock, which claims hold.
+    /// A lock, held by claims.
     #[default]
     Lock,
-    /// An election, which candidates lead: a lock that one holds at a time.
+    /// An election: an exclusive lock whose claims are called candidates and whose holder is the leader.
     Election,
 }
 
 impl ContestKind {
-    /// Both kinds.
+    /// All kinds.
     pub const ALL: [Self; 2] = [Self::Lock, Self::Election];
 
-    /// The kind as guards name it.
+    /// Returns the name of the kind, as used in the `Holdfast-Guard` header.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -37,19 +38,19 @@ impl fmt::Display for ContestKind {
     }
 }
 
-/// The name of a lock or of an election. In JSON it is a member of what it belongs to, `lock` or `election`.
+/// The name of a lock or an election. In JSON, it is a `lock` or an `election` field of the enclosing object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ContestName {
-    /// Of a lock.
+    /// Lock name.
     Lock(String),
-    /// Of an election.
+    /// Election name.
     Election(String),
 }
 
 impl ContestName {
-    /// A name of this kind.
+    /// Creates a name of the given kind.
     #[must_use]
     pub fn new(kind: ContestKind, name: impl Into<String>) -> Self {
         match kind {
@@ -58,7 +59,7 @@ impl ContestName {
         }
     }
 
-    /// What it is the name of.
+    /// Returns whether this names a lock or an election.
     #[must_use]
     pub const fn kind(&self) -> ContestKind {
         match self {
@@ -67,7 +68,7 @@ impl ContestName {
         }
     }
 
-    /// The name itself.
+    /// Returns the name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match self {
@@ -76,22 +77,22 @@ impl ContestName {
     }
 }
 
-/// How a claim shares its lock.
+/// Lock mode: `exclusive` (one holder), `shared` (any number of shared holders) or `permits` (a semaphore).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ClaimMode {
-    /// One holder.
+    /// Only one claim holds the lock at a time.
     #[default]
     Exclusive,
-    /// Any number of shared holders, no exclusive one.
+    /// Any number of shared claims can hold the lock together, while no exclusive claim holds it.
     Shared,
-    /// A semaphore.
+    /// The lock is a semaphore, and the claim holds some of its permits.
     Permits,
 }
 
 impl ClaimMode {
-    /// The mode as it is written on the wire.
+    /// Returns the mode as it appears in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -108,36 +109,36 @@ impl fmt::Display for ClaimMode {
     }
 }
 
-/// Body that makes a claim, or replays it under the same id.
+/// Request to create a claim, or to retry one with the same id.
 ///
-/// Exactly one of `session` and `ttl_ms` is given: the claim belongs to that session, or to one that the service makes
-/// for it and that ends with it.
+/// Set exactly one of `session` and `ttl_ms`. With `session`, the claim belongs to that session. With
+/// `ttl_ms`, the server creates a session for the claim, and that session ends when the claim ends.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ClaimRequest {
-    /// The session that is to own the claim.
+    /// Existing session that will own the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
-    /// The life time of the session made for this claim, in milliseconds.
+    /// TTL of the session to create for this claim, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// How it shares the lock; exclusive when absent.
+    /// Lock mode. Defaults to `exclusive`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<ClaimMode>,
-    /// Mode `permits`: how many permits it takes; 1 when absent.
+    /// Number of permits to acquire (mode `permits` only). Defaults to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permits: Option<u32>,
-    /// Mode `permits`: how many permits the lock has in all.
+    /// Semaphore size: the total number of permits (mode `permits` only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<u32>,
-    /// How long the request waits for the grant, in milliseconds; 0 only tries.
+    /// Maximum time to wait for the grant, in milliseconds. With 0, the request tries once and does not wait.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub wait_ms: u64,
-    /// Stay in the queue when the wait is over (202) instead of leaving it (408).
+    /// If true, the claim stays queued when `wait_ms` elapses (202). If false, it leaves the queue (408).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_waiting: bool,
-    /// What people see beside the claim.
+    /// Display label of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }
@@ -148,23 +149,23 @@ const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// A claim as it is now.
+/// The current state of a claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub enum ClaimView {
-    /// It holds the lock.
+    /// The claim holds the lock.
     Held(HeldClaim),
-    /// It waits in the queue.
+    /// The claim is waiting in the queue.
     Queued(QueuedClaim),
-    /// Its owner ended it.
+    /// The claim was ended by its owner.
     Released(EndedClaim),
-    /// It ended without its owner asking for it.
+    /// The claim ended without a request from its owner.
     Lost(EndedClaim),
 }
 
 impl ClaimView {
-    /// An ended claim: released when its owner asked for the end, lost otherwise.
+    /// Wraps an ended claim as `Released` if its owner ended it, and as `Lost` otherwise.
     #[must_use]
     pub const fn ended(ended: EndedClaim) -> Self {
         if ended.reason.is_voluntary() { Self::Released(ended) } else { Self::Lost(ended) }
@@ -175,77 +176,78 @@ impl ClaimView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct HeldClaim {
-    /// Its id.
+    /// Claim id.
     pub claim: String,
-    /// The session that owns it.
+    /// Session that owns the claim.
     pub session: String,
-    /// The token of this grant: larger than that of every earlier grant in the store. Send it with every side effect.
+    /// Fencing token of this grant. It is larger than the token of every earlier grant in the store. Send it
+    /// with every operation on the resource that the lock protects.
     pub fencing_token: u64,
-    /// The store's revision that this view reflects.
+    /// Store revision that this response reflects.
     pub revision: u64,
-    /// What is left of the session, in milliseconds; only the leader knows it.
+    /// Remaining TTL of the session, in milliseconds. Reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_ms: Option<u64>,
-    /// What people see beside the claim.
+    /// Display label of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }
 
-/// A claim that waits.
+/// A claim that is waiting for its lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct QueuedClaim {
-    /// Its id.
+    /// Claim id.
     pub claim: String,
-    /// The session that owns it.
+    /// Session that owns the claim.
     pub session: String,
-    /// Its place in the queue; 1 is granted next.
+    /// Position in the queue. Position 1 is granted next.
     pub position: u64,
-    /// Who holds the lock.
+    /// Current holders of the lock.
     pub holders: Vec<HolderView>,
-    /// What people see beside the claim.
+    /// Display label of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }
 
-/// A claim that has ended. Its id is never used again.
+/// A claim that has ended. Its id cannot be reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct EndedClaim {
-    /// Its id.
+    /// Claim id.
     pub claim: String,
-    /// How it ended.
+    /// Reason why the claim ended.
     pub reason: EndReason,
-    /// The token that it had, if it was ever granted.
+    /// Fencing token that the claim held. Absent if it was never granted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,
 }
 
-/// How a claim ended.
+/// The reason why a claim ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum EndReason {
-    /// Its owner released it.
+    /// The owner released the lock or ended the session.
     Released,
-    /// Its session expired or was ended.
+    /// The session expired, or was ended by a restore from backup.
     Expired,
-    /// Nobody waited for it any longer.
+    /// The claim was still queued when the wait for it ended.
     TimedOut,
-    /// Its owner took it out of the queue.
+    /// The owner removed the claim from the queue.
     LeftQueue,
-    /// It was deleted before the service had ever seen it.
+    /// The claim was deleted before the server had received the request that creates it.
     DeletedUnseen,
-    /// An administrator released it.
+    /// An administrator force-released the lock.
     Forced,
 }
 
 impl EndReason {
-    /// Every reason.
+    /// All reasons.
     pub const ALL: [Self; 6] =
         [Self::Released, Self::Expired, Self::TimedOut, Self::LeftQueue, Self::DeletedUnseen, Self::Forced];
 
-    /// The reason as it is written on the wire.
+    /// Returns the reason as it appears in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -258,7 +260,7 @@ impl EndReason {
         }
     }
 
-    /// Whether the owner asked for this end.
+    /// Returns whether the owner ended the claim.
     #[must_use]
     pub const fn is_voluntary(self) -> bool {
         match self {
@@ -274,9 +276,9 @@ impl fmt::Display for EndReason {
     }
 }
 
-/// The text names no reason.
+/// Error returned when a string is not a valid [`EndReason`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("unknown reason {0:?} for the end of a claim")]
+#[error("unknown claim end reason {0:?}")]
 pub struct UnknownEndReason(pub String);
 
 impl FromStr for EndReason {

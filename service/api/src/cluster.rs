@@ -1,10 +1,10 @@
-//! The cluster: `/v1/cluster`.
+//! Cluster status and membership: `/v1/cluster`.
 
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// A node's id: 63 random bits, kept on its disk, written as 16 hex digits.
+/// A node id: 63 random bits, stored on the node's disk and written as 16 hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeId(pub u64);
@@ -15,9 +15,9 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// The text is not a node id.
+/// Error returned when a string is not a valid [`NodeId`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a node id is 16 lower-case hex digits, not {0:?}")]
+#[error("invalid node id {0:?}: expected 16 lower-case hex digits")]
 pub struct InvalidNodeId(pub String);
 
 impl FromStr for NodeId {
@@ -46,306 +46,316 @@ impl From<NodeId> for String {
     }
 }
 
-/// The cluster as the answering node sees it.
+/// Cluster status, as seen by the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ClusterView {
-    /// The cluster's id; null while the node belongs to none.
+    /// Cluster id. Null until the node has bootstrapped or joined a cluster.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub cluster_id: Option<String>,
-    /// The node that answers.
+    /// Id of the responding node.
     pub node_id: NodeId,
-    /// Its name, a label for people.
+    /// Human-readable name of the responding node.
     pub name: String,
-    /// The leader that it knows of.
+    /// Id of the current leader. Null if this node knows of none.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub leader: Option<NodeId>,
-    /// The Raft term that it is in.
+    /// Current Raft term of the node.
     pub term: u64,
-    /// What it is doing.
+    /// Current phase of the node.
     pub phase: Phase,
-    /// The store's revision that it has applied.
+    /// Last store revision that the node has applied.
     pub revision: u64,
-    /// The Raft log index that it has applied.
+    /// Last Raft log index that the node has applied.
     pub applied_index: u64,
-    /// Names the membership in force, `<term>-<node id>-<index>`; null while the node belongs to no cluster.
+    /// Id of the current membership, as `<term>-<node id>-<index>`. Null until the node has bootstrapped or
+    /// joined a cluster.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub membership_log_id: Option<String>,
-    /// Everybody in that membership.
+    /// All members of the current membership.
     pub members: Vec<MemberView>,
-    /// The answering node's own addresses, known also while it belongs to no cluster.
+    /// Addresses of the responding node. Available even before it belongs to a cluster.
     #[serde(rename = "self")]
     pub this_node: NodeView,
-    /// Who may do what.
+    /// Access policy of the cluster.
     pub policy: AccessPolicy,
-    /// The answering node's disk.
+    /// Disk status of the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskView>,
-    /// Both voter sets while a membership change is half done, else null.
+    /// Both voter sets while a membership change is in joint consensus. Null otherwise.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub joint: Option<[Vec<NodeId>; 2]>,
-    /// Ids that were removed and are refused for ever.
+    /// Ids of removed members. These ids can never rejoin.
     pub removed: Vec<NodeId>,
-    /// Milliseconds since a quorum last acknowledged this node as leader; null on other nodes.
+    /// Milliseconds since a quorum last acknowledged this node as leader. Null if this node is not the
+    /// leader.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub quorum_ack_ms: Option<u64>,
-    /// The snapshot that is being received, else null.
+    /// Progress of the snapshot that this node is receiving. Null if there is none.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub snapshot_progress: Option<SnapshotProgress>,
-    /// The software's version.
+    /// Holdfast version of the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }
 
-/// What a node is doing.
+/// The lifecycle phase of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
-    /// Its disk is empty and it waits to be told what to join.
+    /// The node has no data and is waiting to be bootstrapped or added to a cluster.
     Waiting,
-    /// No leader is known.
+    /// The node knows of no leader.
     Electing,
-    /// The leader has not applied its first entry, this node lags behind it, or its state is wrong.
+    /// The node is a new leader that has not yet applied its first entry, is lagging behind the leader, or
+    /// has failed the consistency check.
     Synchronizing,
-    /// It takes requests.
+    /// The node is serving requests.
     Serving,
-    /// It leads, but no quorum answers.
+    /// The node is the leader but cannot reach a quorum.
     NoQuorum,
-    /// It was removed from the cluster and never comes back.
+    /// The node was removed from the cluster and cannot rejoin.
     Removed,
 }
 
-/// One member.
+/// A cluster member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct MemberView {
-    /// Its id.
+    /// Node id.
     pub id: NodeId,
-    /// Its name, a label for people.
+    /// Human-readable node name.
     pub name: String,
-    /// Whether it votes.
+    /// Role of the member.
     pub role: MemberRole,
-    /// Where it takes client requests, `host:port`.
+    /// Client API address, as `host:port`.
     pub api: String,
-    /// Where it speaks Raft, `host:port`.
+    /// Raft peer address, as `host:port`.
     pub peer: String,
-    /// Where it gossips, `host:port`.
+    /// Gossip address, as `host:port`.
     pub gossip: String,
-    /// The log index that it is known to have; only the leader knows it.
+    /// Highest Raft log index known to be replicated to the member. Reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched_index: Option<u64>,
-    /// How many log entries it is behind the leader; only the leader knows it.
+    /// Number of log entries by which the member lags behind the leader. Reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
-    /// How it does; only the leader knows it.
+    /// Health of the member. Reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// Milliseconds since it last acknowledged the leader; only the leader knows it.
+    /// Milliseconds since the member last acknowledged the leader. Reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_ack_ms: Option<u64>,
-    /// The version of its software, as it told the leader.
+    /// Holdfast version of the member, as reported to the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Whether its state is the one that a majority of the voters has, as far as the answering node could compare them.
+    /// Whether the member's state hash matches that of a quorum of the voters. Absent if the responding node
+    /// could not compare them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_hash_ok: Option<bool>,
 }
 
-/// Whether a member votes.
+/// The role of a member: voter, learner or observer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum MemberRole {
-    /// It votes and counts for the quorum.
+    /// Votes and counts toward the quorum.
     Voter,
-    /// It copies the log, to become a voter.
+    /// Replicates the log without voting, until it is promoted to voter.
     Learner,
-    /// It copies the log, serves reads and watches, and never votes.
+    /// Replicates the log and serves reads and watches, but never votes.
     Observer,
 }
 
-/// How a member does, as the leader sees it.
+/// The health of a member, as seen by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
-    /// It acknowledges and is close behind.
+    /// The member is responding and up to date, or nearly so.
     Ok,
-    /// It acknowledges, but is far behind.
+    /// The member is responding but is far behind the leader.
     Lagging,
-    /// It does not acknowledge.
+    /// The member is not responding.
     Unreachable,
-    /// A majority agrees on another state than its own, so it is out of service until it is rebuilt.
+    /// The member's state hash differs from that of a quorum. It is out of service until it is rebuilt.
     StateDiffers,
 }
 
-/// A node's own addresses, each `host:port`.
+/// The identity and addresses of a node. Each address is `host:port`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct NodeView {
-    /// Its id.
+    /// Node id.
     pub id: NodeId,
-    /// Its name.
+    /// Human-readable node name.
     pub name: String,
-    /// Where it takes client requests.
+    /// Client API address.
     pub api: String,
-    /// Where it speaks Raft.
+    /// Raft peer address.
     pub peer: String,
-    /// Where it gossips.
+    /// Gossip address.
     pub gossip: String,
-    /// Where it answers probes and metrics.
+    /// Address for health probes and metrics.
     pub ops: String,
 }
 
-/// Who may do what.
+/// The access policy of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum AccessPolicy {
-    /// Everybody may read and write everything and take any lock: for trusted networks only. What changes the cluster may
-    /// take an admin token all the same.
+    /// Any client can read and write all data and acquire any lock. For trusted networks only. Cluster
+    /// administration may still require an admin token.
     Open,
 }
 
-/// The disk of a node's data directory.
+/// Status of the disk that holds a node's data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct DiskView {
-    /// What it has room for.
+    /// Free-space level, which determines the writes that the node accepts.
     pub room: DiskRoom,
-    /// Bytes that anybody may take.
+    /// Free space in bytes that is available to any process.
     pub free_bytes: u64,
-    /// Bytes that the node keeps back for what must go on when the disk is full.
+    /// Size of the disk reserve in bytes. The node sets this space aside so that essential operations
+    /// continue when the disk is full.
     pub reserve_bytes: u64,
 }
 
-/// What a disk has room for.
+/// The free-space level of a node's disk. `ample`: all writes are accepted. `reserve`: writes that add data
+/// are rejected. `spent`: the node accepts no more log entries from the leader. `exhausted`: the node exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum DiskRoom {
-    /// Everything.
+    /// There is enough free space for all writes.
     Ample,
-    /// Releases, deletes, expiry and the like. Writes that add data are refused.
+    /// The node is using its disk reserve. Releases, deletes, expiry and similar operations continue, but
+    /// writes that add data are rejected.
     Reserve,
-    /// Hardly anything: the node takes no more of the log from a leader.
+    /// The reserve is almost used up. The node accepts no more log entries from the leader.
     Spent,
-    /// Nothing: the node ends.
+    /// No space is left. The node exits.
     Exhausted,
 }
 
-/// How far a snapshot has been received.
+/// Progress of an incoming snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct SnapshotProgress {
-    /// Bytes received.
+    /// Bytes received so far.
     pub bytes_done: u64,
-    /// Bytes in all.
+    /// Total size of the snapshot in bytes.
     pub bytes_total: u64,
 }
 
-/// Body that makes a waiting node form a cluster of one.
+/// Request to bootstrap a single-member cluster on a waiting node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BootstrapRequest {
-    /// The id of the node that is meant, read from that node before.
+    /// Id of the node to bootstrap. Read it from that node's `GET /v1/cluster` first.
     pub node_id: NodeId,
-    /// The id that the cluster is to have; the node chooses one when absent.
+    /// Id for the new cluster. If absent, the node generates one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
 }
 
-/// The cluster that was formed.
+/// The newly bootstrapped cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct BootstrapView {
-    /// Its id.
+    /// Cluster id.
     pub cluster_id: String,
-    /// Its only member.
+    /// Id of the only member.
     pub node_id: NodeId,
-    /// Names the membership in force.
+    /// Id of the current membership. Pass it as `expected_membership_log_id` in the next membership change.
     pub membership_log_id: String,
 }
 
-/// Body that adds a waiting node.
+/// Request to add a waiting node to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AddMemberRequest {
-    /// The id of the node that is meant, read from that node before.
+    /// Id of the node to add. Read it from that node's `GET /v1/cluster` first.
     pub id: NodeId,
-    /// Its name.
+    /// Human-readable node name.
     pub name: String,
-    /// Where it takes client requests, `host:port`.
+    /// Client API address, as `host:port`.
     pub api: String,
-    /// Where it speaks Raft, `host:port`.
+    /// Raft peer address, as `host:port`.
     pub peer: String,
-    /// Where it gossips, `host:port`.
+    /// Gossip address, as `host:port`.
     pub gossip: String,
-    /// What it is to become; a voter starts as a learner.
+    /// Intended role. A voter joins as a learner and must then be promoted.
     pub role: JoinRole,
-    /// The membership that the caller saw; another one in force is 412.
+    /// The `membership_log_id` that the client last read. The request fails with 412 if the membership has
+    /// changed since.
     pub expected_membership_log_id: String,
 }
 
-/// What a node that is added is to become.
+/// The intended role of a new member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum JoinRole {
-    /// A learner that is promoted when it has caught up.
+    /// Joins as a learner, and can be promoted to voter once it has caught up.
     Voter,
-    /// A member that never votes.
+    /// Joins as an observer, which never votes.
     Observer,
 }
 
-/// Body that makes a learner a voter.
+/// Request to promote a learner to voter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PromoteRequest {
-    /// The membership that the caller saw; another one in force is 412.
+    /// The `membership_log_id` that the client last read. The request fails with 412 if the membership has
+    /// changed since.
     pub expected_membership_log_id: String,
 }
 
-/// The membership after a change.
+/// The cluster membership after a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct MembershipView {
-    /// Names the membership in force.
+    /// Id of the current membership. Pass it as `expected_membership_log_id` in the next membership change.
     pub membership_log_id: String,
-    /// Everybody in it.
+    /// All members.
     pub members: Vec<MemberView>,
 }
 
-/// What became of a rebuild.
+/// The status of a member rebuild.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct RebuildView {
-    /// The member.
+    /// Id of the member.
     pub id: NodeId,
-    /// Whether it has the leader's state. If not, it is being sent: ask again to learn what becomes of it.
+    /// True if the member now has the leader's state. If false, the state is still being sent: repeat the
+    /// request to get the outcome.
     pub rebuilt: bool,
 }
 
-/// Body that hands the leadership over.
+/// Request to transfer leadership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
-    /// Who is to lead; null lets the leader choose the best voter.
+    /// Id of the voter that should become leader. If null, the current leader picks the best candidate.
     pub to: Option<NodeId>,
 }
 
-/// Who leads after a transfer.
+/// The leader after a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct TransferView {
-    /// The leader.
+    /// Id of the leader.
     pub leader: NodeId,
-    /// Its term.
+    /// Raft term of the leader.
     pub term: u64,
 }
 

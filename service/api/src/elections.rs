@@ -1,62 +1,66 @@
-//! Elections: `/v1/namespaces/{ns}/elections`. An election is an exclusive lock in a name space of its own; its claims are
-//! called candidates and are made, shown and ended as [claims](crate::claims) are.
+//! Elections: `/v1/namespaces/{ns}/elections`. An election is an exclusive lock, but its name never conflicts
+//! with a lock name. Its claims are called candidates, and are created, read and ended like other
+//! [claims](crate::claims).
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::value::{Base64, BothForms, ValueJson};
 use crate::locks::{HolderView, QueuedView};
 
-/// One election with its leader and the candidates that wait. An election never used has no leader; it is not absent.
+/// An election, with its leader and waiting candidates. An election that was never used is reported as having
+/// no leader, not as missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ElectionView {
-    /// Its namespace.
+    /// Namespace of the election.
     pub namespace: String,
-    /// Its name.
+    /// Election name.
     pub name: String,
-    /// Who leads it; null when nobody does.
+    /// Current leader of the election. Null if there is none.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub leader: Option<HolderView>,
-    /// What the leader published; absent until it publishes something.
+    /// Value published by the current leader. Absent until it publishes one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub published: Option<Published>,
-    /// Who waits, in the order in which they will lead.
+    /// Waiting candidates, in the order in which they will become leader.
     pub queue: Vec<QueuedView>,
-    /// The token of its newest leadership, 0 before the first.
+    /// Fencing token of the most recent leader, or 0 if there has been none.
     pub last_token: u64,
-    /// How long it stays without a leader after one was lost, in milliseconds.
+    /// Remaining lock delay in milliseconds: the time until a new leader can be elected after the previous
+    /// one was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_remaining_ms: Option<u64>,
 }
 
-/// What the leader of an election published. It is there for as long as that leadership is.
+/// The value published by the leader of an election. It is removed when that leadership ends.
 ///
-/// In JSON the value is `value` when its bytes are UTF-8 and `value_base64` otherwise, never both.
+/// In JSON, the value is in `value` if it is valid UTF-8 and in `value_base64` otherwise, never in both.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "PublishedJson", into = "PublishedJson")]
 pub struct Published {
-    /// Its bytes.
+    /// The value.
     pub value: Vec<u8>,
-    /// Media type of the value, as it was sent.
+    /// Media type that the value was published with.
     pub content_type: String,
-    /// The revision that published it.
+    /// Revision at which the value was published.
     pub revision: u64,
 }
 
-/// What the leader of an election published: `value` when its bytes are UTF-8 and `value_base64` otherwise, never both.
+/// The value published by the leader of an election. It is in `value` if it is valid UTF-8 and in
+/// `value_base64` otherwise, never in both.
 #[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = Published))]
 struct PublishedJson {
-    /// The value, when it is text.
+    /// The value, if it is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// The value in base64, when it is not text.
+    /// The value in base64, if it is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schema(value_type = Option<String>, content_encoding = "base64"))]
     value_base64: Option<Base64>,
-    /// Media type of the value, as it was sent.
+    /// Media type that the value was published with.
     content_type: String,
-    /// The revision that published it.
+    /// Revision at which the value was published.
     revision: u64,
 }
 

@@ -1,57 +1,59 @@
-//! How the nodes do, as they tell each other: `/v1/cluster/gossip`.
+//! Node health as exchanged through gossip: `/v1/cluster/gossip`.
 
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::NodeId;
 
-/// What the answering node has heard of all nodes. Hints: what the cluster decided is in `/v1/cluster`.
+/// The responding node's gossip view of all nodes. It is advisory: `/v1/cluster` has the authoritative
+/// membership.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct GossipView {
-    /// Every node that it knows of, itself included, in the order of their ids.
+    /// All known nodes, including the responding node, sorted by id.
     pub nodes: Vec<GossipNode>,
 }
 
-/// One node as the answering node sees it.
+/// One node in the responding node's gossip view.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct GossipNode {
-    /// Its id.
+    /// Node id.
     pub id: NodeId,
-    /// Its name, a label for people.
+    /// Human-readable node name.
     pub name: String,
-    /// What it is held for.
+    /// Status according to the responding node's failure detector.
     pub status: NodeStatus,
-    /// How strongly its silence speaks against its life, from 0 to 100: with each 1 more the silence is ten times less likely.
+    /// Suspicion level of the phi accrual failure detector, from 0 to 100. Each increase of 1 means that a
+    /// live node is ten times less likely to stay silent for this long.
     pub phi: f64,
-    /// How many nodes hold it for dead, the answering one included.
+    /// Number of live nodes, including the responding node, that consider this node dead.
     pub dead_by: u64,
-    /// How many do not. Nobody counts for itself.
+    /// Number of live nodes that do not consider this node dead. A node does not count itself.
     pub alive_by: u64,
-    /// For how many milliseconds it has been held for what it is.
+    /// Milliseconds since `status` last changed.
     pub since_ms: u64,
-    /// What it last told of itself.
+    /// The latest record that the node published about itself.
     pub record: NodeRecord,
 }
 
-/// What a node is held for.
+/// The status of a node according to the failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum NodeStatus {
-    /// It gives signs of life.
+    /// The node is sending heartbeats.
     Alive,
-    /// It is silent for unusually long, and is being asked.
+    /// The node has been silent for unusually long and is being probed.
     Suspect,
-    /// It does not answer, nor does anybody else hear it.
+    /// The node responds to neither direct nor indirect probes.
     Dead,
 }
 
 impl NodeStatus {
-    /// All of them.
+    /// All statuses.
     pub const ALL: [Self; 3] = [Self::Alive, Self::Suspect, Self::Dead];
 
-    /// The word for it.
+    /// Returns the status as it appears in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -62,52 +64,53 @@ impl NodeStatus {
     }
 }
 
-/// What a node tells of itself.
+/// The information that a node publishes about itself through gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct NodeRecord {
-    /// Where it takes client requests, `host:port`.
+    /// Client API address, as `host:port`.
     pub api: String,
-    /// Where it speaks Raft, `host:port`.
+    /// Raft peer address, as `host:port`.
     pub peer: String,
-    /// Where it gossips, `host:port`.
+    /// Gossip address, as `host:port`.
     pub gossip: String,
-    /// Its part in the consensus.
+    /// Current Raft role of the node.
     pub role: RaftRole,
-    /// The Raft term that it is in.
+    /// Current Raft term of the node.
     pub term: u64,
-    /// The Raft log index that it has applied.
+    /// Last Raft log index that the node has applied.
     pub applied_index: u64,
-    /// Log entries that it knows of and has not applied.
+    /// Number of log entries that the node knows of but has not yet applied.
     pub lag: u64,
-    /// So many microseconds, rounded up, were enough for 99 of 100 syncs of its log lately; absent before the first.
+    /// 99th percentile of the node's recent Raft log fsync latency, in microseconds, rounded up. Absent
+    /// before the first fsync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fsync_p99_us: Option<u64>,
-    /// Bytes of the disk of its data that anybody may take.
+    /// Free space in bytes on the node's data disk that is available to any process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_free_bytes: Option<u64>,
-    /// Milliseconds since a quorum last acknowledged it as leader; absent on other nodes.
+    /// Milliseconds since a quorum last acknowledged the node as leader. Absent if it is not the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_ack_ms: Option<u64>,
-    /// The version of its software.
+    /// Holdfast version of the node.
     pub version: String,
-    /// Whether it is shutting down.
+    /// True if the node is shutting down.
     pub leaving: bool,
 }
 
-/// A node's part in the consensus.
+/// The Raft role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum RaftRole {
-    /// It leads.
+    /// The node is the leader.
     Leader,
-    /// It votes and follows.
+    /// The node is a voter that follows the leader.
     Follower,
-    /// It asks for votes.
+    /// The node is requesting votes.
     Candidate,
-    /// It copies the log and does not vote.
+    /// The node replicates the log and does not vote.
     Learner,
-    /// It takes no part yet, or no longer.
+    /// The node is not yet, or no longer, participating in Raft.
     Idle,
 }

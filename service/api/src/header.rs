@@ -1,32 +1,35 @@
 //! Names of the HTTP headers that Holdfast defines or relies on.
 
-/// Answer: the store's revision that the answer reflects.
+/// Response header: the store revision that the response reflects.
 pub const REVISION: &str = "Revision";
-/// Answer: the id of the cluster that answered.
+/// Response header: the id of the cluster that served the request.
 pub const CLUSTER_ID: &str = "Cluster-Id";
-/// Answer: the node that carried the request out; the leader, when the one that took it passed it on.
+/// Response header: the id of the node that executed the request. For a forwarded request, this is the
+/// leader.
 pub const SERVED_BY: &str = "Served-By";
-/// Request between nodes: this request was forwarded once and must not be forwarded again.
+/// Internal request header: the request has already been forwarded once and must not be forwarded again.
 pub const FORWARDED: &str = "Holdfast-Forwarded";
-/// Request between nodes: the node that it is meant for. Another one, which may have the address of that node by now, refuses it.
+/// Internal request header: the id of the node that a forwarded request is for. Any other node, such as one
+/// that has since been given the same address, rejects the request.
 pub const FORWARDED_TO: &str = "Holdfast-Forwarded-To";
-/// Request: the write happens only while this claim holds its lock; see [`WriteGuard`](crate::config::WriteGuard).
+/// Request header: apply the write only if a lock is held with the given fencing token. See
+/// [`WriteGuard`](crate::config::WriteGuard).
 pub const GUARD: &str = "Holdfast-Guard";
-/// Request: who manages the config item that is written.
+/// Request header: the tool or person that manages the config item being written.
 pub const MANAGED_BY: &str = "Holdfast-Managed-By";
-/// Request: names one logical write, so that repeating it answers what the first one answered.
+/// Request header: identifies one logical write, so that a retry returns the original response.
 pub const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
-/// Request and answer: finds the request in the nodes' logs.
+/// Request and response header: identifies the request in the nodes' logs.
 pub const REQUEST_ID: &str = "Request-Id";
-/// Answer: the last entry of the log that a backup contains.
+/// Response header: the index of the last Raft log entry included in a backup.
 pub const APPLIED_INDEX: &str = "Applied-Index";
-/// Answer: the term of that entry.
+/// Response header: the Raft term of the last log entry included in a backup.
 pub const TERM: &str = "Term";
 
-/// Request: the id of the last event that was delivered; a stream goes on after it.
+/// Request header: the id of the last event received. The stream resumes after that event.
 pub const LAST_EVENT_ID: &str = "Last-Event-ID";
 
-/// Media type of a stream of events.
+/// Media type of an event stream.
 pub const EVENT_STREAM: &str = "text/event-stream";
 /// Media type of a backup.
 pub const BACKUP: &str = "application/vnd.holdfast.backup";

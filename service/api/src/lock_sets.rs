@@ -1,28 +1,29 @@
-//! Lock sets: `/v1/namespaces/{ns}/lock-sets/{claim}`. Several locks of a namespace, all or none, each with its own token.
+//! Lock sets: `/v1/namespaces/{ns}/lock-sets/{claim}`. A lock set acquires several locks of one namespace
+//! atomically. Each lock gets its own fencing token.
 
 use serde::{Deserialize, Serialize};
 
 use crate::claims::{ClaimMode, EndedClaim};
 
-/// Body that takes several locks at once, or replays that under the same id.
+/// Request to acquire several locks atomically, or to retry that with the same id.
 ///
-/// A set that waits has a place in the queue of each of its locks and holds none of them until it gets all. Its locks are
-/// released only together.
+/// A waiting set is queued on each of its locks and holds none of them until it can acquire all of them. The
+/// locks can only be released together.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LockSetRequest {
-    /// The session that is to own it.
+    /// Session that will own the set.
     pub session: String,
-    /// The locks, each once.
+    /// Locks to acquire. Each lock may appear only once.
     pub locks: Vec<SetLock>,
-    /// How long the request waits for the grant, in milliseconds; 0 only tries.
+    /// Maximum time to wait for the grant, in milliseconds. With 0, the request tries once and does not wait.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub wait_ms: u64,
-    /// Stay in the queues when the wait is over (202) instead of leaving them (408).
+    /// If true, the set stays queued when `wait_ms` elapses (202). If false, it leaves all queues (408).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_waiting: bool,
-    /// What people see beside the claims.
+    /// Display label of the set's claims.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }
@@ -33,98 +34,99 @@ const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// One lock of a set.
+/// One lock in a lock set request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetLock {
-    /// Its name.
+    /// Lock name.
     pub name: String,
-    /// How the set shares it; exclusive when absent.
+    /// Lock mode. Defaults to `exclusive`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<ClaimMode>,
-    /// Mode `permits`: how many permits it takes; 1 when absent.
+    /// Number of permits to acquire (mode `permits` only). Defaults to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permits: Option<u32>,
-    /// Mode `permits`: how many permits the lock has in all.
+    /// Semaphore size: the total number of permits (mode `permits` only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<u32>,
 }
 
-/// A lock set as it is now.
+/// The current state of a lock set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub enum LockSetView {
-    /// It holds all its locks.
+    /// The set holds all of its locks.
     Held(HeldSet),
-    /// It waits in all queues.
+    /// The set is waiting in the queue of each of its locks.
     Queued(QueuedSet),
-    /// Its owner ended it.
+    /// The set was ended by its owner.
     Released(EndedClaim),
-    /// It ended without its owner asking for it.
+    /// The set ended without a request from its owner.
     Lost(EndedClaim),
 }
 
 impl LockSetView {
-    /// An ended set: released when its owner asked for the end, lost otherwise.
+    /// Wraps an ended set as `Released` if its owner ended it, and as `Lost` otherwise.
     #[must_use]
     pub const fn ended(ended: EndedClaim) -> Self {
         if ended.reason.is_voluntary() { Self::Released(ended) } else { Self::Lost(ended) }
     }
 }
 
-/// A set that holds its locks.
+/// A lock set that holds all of its locks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct HeldSet {
-    /// Its id.
+    /// Claim id of the set.
     pub claim: String,
-    /// The session that owns it.
+    /// Session that owns the set.
     pub session: String,
-    /// Its locks by name, with their tokens.
+    /// Locks of the set with their fencing tokens, sorted by name.
     pub locks: Vec<HeldLock>,
-    /// The revision of its last grant.
+    /// Revision of the last grant in the set.
     pub revision: u64,
-    /// What is left of the session, in milliseconds; only the leader knows it.
+    /// Remaining TTL of the session, in milliseconds. Reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_ms: Option<u64>,
-    /// What people see beside the claims.
+    /// Display label of the set's claims.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }
 
-/// A lock that a set holds.
+/// A lock held by a lock set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct HeldLock {
-    /// Its name.
+    /// Lock name.
     pub name: String,
-    /// The token of its grant.
+    /// Fencing token of the grant.
     pub fencing_token: u64,
 }
 
-/// A set that waits.
+/// A lock set that is waiting for its locks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct QueuedSet {
-    /// Its id.
+    /// Claim id of the set.
     pub claim: String,
-    /// The session that owns it.
+    /// Session that owns the set.
     pub session: String,
-    /// Its locks by name, with its places.
+    /// Locks of the set with its position in each queue, sorted by name.
     pub locks: Vec<QueuedLock>,
-    /// What people see beside the claims.
+    /// Display label of the set's claims.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }
 
-/// A lock that a set waits for.
+/// A lock that a lock set is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct QueuedLock {
-    /// Its name.
+    /// Lock name.
     pub name: String,
-    /// The place in its queue; a set is granted once it is 1 in all that are not free for it.
+    /// Position of the set in this lock's queue. The set is granted when it is first in every queue and all
+    /// of its locks are available.
     pub position: u64,
 }

@@ -4,33 +4,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::claims::ClaimMode;
 
-/// The most waiters that a list shows with each lock; reading the one lock shows more.
+/// Maximum number of waiters shown for each lock in a list. Reading a single lock returns more.
 pub const QUEUE_SHOWN_IN_LIST_MAX: usize = 10;
 
-/// One lock with everybody who holds it or waits for it. A lock never used is free, not absent.
+/// A lock, with its holders and waiters. A lock that was never used is reported as free, not as missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct LockView {
-    /// Its namespace.
+    /// Namespace of the lock.
     pub namespace: String,
-    /// Its name.
+    /// Lock name.
     pub name: String,
-    /// How it is held; absent while nobody holds it.
+    /// Mode in which the lock is held. Absent while it has no holder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<ClaimMode>,
-    /// Mode `permits`: how many its holders take together.
+    /// Number of permits currently held (mode `permits` only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permits: Option<u32>,
-    /// Mode `permits`: how many it has.
+    /// Semaphore size: the total number of permits (mode `permits` only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<u32>,
-    /// Who holds it.
+    /// Current holders.
     pub holders: Vec<HolderView>,
-    /// Who waits, in the order of the grants to come.
+    /// Waiters, in the order in which they will be granted the lock.
     pub queue: Vec<QueuedView>,
-    /// The token of its newest grant, 0 before the first.
+    /// Fencing token of the most recent grant, or 0 if there has been none.
     pub last_token: u64,
-    /// How long it stays free after a holder was lost, in milliseconds.
+    /// Remaining lock delay in milliseconds: the time until the lock can be granted again after a holder was
+    /// lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_remaining_ms: Option<u64>,
 }
@@ -39,95 +40,96 @@ pub struct LockView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct HolderView {
-    /// Id of the claim.
+    /// Claim id.
     pub claim: String,
-    /// The session that owns it.
+    /// Session that owns the claim.
     pub session: String,
-    /// That session's name.
+    /// Display name of the session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session_name: Option<String>,
-    /// The claim's label.
+    /// Display label of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// How the claim shares the lock.
+    /// Lock mode of the claim.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub mode: ClaimMode,
-    /// Mode `permits`: how many it takes.
+    /// Number of permits that the claim holds (mode `permits` only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permits: Option<u32>,
-    /// The token of the grant.
+    /// Fencing token of the grant.
     pub fencing_token: u64,
-    /// For how long it has held the lock, in milliseconds of replicated time.
+    /// Time since the grant, in milliseconds on the cluster's replicated clock.
     pub held_ms: u64,
 }
 
 impl HolderView {
-    /// What people know it by: the claim's label, or its session's name, or its session's id.
+    /// Returns a display name for the holder: the claim's label, else the session's name, else the session
+    /// id.
     #[must_use]
     pub fn known_as(&self) -> &str {
         self.label.as_ref().or(self.session_name.as_ref()).unwrap_or(&self.session)
     }
 }
 
-/// A claim that waits for the lock.
+/// A claim that is waiting for the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct QueuedView {
-    /// Id of the claim.
+    /// Claim id.
     pub claim: String,
-    /// The session that owns it.
+    /// Session that owns the claim.
     pub session: String,
-    /// The claim's label.
+    /// Display label of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// How the claim shares the lock.
+    /// Lock mode of the claim.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub mode: ClaimMode,
-    /// Mode `permits`: how many it takes.
+    /// Number of permits that the claim requested (mode `permits` only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permits: Option<u32>,
-    /// Its place in the queue; 1 is granted next.
+    /// Position in the queue. Position 1 is granted next.
     pub position: u64,
-    /// For how long it has waited, in milliseconds of replicated time.
+    /// Time spent in the queue, in milliseconds on the cluster's replicated clock.
     pub waiting_ms: u64,
 }
 
-/// A page of locks in use, in the order of their names.
+/// A page of locks that are in use or were used recently, sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct LockList {
-    /// The page.
+    /// Locks on this page.
     pub items: Vec<LockView>,
-    /// The store's revision that the page reflects.
+    /// Store revision at which this page was read.
     pub revision: u64,
-    /// Give it as `cursor` to get the next page; absent on the last one.
+    /// Pass as `cursor` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
 }
 
-/// Body that takes a lock away from its holder.
+/// Request to force-release a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ForceReleaseRequest {
-    /// The holder's token, so that a holder who came later is never hit.
+    /// Fencing token of the holder to remove. It ensures that a later holder is never released by mistake.
     pub fencing_token: u64,
-    /// Why, for the record.
+    /// Reason for the forced release, recorded in the server log.
     pub reason: String,
 }
 
-/// What a forced release ended.
+/// The claim that a forced release ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ForceReleaseView {
     /// Id of the claim that held the lock.
     pub claim: String,
-    /// The session that owned it.
+    /// Session that owned the claim.
     pub session: String,
-    /// The token that is no longer held.
+    /// Fencing token of the released grant.
     pub fencing_token: u64,
-    /// The revision of the release.
+    /// Revision of the release.
     pub revision: u64,
 }

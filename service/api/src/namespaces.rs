@@ -2,25 +2,25 @@
 
 use serde::{Deserialize, Serialize};
 
-/// One namespace.
+/// A namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct NamespaceView {
-    /// Its name, a DNS label.
+    /// Namespace name, a DNS label.
     pub name: String,
-    /// The revision that created it; its history begins here.
+    /// Revision at which the namespace was created. Its history starts at this revision.
     pub create_revision: u64,
 }
 
-/// A page of namespaces, in the order of their names.
+/// A page of namespaces, sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct NamespaceList {
-    /// The page.
+    /// Namespaces on this page.
     pub items: Vec<NamespaceView>,
-    /// The store's revision that the page reflects.
+    /// Store revision at which this page was read.
     pub revision: u64,
-    /// Give it as `cursor` to get the next page; absent on the last one.
+    /// Pass as `cursor` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
 }

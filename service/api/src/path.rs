@@ -1,6 +1,7 @@
-//! Builds request paths; every segment is percent-encoded here and nowhere else.
+//! Builders for request paths. They percent-encode every segment.
 //!
-//! A lock name is one segment, so its `/` becomes `%2F`; a config key is the rest of the path and keeps its `/`.
+//! A lock name is a single segment, so each `/` in it becomes `%2F`. A config key is the rest of the path and
+//! keeps its `/` separators.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -9,30 +10,30 @@ use crate::claims::ContestKind;
 /// What is encoded in a segment: all but the unreserved characters of RFC 3986 and `:`, which ids may contain.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
 
-/// Path of the list of namespaces.
+/// Path for listing namespaces.
 pub const NAMESPACES: &str = "/v1/namespaces";
-/// Path of the list of sessions, and of creating one with a server-chosen id.
+/// Path for listing sessions, and for creating one with a server-generated id.
 pub const SESSIONS: &str = "/v1/sessions";
-/// Path of the cluster's state.
+/// Path of the cluster status.
 pub const CLUSTER: &str = "/v1/cluster";
-/// Path of how all nodes do, as the asked one has heard.
+/// Path of a node's gossip view.
 pub const CLUSTER_GOSSIP: &str = "/v1/cluster/gossip";
-/// Path of a backup of all that the cluster keeps.
+/// Path for downloading a backup.
 pub const CLUSTER_SNAPSHOT: &str = "/v1/cluster/snapshot";
-/// Path of forming a cluster of one.
+/// Path for bootstrapping a single-member cluster.
 pub const CLUSTER_BOOTSTRAP: &str = "/v1/cluster/bootstrap";
-/// Path of the members.
+/// Path of the cluster members.
 pub const CLUSTER_MEMBERS: &str = "/v1/cluster/members";
-/// Path of handing the leadership over.
+/// Path for transferring leadership.
 pub const CLUSTER_TRANSFER_LEADER: &str = "/v1/cluster/transfer-leader";
 
-/// One path segment.
+/// Percent-encodes one path segment.
 #[must_use]
 pub fn segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
 
-/// A config key: its segments encoded, its `/` kept.
+/// Percent-encodes each segment of a config key, and keeps the `/` separators.
 #[must_use]
 pub fn key(key: &str) -> String {
     key.split('/').map(segment).collect::<Vec<_>>().join("/")
@@ -134,7 +135,7 @@ pub fn election_value(namespace: &str, election: &str) -> String {
     format!("{}/value", self::election(namespace, election))
 }
 
-/// [`claims`] or [`candidates`].
+/// Returns [`claims`] for a lock and [`candidates`] for an election.
 #[must_use]
 pub fn contest_claims(kind: ContestKind, namespace: &str, name: &str) -> String {
     match kind {
@@ -143,7 +144,7 @@ pub fn contest_claims(kind: ContestKind, namespace: &str, name: &str) -> String 
     }
 }
 
-/// [`claim`] or [`candidate`].
+/// Returns [`claim`] for a lock and [`candidate`] for an election.
 #[must_use]
 pub fn contest_claim(kind: ContestKind, namespace: &str, name: &str, claim: &str) -> String {
     match kind {

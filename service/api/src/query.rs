@@ -1,4 +1,4 @@
-//! Query parameters of reads, lists and streams of events, the same for every resource.
+//! Query parameters for reads, lists and event streams, shared by all resources.
 
 use std::{fmt, str::FromStr};
 
@@ -10,20 +10,21 @@ use serde::{
 
 use crate::path;
 
-/// How fresh a read must be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
-    /// Sees every write that was answered before the read was sent.
+    /// The read sees every write that was acknowledged before the read was sent.
     #[default]
     Linearizable,
-    /// What the asked node has; may go back in time after that node restarted.
+    /// The read returns the node's local state, which may be out of date and can go back in time after that
+    /// node restarts.
     Stale,
 }
 
 impl Consistency {
-    /// The value of the `consistency` parameter.
+    /// Returns the value of the `consistency` parameter.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -39,9 +40,9 @@ impl fmt::Display for Consistency {
     }
 }
 
-/// The text names no consistency.
+/// Error returned when a string is not a valid [`Consistency`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("consistency is linearizable or stale, not {0:?}")]
+#[error("invalid consistency {0:?}: expected `linearizable` or `stale`")]
 pub struct UnknownConsistency(pub String);
 
 impl FromStr for Consistency {
@@ -56,118 +57,121 @@ impl FromStr for Consistency {
     }
 }
 
-/// Parameters of reading one resource.
+/// Query parameters for reading a single resource.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
 pub struct ReadQuery {
-    /// How fresh the answer must be.
+    /// Read consistency: `linearizable` (the default), or `stale` to read the node's local state.
     #[serde(default)]
     #[cfg_attr(feature = "schema", param(inline))]
     pub consistency: Option<Consistency>,
-    /// Wait until the node has applied this revision.
+    /// Wait until the node has applied this revision, then read its local state.
     #[serde(default)]
     pub min_revision: Option<u64>,
-    /// Read the config item as it was at this revision.
+    /// Read the config item as of this revision.
     #[serde(default)]
     pub at_revision: Option<u64>,
 }
 
-/// Parameters of a list.
+/// Query parameters for listing resources.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
 pub struct ListQuery {
-    /// Only names that begin with this.
+    /// Return only names that start with this prefix.
     #[serde(default)]
     pub prefix: Option<String>,
-    /// At most so many items in this page.
+    /// Maximum number of items per page.
     #[serde(default)]
     pub limit: Option<u32>,
-    /// The `next_cursor` of the page before.
+    /// The `next_cursor` of the previous page.
     #[serde(default)]
     pub cursor: Option<String>,
-    /// Config only: include the values.
+    /// Include the values (config lists only).
     #[serde(default)]
     pub values: bool,
-    /// Config only: the list as it was at this revision. A cursor pins the revision by itself.
+    /// List the items as of this revision (config lists only). A cursor already pins the revision of its
+    /// list.
     #[serde(default)]
     pub at_revision: Option<u64>,
-    /// How fresh the answer must be.
+    /// Read consistency: `linearizable` (the default), or `stale` to read the node's local state.
     #[serde(default)]
     #[cfg_attr(feature = "schema", param(inline))]
     pub consistency: Option<Consistency>,
-    /// Wait until the node has applied this revision.
+    /// Wait until the node has applied this revision, then read its local state.
     #[serde(default)]
     pub min_revision: Option<u64>,
 }
 
-/// Parameters of the history of a key.
+/// Query parameters for the history of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
 pub struct HistoryQuery {
-    /// At most so many versions in this page.
+    /// Maximum number of versions per page.
     #[serde(default)]
     pub limit: Option<u32>,
-    /// The `next_cursor` of the page before.
+    /// The `next_cursor` of the previous page.
     #[serde(default)]
     pub cursor: Option<String>,
-    /// How fresh the answer must be.
+    /// Read consistency: `linearizable` (the default), or `stale` to read the node's local state.
     #[serde(default)]
     #[cfg_attr(feature = "schema", param(inline))]
     pub consistency: Option<Consistency>,
-    /// Wait until the node has applied this revision.
+    /// Wait until the node has applied this revision, then read its local state.
     #[serde(default)]
     pub min_revision: Option<u64>,
 }
 
-/// Parameters of the difference between two versions of a key.
+/// Query parameters for comparing two versions of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
 pub struct DiffQuery {
-    /// One side: the value as of this revision.
+    /// Revision to compare from.
     pub from: u64,
-    /// The other side; the newest value when absent.
+    /// Revision to compare to. Defaults to the current value.
     #[serde(default)]
     pub to: Option<u64>,
-    /// How fresh the answer must be.
+    /// Read consistency: `linearizable` (the default), or `stale` to read the node's local state.
     #[serde(default)]
     #[cfg_attr(feature = "schema", param(inline))]
     pub consistency: Option<Consistency>,
-    /// Wait until the node has applied this revision.
+    /// Wait until the node has applied this revision, then read its local state.
     #[serde(default)]
     pub min_revision: Option<u64>,
 }
 
-/// Parameters of writing a config item.
+/// Query parameters for writing a config item.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
 pub struct PutQuery {
-    /// The session whose end deletes the item; it is permanent when absent.
+    /// Session to attach the item to. The item is deleted when that session ends. If absent, the item is
+    /// permanent.
     #[serde(default)]
     pub session: Option<String>,
 }
 
-/// Parameters of a backup.
+/// Query parameters for a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
 pub struct SnapshotQuery {
-    /// Whether it must have every write that was answered before, or what the asked node has.
+    /// With `linearizable` (the default), the backup includes every write acknowledged before the request.
+    /// With `stale`, it contains the node's local state.
     #[serde(default)]
     #[cfg_attr(feature = "schema", param(inline))]
     pub consistency: Option<Consistency>,
 }
 
-/// What a stream of events begins with.
+/// The initial content of an event stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Initial {
-    /// What is there now, then the changes.
+    /// Send the current state first, then the changes.
     State,
 }
 
@@ -179,40 +183,42 @@ impl fmt::Display for Initial {
     }
 }
 
-/// Parameters of the events of a lock, an election or a session.
+/// Query parameters for the event stream of a lock, an election or a session.
 ///
-/// Without `from_revision` and `initial` a stream begins after the revision that the store has at the time of the request.
-/// The header `Last-Event-ID` wins over both.
+/// Without `from_revision` or `initial`, the stream starts after the store's current revision. The
+/// `Last-Event-ID` header overrides both.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
 pub struct EventsQuery {
-    /// The first revision that is wanted. Excludes `initial`.
+    /// First revision to deliver. Cannot be combined with `initial`.
     #[serde(default)]
     pub from_revision: Option<u64>,
-    /// What the stream begins with.
+    /// Set to `state` to receive the current state before the changes.
     #[serde(default)]
     #[cfg_attr(feature = "schema", param(inline))]
     pub initial: Option<Initial>,
-    /// How the starting point is found.
+    /// Consistency of the starting revision: `linearizable` (the default) confirms it with the leader, and
+    /// `stale` uses the node's local revision.
     #[serde(default)]
     #[cfg_attr(feature = "schema", param(inline))]
     pub consistency: Option<Consistency>,
 }
 
-/// Parameters of a watch on config items: those of [`EventsQuery`], and `prefix`, which may be repeated.
+/// Query parameters for a config watch: those of [`EventsQuery`], plus a repeatable `prefix`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
 pub struct WatchQuery {
-    /// Only keys that begin with one of these; every key when empty.
+    /// Watch only keys that start with one of these prefixes. Without a prefix, all keys are watched.
     #[cfg_attr(feature = "schema", param(required = false))]
     pub prefix: Vec<String>,
-    /// The first revision that is wanted. Excludes `initial`.
+    /// First revision to deliver. Cannot be combined with `initial`.
     pub from_revision: Option<u64>,
-    /// What the stream begins with.
+    /// Set to `state` to receive the current state before the changes.
     #[cfg_attr(feature = "schema", param(inline))]
     pub initial: Option<Initial>,
-    /// How the starting point is found.
+    /// Consistency of the starting revision: `linearizable` (the default) confirms it with the leader, and
+    /// `stale` uses the node's local revision.
     #[cfg_attr(feature = "schema", param(inline))]
     pub consistency: Option<Consistency>,
 }
@@ -258,7 +264,7 @@ impl<'de> Visitor<'de> for WatchQueryVisitor {
     type Value = WatchQuery;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the parameters of a watch")
+        f.write_str("watch query parameters")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<WatchQuery, A::Error> {
@@ -289,7 +295,7 @@ fn once<'de, T: Deserialize<'de>, A: MapAccess<'de>>(
 }
 
 impl ReadQuery {
-    /// The query string with its `?`, empty when everything is the default.
+    /// Returns the query string with its leading `?`, or an empty string if no parameter is set.
     #[must_use]
     pub fn to_query_string(&self) -> String {
         let Self { consistency, min_revision, at_revision } = self;
@@ -302,7 +308,7 @@ impl ReadQuery {
 }
 
 impl ListQuery {
-    /// The query string with its `?`, empty when everything is the default.
+    /// Returns the query string with its leading `?`, or an empty string if no parameter is set.
     #[must_use]
     pub fn to_query_string(&self) -> String {
         let Self { prefix, limit, cursor, values, at_revision, consistency, min_revision } = self;
@@ -319,7 +325,7 @@ impl ListQuery {
 }
 
 impl HistoryQuery {
-    /// The query string with its `?`, empty when everything is the default.
+    /// Returns the query string with its leading `?`, or an empty string if no parameter is set.
     #[must_use]
     pub fn to_query_string(&self) -> String {
         let Self { limit, cursor, consistency, min_revision } = self;
@@ -333,7 +339,7 @@ impl HistoryQuery {
 }
 
 impl DiffQuery {
-    /// The query string with its `?`.
+    /// Returns the query string with its leading `?`.
     #[must_use]
     pub fn to_query_string(&self) -> String {
         let Self { from, to, consistency, min_revision } = self;
@@ -347,7 +353,7 @@ impl DiffQuery {
 }
 
 impl PutQuery {
-    /// The query string with its `?`, empty when everything is the default.
+    /// Returns the query string with its leading `?`, or an empty string if no parameter is set.
     #[must_use]
     pub fn to_query_string(&self) -> String {
         let Self { session } = self;
@@ -358,7 +364,7 @@ impl PutQuery {
 }
 
 impl SnapshotQuery {
-    /// The query string with its `?`, empty when everything is the default.
+    /// Returns the query string with its leading `?`, or an empty string if no parameter is set.
     #[must_use]
     pub fn to_query_string(&self) -> String {
         let Self { consistency } = self;
@@ -369,7 +375,7 @@ impl SnapshotQuery {
 }
 
 impl EventsQuery {
-    /// The query string with its `?`, empty when everything is the default.
+    /// Returns the query string with its leading `?`, or an empty string if no parameter is set.
     #[must_use]
     pub fn to_query_string(&self) -> String {
         let Self { from_revision, initial, consistency } = self;
@@ -382,7 +388,7 @@ impl EventsQuery {
 }
 
 impl WatchQuery {
-    /// The query string with its `?`, empty when everything is the default.
+    /// Returns the query string with its leading `?`, or an empty string if no parameter is set.
     #[must_use]
     pub fn to_query_string(&self) -> String {
         let Self { prefix, from_revision, initial, consistency } = self;

@@ -42,7 +42,7 @@ fn text(description: &str, pattern: &str) -> ObjectBuilder {
 impl PartialSchema for NodeId {
     fn schema() -> RefOr<Schema> {
         text(
-            "A node's id: 63 random bits, kept on its disk, as 16 hex digits.",
+            "A node id: 63 random bits, stored on the node's disk and written as 16 hex digits.",
             "^(?!0{16})[0-7][0-9a-f]{15}$",
         )
         .into()
@@ -53,7 +53,7 @@ impl ToSchema for NodeId {}
 
 impl PartialSchema for EventId {
     fn schema() -> RefOr<Schema> {
-        let about = "The id of an event: its history in hex, a dash and a revision.";
+        let about = "An event id: the history id in hex, a dash, and a revision.";
         text(about, "^(0|[1-9a-f][0-9a-f]{0,15})-(0|[1-9][0-9]*)$").into()
     }
 }
@@ -65,21 +65,21 @@ impl PartialSchema for TxnCompare {
         let number = || ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(0));
         let any_op = || RefOr::Ref(Ref::from_schema_name(CompareOp::name()));
         let numbers = of_key(
-            "A number of the key's item compares like this. All numbers of an absent key are 0.",
+            "Compares a revision or the version of a key. For a missing key, these are all 0.",
             &["mod_revision", "create_revision", "version"],
             any_op(),
         );
         let numbers = numbers.property("value", number()).required("value");
-        let about = "The key's value compares like this, byte by byte. Never true when the key is absent.";
+        let about = "Compares the value of a key byte by byte. Always false for a missing key.";
         let value = || of_key(about, &["value"], any_op());
         let as_text = value().property("value", ObjectBuilder::new().schema_type(Type::String));
         let base64 = ObjectBuilder::new().schema_type(Type::String).content_encoding("base64");
         let as_bytes = value().property("value_base64", base64).required("value_base64");
         let either = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["=", "!="]));
-        let exists = of_key("The key exists, or does not.", &["exists"], either.into());
+        let exists = of_key("Checks whether a key exists.", &["exists"], either.into());
         let exists = exists.property("value", ObjectBuilder::new().schema_type(Type::Boolean));
         let held = ObjectBuilder::new()
-            .description(Some("The lock is held with exactly this fencing token."))
+            .description(Some("Checks that a lock is held with exactly this fencing token."))
             .property("lock", ObjectBuilder::new().schema_type(Type::String))
             .property("token", number())
             .property("claim", ObjectBuilder::new().schema_type(Type::String))
@@ -87,7 +87,7 @@ impl PartialSchema for TxnCompare {
             .required("token")
             .additional_properties(Some(AdditionalProperties::<Schema>::FreeForm(false)));
         OneOfBuilder::new()
-            .description(Some("One condition of a transaction: about a key, or about a lock."))
+            .description(Some("A transaction condition on a key or on a lock."))
             .item(numbers)
             .item(as_text.required("value"))
             .item(as_bytes)

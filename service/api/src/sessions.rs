@@ -6,58 +6,59 @@ use serde::{Deserialize, Serialize};
 
 use crate::claims::ContestName;
 
-/// Body that creates a session. Absent fields get the service's defaults.
+/// Request to create a session. Omitted fields get the server's defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SessionRequest {
-    /// How long the session lives after its last keepalive, in milliseconds.
+    /// Session TTL in milliseconds, counted from the last keepalive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// What people see beside a lock that this session holds.
+    /// Display name, shown with the locks that the session holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Free labels.
+    /// Arbitrary key-value labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// How long a lock stays free after it was lost (not released) by this session, in milliseconds.
+    /// Lock delay in milliseconds: the time for which a lock cannot be granted after this session loses it. A
+    /// normal release causes no delay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock_delay_ms: Option<u64>,
 }
 
-/// One live session.
+/// A live session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct SessionView {
-    /// Its id; used once, never again.
+    /// Session id. Ids are never reused.
     pub id: String,
-    /// How long it lives after its last keepalive, in milliseconds.
+    /// Session TTL in milliseconds, counted from the last keepalive.
     pub ttl_ms: u64,
-    /// What is left of that, in milliseconds; only the leader knows it.
+    /// Remaining TTL in milliseconds. Reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_ms: Option<u64>,
-    /// What people see beside a lock that it holds.
+    /// Display name, shown with the locks that the session holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Free labels.
+    /// Arbitrary key-value labels.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub labels: BTreeMap<String, String>,
-    /// How long a lock stays free after this session lost it, in milliseconds.
+    /// Lock delay in milliseconds: the time for which a lock cannot be granted after this session loses it.
     pub lock_delay_ms: u64,
-    /// The revision that created it.
+    /// Revision at which the session was created.
     pub create_revision: u64,
-    /// Its claims, held and queued.
+    /// Held and queued claims of the session.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub claims: Vec<ClaimRef>,
-    /// How many config items it owns.
+    /// Number of config items that the session owns.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub keys: u64,
 }
 
-/// A claim as its session lists it.
+/// A claim, as listed in its session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ClaimRef {
@@ -66,11 +67,11 @@ pub struct ClaimRef {
     /// Name of the lock or election.
     #[serde(flatten)]
     pub contest: ContestName,
-    /// Id of the claim.
+    /// Claim id.
     pub claim: String,
-    /// Whether it holds or waits.
+    /// Whether the claim is held or queued.
     pub state: LiveState,
-    /// The token of its grant; absent while it waits.
+    /// Fencing token of the grant. Absent while the claim is queued.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,
 }
@@ -80,37 +81,37 @@ pub struct ClaimRef {
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum LiveState {
-    /// It holds the lock.
+    /// The claim holds the lock.
     Held,
-    /// It waits in the lock's queue.
+    /// The claim is waiting in the lock's queue.
     Queued,
 }
 
-/// Answer to a keepalive.
+/// Response to a keepalive.
 ///
-/// A holder counts its lease from when it *sent* the keepalive; `remaining_ms` is for people.
+/// A holder must count its lease from the time it *sent* the keepalive. `remaining_ms` is informational only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct KeepaliveView {
-    /// How long the session lives after this keepalive, in milliseconds.
+    /// Session TTL in milliseconds, counted from this keepalive.
     pub ttl_ms: u64,
-    /// What the leader counts as left, in milliseconds.
+    /// Remaining TTL on the leader's clock, in milliseconds.
     pub remaining_ms: u64,
-    /// Its claims, so that a client can delete one that it does not know.
+    /// Claims of the session. A client can use this list to find and delete claims that it has lost track of.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub claims: Vec<ClaimRef>,
 }
 
-/// A page of sessions, in the order of their ids.
+/// A page of sessions, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct SessionList {
-    /// The page.
+    /// Sessions on this page.
     pub items: Vec<SessionView>,
-    /// The store's revision that the page reflects.
+    /// Store revision at which this page was read.
     pub revision: u64,
-    /// Give it as `cursor` to get the next page; absent on the last one.
+    /// Pass as `cursor` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
 }

@@ -1,13 +1,22 @@
-//! What streams of events carry: `…/watch`, `…/locks/{name}/events`, `…/elections/{name}/events`, `…/sessions/{id}/events`.
+//! Event stream payloads for `…/watch`, `…/locks/{name}/events`, `…/elections/{name}/events` and
+//! `…/sessions/{id}/events`.
+//!
+//! Streams use server-sent events (`text/event-stream`):
 //!
 //! ```text
-//!   id: 1f03a9-812                                                  event: state     what is there now, before changes
-//!   event: change                                                   event: change    one whole revision
-//!   data: {"revision":812,"changes":[{"op":"put","key":"a",…}]}     event: progress  all up to it was delivered
-//!                                                                   event: error     a problem; the stream ends
+//! id: 1f03a9-812
+//! event: change
+//! data: {"revision":812,"changes":[{"op":"put","key":"a",…}]}
 //! ```
 //!
-//! The streams are server-sent events (`text/event-stream`). An event's `id`, sent as `Last-Event-ID`, resumes after it.
+//! | Event | Data |
+//! |---|---|
+//! | `state` | The current state, sent before any changes |
+//! | `change` | All matching changes of one revision |
+//! | `progress` | The revision up to which all changes have been delivered |
+//! | `error` | A problem document, after which the stream ends |
+//!
+//! To resume a stream after an event, send that event's `id` in the `Last-Event-ID` header.
 
 use std::{fmt, str::FromStr};
 
@@ -22,24 +31,24 @@ use crate::{
     sessions::SessionView,
 };
 
-/// What an event of a stream is: its `event` field.
+/// The type of a stream event, as given in its `event` field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum EventKind {
-    /// What is there when the stream begins.
+    /// The state at the start of the stream.
     State,
     /// The changes of one revision.
     Change,
-    /// Everything up to a revision has been delivered.
+    /// All changes up to a revision have been delivered.
     Progress,
-    /// A [`Problem`](crate::Problem); the stream ends.
+    /// A [`Problem`](crate::Problem). The stream ends after this event.
     Error,
 }
 
 impl EventKind {
-    /// Every kind.
+    /// All kinds.
     pub const ALL: [Self; 4] = [Self::State, Self::Change, Self::Progress, Self::Error];
 
-    /// The kind as it is written in the stream.
+    /// Returns the kind as it appears in the `event` field.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -57,12 +66,12 @@ impl fmt::Display for EventKind {
     }
 }
 
-/// The id of an event: a revision within one history. A restore from a backup begins another history.
+/// An event id: a revision within one history of the store. Restoring from a backup starts a new history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventId {
-    /// The history.
+    /// Id of the store's history.
     pub history_id: u64,
-    /// Everything up to this revision has been delivered with the event.
+    /// Revision up to which all changes have been delivered, including this event.
     pub revision: u64,
 }
 
@@ -72,15 +81,15 @@ impl fmt::Display for EventId {
     }
 }
 
-/// The text is not the id of an event.
+/// Error returned when a string is not a valid [`EventId`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the id of an event is a history in hex, a dash and a revision, not {0:?}")]
+#[error("invalid event id {0:?}: expected `<history id in hex>-<revision>`")]
 pub struct InvalidEventId(pub String);
 
 impl FromStr for EventId {
     type Err = InvalidEventId;
 
-    /// Takes only what `Display` writes, so that each id has one spelling.
+    /// Parses an id. Only the canonical form that `Display` writes is accepted.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
             let (history, revision) = text.split_once('-')?;
@@ -104,38 +113,38 @@ impl<'de> Deserialize<'de> for EventId {
     }
 }
 
-/// Event `change`: all that one revision changed and that the stream is about. Never empty.
+/// Data of a `change` event: all changes of one revision that match the stream. Never empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeEvent<C> {
-    /// The revision.
+    /// Revision of the changes.
     pub revision: u64,
-    /// Its changes.
+    /// Matching changes.
     pub changes: Vec<C>,
 }
 
-/// Event `progress`: everything up to this revision has been delivered.
+/// Data of a `progress` event: all changes up to this revision have been delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct Progress {
-    /// The revision.
+    /// Revision up to which all changes have been delivered.
     pub revision: u64,
 }
 
-/// A change of a config item.
+/// A change to a config item.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(tag = "op", rename_all = "lowercase")]
 pub enum Change {
-    /// It was written; with its value.
+    /// The item was written. Includes the new value.
     Put(ConfigItem),
-    /// It was deleted.
+    /// The item was deleted.
     Delete(Deletion),
-    /// It was deleted because its session ended.
+    /// The item was deleted because its session ended.
     Expire(Deletion),
 }
 
 impl Change {
-    /// The key of the item.
+    /// Returns the key of the item.
     #[must_use]
     pub fn key(&self) -> &str {
         match self {
@@ -144,7 +153,7 @@ impl Change {
         }
     }
 
-    /// What was done, as it is written on the wire.
+    /// Returns the operation as it appears in the JSON `op` field.
     #[must_use]
     pub const fn op(&self) -> &'static str {
         match self {
@@ -155,163 +164,163 @@ impl Change {
     }
 }
 
-/// The end of a config item.
+/// The deletion of a config item.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct Deletion {
-    /// Its key.
+    /// Config key.
     pub key: String,
-    /// The revision that deleted it.
+    /// Revision of the deletion.
     pub mod_revision: u64,
 }
 
-/// Event `state` of a watch on config items: a part of the items as they are at one revision. Changes follow once all
-/// parts have been delivered.
+/// Data of a `state` event in a config watch: one batch of the items at a single revision. Changes follow
+/// after the last batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct StateEvent {
-    /// The revision of the items.
+    /// Revision at which the items were read.
     pub revision: u64,
-    /// Items with their values, in the order of their keys.
+    /// Items with their values, sorted by key.
     pub items: Vec<ConfigItem>,
-    /// Whether another part follows; only the last part has an id.
+    /// True if another batch follows. Only the last batch has an event id.
     pub more: bool,
 }
 
-/// A change of a lock or of an election.
+/// A change to a lock or an election.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(tag = "op", rename_all = "kebab-case")]
 pub enum LockChange {
-    /// A claim waits for it.
+    /// A claim joined the queue.
     Queued {
-        /// Id of the claim.
+        /// Claim id.
         claim: String,
-        /// The session that owns it.
+        /// Session that owns the claim.
         session: String,
-        /// How it shares the lock.
+        /// Lock mode of the claim.
         #[serde(default)]
         #[cfg_attr(feature = "schema", schema(required = true))]
         mode: ClaimMode,
-        /// Mode `permits`: how many it takes.
+        /// Number of permits that the claim requested (mode `permits` only).
         #[serde(default, skip_serializing_if = "Option::is_none")]
         permits: Option<u32>,
     },
-    /// A claim holds it.
+    /// A claim was granted the lock.
     Granted {
-        /// Id of the claim.
+        /// Claim id.
         claim: String,
-        /// The session that owns it.
+        /// Session that owns the claim.
         session: String,
-        /// How it shares the lock.
+        /// Lock mode of the claim.
         #[serde(default)]
         #[cfg_attr(feature = "schema", schema(required = true))]
         mode: ClaimMode,
-        /// Mode `permits`: how many it takes.
+        /// Number of permits that the claim requested (mode `permits` only).
         #[serde(default, skip_serializing_if = "Option::is_none")]
         permits: Option<u32>,
-        /// The token of the grant.
+        /// Fencing token of the grant.
         fencing_token: u64,
     },
     /// The leader of the election published a value.
     Proclaimed {
-        /// Id of the candidate that leads.
+        /// Claim id of the leader.
         claim: String,
-        /// The session that owns it.
+        /// Session that owns the claim.
         session: String,
-        /// The leader's token.
+        /// Fencing token of the leader.
         fencing_token: u64,
-        /// What it published.
+        /// The published value.
         published: Published,
     },
-    /// A claim has ended.
+    /// A claim ended.
     Ended {
-        /// Id of the claim.
+        /// Claim id.
         claim: String,
-        /// The session that owned it; absent when the service never saw one.
+        /// Session that owned the claim. Absent if the server never saw a session for it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         session: Option<String>,
-        /// How it ended.
+        /// Reason why the claim ended.
         reason: EndReason,
-        /// The token that it had, if it was ever granted.
+        /// Fencing token that the claim held. Absent if it was never granted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         fencing_token: Option<u64>,
     },
 }
 
-/// Event `state` of a lock or of an election.
+/// Data of a `state` event for a lock or an election.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct LockStateEvent {
-    /// The revision of the view.
+    /// Revision at which the state was read.
     pub revision: u64,
-    /// The lock, or the election in the form of a lock.
+    /// The lock. An election is represented as a lock.
     pub lock: LockView,
 }
 
-/// A change of a session or of what it owns.
+/// A change to a session or to one of its claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(tag = "op", rename_all = "kebab-case")]
 pub enum SessionChange {
-    /// It was created.
+    /// The session was created.
     Created {
-        /// Its id.
+        /// Session id.
         session: String,
-        /// How long it lives after its last keepalive, in milliseconds.
+        /// Session TTL in milliseconds, counted from the last keepalive.
         ttl_ms: u64,
     },
-    /// One of its claims waits.
+    /// A claim of the session joined a queue.
     Queued {
         /// Namespace of the lock or election.
         namespace: String,
         /// Name of the lock or election.
         #[serde(flatten)]
         contest: ContestName,
-        /// Id of the claim.
+        /// Claim id.
         claim: String,
     },
-    /// One of its claims holds its lock.
+    /// A claim of the session was granted its lock.
     Granted {
         /// Namespace of the lock or election.
         namespace: String,
         /// Name of the lock or election.
         #[serde(flatten)]
         contest: ContestName,
-        /// Id of the claim.
+        /// Claim id.
         claim: String,
-        /// The token of the grant.
+        /// Fencing token of the grant.
         fencing_token: u64,
     },
-    /// One of its claims has ended.
+    /// A claim of the session ended.
     Ended {
         /// Namespace of the lock or election.
         namespace: String,
         /// Name of the lock or election.
         #[serde(flatten)]
         contest: ContestName,
-        /// Id of the claim.
+        /// Claim id.
         claim: String,
-        /// How it ended.
+        /// Reason why the claim ended.
         reason: EndReason,
-        /// The token that it had, if it was ever granted.
+        /// Fencing token that the claim held. Absent if it was never granted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         fencing_token: Option<u64>,
     },
-    /// It has ended; the stream ends after this.
+    /// The session ended. This is the last event of the stream.
     SessionEnded {
-        /// Its id.
+        /// Session id.
         session: String,
-        /// How it ended.
+        /// Reason why the session ended.
         reason: EndReason,
     },
 }
 
-/// Event `state` of a session.
+/// Data of a `state` event for a session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct SessionStateEvent {
-    /// The revision of the view.
+    /// Revision at which the state was read.
     pub revision: u64,
     /// The session.
     pub session: SessionView,

@@ -1,29 +1,30 @@
-//! The guard of a write: header [`Holdfast-Guard`](crate::header::GUARD).
+//! Write guards, sent in the [`Holdfast-Guard`](crate::header::GUARD) header.
 
 use std::{fmt, str::FromStr};
 
 use crate::{claims::ContestKind, config::decimal};
 
-/// A write with a guard happens only while a claim of this lock holds it, or a candidate of this election leads it, with
-/// exactly this token.
+/// A fencing condition on a write. The write is applied only if the named lock is held, or the named election
+/// is led, with exactly this fencing token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteGuard {
-    /// Whether `name` is that of a lock or of an election; the two have separate name spaces.
+    /// Whether `name` refers to a lock or an election. A lock and an election with the same name are
+    /// unrelated.
     pub kind: ContestKind,
-    /// Name of a lock or an election in the namespace of the write.
+    /// Name of the lock or election, in the namespace of the write.
     pub name: String,
-    /// The fencing token of the grant.
+    /// Fencing token of the grant.
     pub token: u64,
 }
 
 impl WriteGuard {
-    /// Only while the lock is held with this token.
+    /// Creates a guard that requires the lock to be held with this fencing token.
     #[must_use]
     pub fn lock(name: impl Into<String>, token: u64) -> Self {
         Self { kind: ContestKind::Lock, name: name.into(), token }
     }
 
-    /// Only while the election is led with this token.
+    /// Creates a guard that requires the election's leader to have this fencing token.
     #[must_use]
     pub fn election(name: impl Into<String>, token: u64) -> Self {
         Self { kind: ContestKind::Election, name: name.into(), token }
@@ -36,15 +37,15 @@ impl fmt::Display for WriteGuard {
     }
 }
 
-/// The text is not a guard.
+/// Error returned when a string is not a valid [`WriteGuard`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a guard is `lock=<name>; token=<number>` or `election=<name>; token=<number>`, not {0:?}")]
+#[error("invalid guard {0:?}: expected `lock=<name>; token=<number>` or `election=<name>; token=<number>`")]
 pub struct InvalidWriteGuard(pub String);
 
 impl FromStr for WriteGuard {
     type Err = InvalidWriteGuard;
 
-    /// Takes optional blanks around both parts; the name itself is checked where locks are named.
+    /// Parses a guard, allowing whitespace around both parts. The server validates the name.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
             let (contest, token) = text.split_once(';')?;

@@ -1,37 +1,39 @@
-//! What an item was: its versions, the difference of two of them, and the way back to one.
+//! Version history of config items, diffs and rollbacks.
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigItem;
 
-/// A page of the versions of one key, newest first. An item that was deleted and written again has one history.
+/// A page of the versions of one key, newest first. A key that was deleted and recreated has a single
+/// history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ConfigHistory {
-    /// The key.
+    /// Config key.
     pub key: String,
-    /// The page.
+    /// Versions on this page.
     pub versions: Vec<ConfigVersion>,
-    /// The store's revision that the page reflects. A cursor pins nothing: what is compacted between two pages is gone.
+    /// Store revision at which this page was read. A cursor does not pin a revision, so versions that are
+    /// compacted between two pages are not returned.
     pub revision: u64,
-    /// Give it as `cursor` to get the next page; absent on the last one.
+    /// Pass as `cursor` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
 }
 
-/// One step in the life of a key. In JSON a deletion is marked by `"deleted": true`.
+/// One entry in the history of a key: a write or a deletion. In JSON, a deletion has `"deleted": true`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(untagged)]
 pub enum ConfigVersion {
-    /// It was deleted.
+    /// The item was deleted.
     Deleted(DeletedVersion),
-    /// It was written.
+    /// The item was written.
     Written(Box<WrittenVersion>),
 }
 
 impl ConfigVersion {
-    /// The revision of this step.
+    /// Returns the revision of this entry.
     #[must_use]
     pub const fn mod_revision(&self) -> u64 {
         match self {
@@ -40,7 +42,7 @@ impl ConfigVersion {
         }
     }
 
-    /// How long ago it happened, in milliseconds of replicated time.
+    /// Returns the age of this entry, in milliseconds on the cluster's replicated clock.
     #[must_use]
     pub const fn age_ms(&self) -> u64 {
         match self {
@@ -50,40 +52,40 @@ impl ConfigVersion {
     }
 }
 
-/// A version that was written.
+/// A history entry that records a write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct WrittenVersion {
-    /// The item as it was, with its value.
+    /// The item at this version, including its value.
     #[serde(flatten)]
     pub item: ConfigItem,
-    /// How long ago it was written, in milliseconds of replicated time.
+    /// Time since the write, in milliseconds on the cluster's replicated clock.
     pub age_ms: u64,
 }
 
-/// A deletion.
+/// A history entry that records a deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "DeletedJson", into = "DeletedJson")]
 pub struct DeletedVersion {
-    /// The revision of the deletion.
+    /// Revision of the deletion.
     pub mod_revision: u64,
-    /// How long ago it happened, in milliseconds of replicated time.
+    /// Time since the deletion, in milliseconds on the cluster's replicated clock.
     pub age_ms: u64,
-    /// Whether the end of its session deleted it.
+    /// True if the item was deleted because its session ended.
     pub expired: bool,
 }
 
-/// A deletion.
+/// A history entry that records a deletion.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = DeletedVersion))]
 struct DeletedJson {
-    /// Always true: it tells a deletion from a version that was written.
+    /// Always true. Distinguishes a deletion from a write.
     deleted: bool,
-    /// The revision of the deletion.
+    /// Revision of the deletion.
     mod_revision: u64,
-    /// How long ago it happened, in milliseconds of replicated time.
+    /// Time since the deletion, in milliseconds on the cluster's replicated clock.
     age_ms: u64,
-    /// Whether the end of its session deleted it.
+    /// True if the item was deleted because its session ended.
     expired: bool,
 }
 
@@ -102,52 +104,56 @@ impl TryFrom<DeletedJson> for DeletedVersion {
 
     fn try_from(json: DeletedJson) -> Result<Self, Self::Error> {
         let DeletedJson { deleted, mod_revision, age_ms, expired } = json;
-        if deleted { Ok(Self { mod_revision, age_ms, expired }) } else { Err("`deleted` is true or absent") }
+        if deleted {
+            Ok(Self { mod_revision, age_ms, expired })
+        } else {
+            Err("`deleted` must be true or absent")
+        }
     }
 }
 
-/// What differs between two versions of one key.
+/// The difference between two versions of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ConfigDiff {
-    /// The key.
+    /// Config key.
     pub key: String,
-    /// The revision of the one side.
+    /// Revision to compare from.
     pub from: u64,
-    /// The revision of the other side.
+    /// Revision to compare to.
     pub to: u64,
-    /// Whether both sides have the same bytes; a key that did not exist is not equal to an empty one.
+    /// True if both versions have the same bytes. A missing key is not equal to an empty value.
     pub equal: bool,
-    /// The differences in unified form; null when a side is not UTF-8 text, or when the texts are too large to compare.
+    /// Unified diff. Null if either value is not UTF-8 text, or if the values are too large to compare.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub unified: Option<String>,
-    /// SHA-256 of the value at `from` in hex; null when the key did not exist then.
+    /// SHA-256 of the value at `from`, in hex. Null if the key did not exist at that revision.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub from_sha256: Option<String>,
-    /// SHA-256 of the value at `to` in hex; null when the key did not exist then.
+    /// SHA-256 of the value at `to`, in hex. Null if the key did not exist at that revision.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub to_sha256: Option<String>,
 }
 
-/// Body that writes an earlier value again, as a new version.
+/// Request to write an earlier value of a key as a new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
-    /// The value and the content type that the key had at this revision are written.
+    /// Revision whose value and content type are restored.
     pub to_revision: u64,
 }
 
-/// What a write made of a key.
+/// The result of writing a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ConfigWrite {
-    /// The key.
+    /// Config key.
     pub key: String,
-    /// The revision that created the item.
+    /// Revision at which the item was created.
     pub create_revision: u64,
-    /// The revision of the write.
+    /// Revision of this write.
     pub mod_revision: u64,
-    /// 1 when the write created the item.
+    /// Version of the item after the write. 1 if the write created the item.
     pub version: u64,
 }

@@ -1,4 +1,4 @@
-//! One version of one item, pages of them, and the entity tag that names a version.
+//! Config items, pages of items, and entity tags.
 
 use std::{fmt, str::FromStr};
 
@@ -6,55 +6,56 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::value::{Base64, BothForms, ValueJson};
 
-/// One version of one config item.
+/// One version of a config item.
 ///
-/// In JSON the value is `value` when its bytes are UTF-8 and `value_base64` otherwise, never both.
+/// In JSON, the value is in `value` if it is valid UTF-8 and in `value_base64` otherwise, never in both.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "ItemJson", into = "ItemJson")]
 pub struct ConfigItem {
-    /// Its key.
+    /// Config key.
     pub key: String,
-    /// Its bytes; absent in lists without values.
+    /// The value. Absent in lists that were requested without values.
     pub value: Option<Vec<u8>>,
-    /// Media type of the value, as it was written.
+    /// Media type that the value was written with.
     pub content_type: String,
-    /// The revision that created the item.
+    /// Revision at which the item was created.
     pub create_revision: u64,
-    /// The revision that wrote this version.
+    /// Revision at which this version was written.
     pub mod_revision: u64,
-    /// 1 for the first version since it was created.
+    /// Number of writes since the item was created, starting at 1.
     pub version: u64,
-    /// The session whose end deletes the item.
+    /// Session that owns the item. The item is deleted when that session ends.
     pub session: Option<String>,
-    /// Who manages the item.
+    /// Tool or person that manages the item. Informational only.
     pub managed_by: Option<String>,
 }
 
-/// One version of one config item. Its value is `value` when its bytes are UTF-8 and `value_base64` otherwise, never both.
+/// One version of a config item. The value is in `value` if it is valid UTF-8 and in `value_base64`
+/// otherwise, never in both.
 #[derive(Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = ConfigItem))]
 struct ItemJson {
-    /// Its key.
+    /// Config key.
     key: String,
-    /// Its value, when that is text; absent in lists without values.
+    /// The value, if it is valid UTF-8. Absent in lists that were requested without values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// Its value in base64, when that is not text; absent in lists without values.
+    /// The value in base64, if it is not valid UTF-8. Absent in lists that were requested without values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schema(value_type = Option<String>, content_encoding = "base64"))]
     value_base64: Option<Base64>,
-    /// Media type of the value, as it was written.
+    /// Media type that the value was written with.
     content_type: String,
-    /// The revision that created the item.
+    /// Revision at which the item was created.
     create_revision: u64,
-    /// The revision that wrote this version.
+    /// Revision at which this version was written.
     mod_revision: u64,
-    /// 1 for the first version since it was created.
+    /// Number of writes since the item was created, starting at 1.
     version: u64,
-    /// The session whose end deletes the item.
+    /// Session that owns the item. The item is deleted when that session ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<String>,
-    /// Who manages the item.
+    /// Tool or person that manages the item. Informational only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     managed_by: Option<String>,
 }
@@ -109,20 +110,20 @@ impl TryFrom<ItemJson> for ConfigItem {
     }
 }
 
-/// A page of config items, in the order of their keys, all read at one revision.
+/// A page of config items, sorted by key and read at a single revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ConfigList {
-    /// The page.
+    /// Items on this page.
     pub items: Vec<ConfigItem>,
-    /// The revision at which every page of this list is read.
+    /// Revision at which all pages of this list are read.
     pub revision: u64,
-    /// Give it as `cursor` to get the next page; absent on the last one.
+    /// Pass as `cursor` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
 }
 
-/// A config item's strong entity tag (RFC 9110 §8.8.3): its `mod_revision` in quotes.
+/// The strong entity tag (RFC 9110 §8.8.3) of a config item: its `mod_revision` in double quotes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ETag(pub u64);
 
@@ -132,9 +133,9 @@ impl fmt::Display for ETag {
     }
 }
 
-/// The text is not an entity tag of this service.
+/// Error returned when a string is not a valid [`ETag`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("an entity tag is a revision in double quotes, not {0:?}")]
+#[error("invalid entity tag {0:?}: expected a revision in double quotes")]
 pub struct InvalidETag(pub String);
 
 impl FromStr for ETag {

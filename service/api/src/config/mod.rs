@@ -1,9 +1,9 @@
 //! Configuration: `/v1/namespaces/{ns}/config`, `…/history`, `…/diff`, `…/rollback` and `…/txn`.
 //!
-//! ```text
-//!   item       one version of one item, its entity tag       guard   the lock or election that a write depends on
-//!   history    what an item was; differences; rollbacks      txn     several writes under conditions, all or none
-//! ```
+//! - Items: [`ConfigItem`], [`ConfigList`] and [`ETag`].
+//! - History, diffs and rollbacks: [`ConfigHistory`], [`ConfigDiff`] and [`RollbackRequest`].
+//! - Writes that are fenced by a lock or an election: [`WriteGuard`].
+//! - Atomic conditional writes to several keys: [`TxnRequest`] and [`TxnAnswer`].
 
 mod guard;
 mod history;

@@ -1,5 +1,5 @@
-//! Transactions: `POST /v1/namespaces/{ns}/txn`. Conditions are compared and one of two lists of operations is carried
-//! out, in one step. All writes of a transaction share one revision.
+//! Transactions: `POST /v1/namespaces/{ns}/txn`. A transaction evaluates its conditions and runs one of two
+//! lists of operations atomically. All of its writes share one revision.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,76 +8,76 @@ use crate::config::{
     value::{Base64, BothForms, ValueJson},
 };
 
-/// Body of a transaction. Absent lists are empty.
+/// A transaction request. Omitted lists are treated as empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TxnRequest {
-    /// The conditions; all must hold for `success`.
+    /// Conditions that must all be true for `success` to run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub compare: Vec<TxnCompare>,
-    /// What is done when all conditions hold.
+    /// Operations to run if all conditions are true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub success: Vec<TxnOp>,
-    /// What is done otherwise.
+    /// Operations to run if any condition is false.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failure: Vec<TxnOp>,
 }
 
-/// One condition.
+/// A transaction condition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "CompareJson", into = "CompareJson")]
 pub enum TxnCompare {
-    /// A number of a key's item compares like this; all numbers of an absent key are 0.
+    /// Compares a revision or the version of a key. For a missing key, these are all 0.
     Revision {
-        /// The key.
+        /// Config key.
         key: String,
-        /// Which number.
+        /// Field to compare.
         target: RevisionTarget,
-        /// How the item's number must relate to `value`.
+        /// Operator, with the item's field on the left and `value` on the right.
         op: CompareOp,
-        /// What it is compared with.
+        /// Number to compare with.
         value: u64,
     },
-    /// The bytes of a key's value compare like this, in the order of bytes; false when the key is absent.
+    /// Compares the value of a key byte by byte. Always false for a missing key.
     Value {
-        /// The key.
+        /// Config key.
         key: String,
-        /// How the item's value must relate to `value`.
+        /// Operator, with the item's value on the left and `value` on the right.
         op: CompareOp,
-        /// What it is compared with.
+        /// Bytes to compare with.
         value: Vec<u8>,
     },
-    /// The key exists, or does not.
+    /// Checks whether a key exists.
     Exists {
-        /// The key.
+        /// Config key.
         key: String,
-        /// Which of the two must be so.
+        /// True if the key must exist, false if it must not.
         exists: bool,
     },
-    /// The lock is held with exactly this token.
+    /// Checks that a lock is held with exactly this fencing token.
     Held {
-        /// Name of a lock in the namespace of the transaction.
+        /// Name of the lock, in the namespace of the transaction.
         lock: String,
-        /// The fencing token of the grant.
+        /// Fencing token of the grant.
         token: u64,
-        /// The claim that must hold it; any when absent.
+        /// Claim that must hold the lock. If absent, any claim matches.
         claim: Option<String>,
     },
 }
 
-/// Which number of an item is compared.
+/// The numeric field of an item that a condition compares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RevisionTarget {
-    /// The revision that wrote it last.
+    /// Revision of the last write.
     ModRevision,
-    /// The revision that created it.
+    /// Revision at which the item was created.
     CreateRevision,
-    /// How often it was written since it was created.
+    /// Number of writes since the item was created.
     Version,
 }
 
-/// How two values are compared.
+/// Comparison operator. The item's field is the left operand and the given value is the right operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub enum CompareOp {
@@ -87,16 +87,16 @@ pub enum CompareOp {
     /// Not equal.
     #[serde(rename = "!=")]
     NotEqual,
-    /// The item's is less than the given one.
+    /// The item's field is less than the given value.
     #[serde(rename = "<")]
     Less,
-    /// The item's is greater than the given one.
+    /// The item's field is greater than the given value.
     #[serde(rename = ">")]
     Greater,
 }
 
 impl CompareOp {
-    /// Whether two values that compare in this order meet the condition.
+    /// Returns whether this ordering of the two operands satisfies the operator.
     #[must_use]
     pub const fn holds(self, ordering: std::cmp::Ordering) -> bool {
         match self {
@@ -141,7 +141,7 @@ enum TargetJson {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-#[serde(untagged, expecting = "a value is a number from 0, a text, true or false")]
+#[serde(untagged, expecting = "`value` must be a non-negative integer, a string or a boolean")]
 enum OperandJson {
     Number(u64),
     Text(String),
@@ -153,13 +153,13 @@ enum OperandJson {
 enum CompareError {
     #[error("missing field `{0}`")]
     Missing(&'static str),
-    #[error("a condition has a `key` with target, op and value, or a `lock` with a token")]
+    #[error("a condition must have either `key`, `target`, `op` and `value`, or `lock` and `token`")]
     Mixed,
-    #[error("the `value` of this target is {0}")]
+    #[error("`value` must be {0} for this target")]
     Operand(&'static str),
-    #[error("`value_base64` is for the target `value` only")]
+    #[error("`value_base64` is only allowed with target `value`")]
     Base64,
-    #[error("the `op` of the target `exists` is = or !=")]
+    #[error("`op` must be `=` or `!=` for target `exists`")]
     ExistsOp,
     #[error(transparent)]
     Both(#[from] BothForms),
@@ -239,7 +239,7 @@ impl TryFrom<CompareJson> for TxnCompare {
                     None => None,
                     Some(OperandJson::Text(text)) => Some(text),
                     Some(OperandJson::Number(_) | OperandJson::Bool(_)) => {
-                        return Err(CompareError::Operand("a text"));
+                        return Err(CompareError::Operand("a string"));
                     }
                 };
                 let value = ValueJson { value, value_base64 }.into_bytes()?;
@@ -249,7 +249,7 @@ impl TryFrom<CompareJson> for TxnCompare {
                 let exists = match one_operand(value, value_base64)? {
                     OperandJson::Bool(exists) => exists,
                     OperandJson::Number(_) | OperandJson::Text(_) => {
-                        return Err(CompareError::Operand("true or false"));
+                        return Err(CompareError::Operand("a boolean"));
                     }
                 };
                 match op {
@@ -286,21 +286,21 @@ fn one_operand(
     }
 }
 
-/// One operation. A key is named at most once in a list of them.
+/// A transaction operation. A key may appear at most once in each list of operations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum TxnOp {
     /// Writes an item.
     Put(TxnPut),
-    /// Deletes an item; one that does not exist is no failure.
+    /// Deletes an item. A missing item is not an error.
     Delete(TxnKey),
     /// Reads an item.
     Get(TxnKey),
 }
 
 impl TxnOp {
-    /// The key that it is about.
+    /// Returns the key that the operation applies to.
     #[must_use]
     pub fn key(&self) -> &str {
         match self {
@@ -310,43 +310,45 @@ impl TxnOp {
     }
 }
 
-/// A write within a transaction.
+/// A write in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "PutJson", into = "PutJson")]
 pub struct TxnPut {
-    /// The key.
+    /// Config key.
     pub key: String,
-    /// The bytes to write.
+    /// Value to write.
     pub value: Vec<u8>,
-    /// Their media type; `application/octet-stream` when absent.
+    /// Media type of the value. Defaults to `application/octet-stream`.
     pub content_type: Option<String>,
-    /// The session whose end deletes the item; it is permanent when absent.
+    /// Session to attach the item to. The item is deleted when that session ends. If absent, the item is
+    /// permanent.
     pub session: Option<String>,
-    /// Who manages the item; nobody when absent.
+    /// Tool or person that manages the item. Informational only. If absent, the item has no manager.
     pub managed_by: Option<String>,
 }
 
-/// A write within a transaction, with its value as text or in base64.
+/// A write in a transaction. Give the value either as text or in base64.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = TxnPut))]
 struct PutJson {
-    /// The key.
+    /// Config key.
     key: String,
-    /// The value to write, as text.
+    /// Value to write, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// The value to write, in base64.
+    /// Value to write, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schema(value_type = Option<String>, content_encoding = "base64"))]
     value_base64: Option<Base64>,
-    /// Its media type; `application/octet-stream` when absent.
+    /// Media type of the value. Defaults to `application/octet-stream`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
-    /// The session whose end deletes the item; it is permanent when absent.
+    /// Session to attach the item to. The item is deleted when that session ends. If absent, the item is
+    /// permanent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<String>,
-    /// Who manages the item; nobody when absent.
+    /// Tool or person that manages the item. Informational only. If absent, the item has no manager.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     managed_by: Option<String>,
 }
@@ -380,57 +382,57 @@ impl TryFrom<PutJson> for TxnPut {
     }
 }
 
-/// The key that a delete or a read is about.
+/// The key of a `delete` or `get` operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TxnKey {
-    /// The key.
+    /// Config key.
     pub key: String,
 }
 
-/// Answer to a transaction.
+/// Response to a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct TxnAnswer {
-    /// Whether all conditions held, so that `success` was carried out.
+    /// True if all conditions were true and `success` ran, false if `failure` ran.
     pub succeeded: bool,
-    /// The store's revision after the transaction; that of its writes, if it wrote.
+    /// Store revision after the transaction. All writes of the transaction have this revision.
     pub revision: u64,
-    /// One result for each operation that was carried out, in their order.
+    /// One result for each operation that ran, in request order.
     pub results: Vec<TxnResult>,
 }
 
-/// What one operation did.
+/// The result of one transaction operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum TxnResult {
-    /// It wrote this.
+    /// Result of a `put`.
     Put(ConfigWrite),
-    /// It deleted the item, or found none.
+    /// Result of a `delete`.
     Delete(TxnDeleted),
-    /// It read this.
+    /// Result of a `get`.
     Get(TxnRead),
 }
 
-/// What a delete found.
+/// The result of a `delete` operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct TxnDeleted {
-    /// The key.
+    /// Config key.
     pub key: String,
-    /// Whether there was an item to delete.
+    /// True if the item existed and was deleted.
     pub deleted: bool,
 }
 
-/// What a read found.
+/// The result of a `get` operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct TxnRead {
-    /// The key.
+    /// Config key.
     pub key: String,
-    /// The item with its value; null when it does not exist.
+    /// The item, including its value. Null if the key does not exist.
     #[cfg_attr(feature = "schema", schema(required = true))]
     pub item: Option<ConfigItem>,
 }
@@ -452,15 +454,15 @@ mod tests {
     #[test]
     fn each_target_takes_its_own_kind_of_value() {
         let refusal = refused(json!({"key": "a", "target": "mod_revision", "op": "=", "value": "7"}));
-        assert_eq!(refusal, "the `value` of this target is a number");
+        assert_eq!(refusal, "`value` must be a number for this target");
         let refusal = refused(json!({"key": "a", "target": "value", "op": "=", "value": 7}));
-        assert_eq!(refusal, "the `value` of this target is a text");
+        assert_eq!(refusal, "`value` must be a string for this target");
         let refusal = refused(json!({"key": "a", "target": "exists", "op": "=", "value": 1}));
-        assert_eq!(refusal, "the `value` of this target is true or false");
+        assert_eq!(refusal, "`value` must be a boolean for this target");
         let refusal = refused(json!({"key": "a", "target": "version", "op": "=", "value": -1}));
-        assert_eq!(refusal, "a value is a number from 0, a text, true or false");
+        assert_eq!(refusal, "`value` must be a non-negative integer, a string or a boolean");
         let refusal = refused(json!({"key": "a", "target": "version", "op": "=", "value_base64": "YQ=="}));
-        assert_eq!(refusal, "`value_base64` is for the target `value` only");
+        assert_eq!(refusal, "`value_base64` is only allowed with target `value`");
     }
 
     #[test]
@@ -474,7 +476,7 @@ mod tests {
 
     #[test]
     fn a_condition_is_about_a_key_or_about_a_lock() {
-        let mixed = "a condition has a `key` with target, op and value, or a `lock` with a token";
+        let mixed = "a condition must have either `key`, `target`, `op` and `value`, or `lock` and `token`";
         assert_eq!(refused(json!({"lock": "a", "token": 1, "op": "="})), mixed);
         assert_eq!(
             refused(json!({"key": "a", "target": "version", "op": "=", "value": 1, "token": 1})),
@@ -494,9 +496,9 @@ mod tests {
         let bytes = json!({"key": "a", "target": "value", "op": "<", "value_base64": "/wA="});
         assert_eq!(compare(bytes), Ok(value(&[0xff, 0])));
         let both = json!({"key": "a", "target": "value", "op": "<", "value": "a", "value_base64": "YQ=="});
-        assert!(refused(both).contains("not as both"));
+        assert!(refused(both).contains("`value_base64`, not both"));
         let malformed = json!({"key": "a", "target": "value", "op": "<", "value_base64": "*"});
-        assert!(refused(malformed).contains("not base64"));
+        assert!(refused(malformed).contains("invalid base64"));
     }
 
     #[test]
@@ -505,7 +507,7 @@ mod tests {
         assert_eq!(compare(json!({"key": "a", "target": "exists", "op": "=", "value": false})), absent);
         assert_eq!(compare(json!({"key": "a", "target": "exists", "op": "!=", "value": true})), absent);
         let refusal = refused(json!({"key": "a", "target": "exists", "op": "<", "value": true}));
-        assert_eq!(refusal, "the `op` of the target `exists` is = or !=");
+        assert_eq!(refusal, "`op` must be `=` or `!=` for target `exists`");
     }
 
     #[test]

@@ -16,7 +16,10 @@ impl Serialize for Base64 {
 impl<'de> Deserialize<'de> for Base64 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        STANDARD.decode(text).map(Self).map_err(|error| D::Error::custom(format_args!("not base64: {error}")))
+        STANDARD
+            .decode(text)
+            .map(Self)
+            .map_err(|error| D::Error::custom(format_args!("invalid base64: {error}")))
     }
 }
 
@@ -29,7 +32,7 @@ pub(crate) struct ValueJson {
 
 /// A value is given in both forms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a value is given as `value` or as `value_base64`, not as both")]
+#[error("set either `value` or `value_base64`, not both")]
 pub(crate) struct BothForms;
 
 impl From<Option<Vec<u8>>> for ValueJson {
