@@ -76,12 +76,12 @@ fn document(groups: Vec<Group>) -> Value {
         "openapi": "3.1.0",
         "info": {
             "title": "Holdfast",
-            "summary": "Locks with fencing tokens, elections and configuration, kept by a cluster.",
+            "summary": "Distributed locks with fencing tokens, leader elections and configuration storage.",
             "description": INTRODUCTION,
             "version": env!("CARGO_PKG_VERSION"),
             "license": { "name": "Apache 2.0", "identifier": "Apache-2.0" },
         },
-        "servers": [{ "url": "/", "description": "The node that this was read from. Any other node answers the same." }],
+        "servers": [{ "url": "/", "description": "The node that served this document. Every node serves the same API." }],
         "tags": tags,
         "paths": paths,
         "components": {
@@ -93,9 +93,9 @@ fn document(groups: Vec<Group>) -> Value {
                 ADMIN_TOKEN: {
                     "type": "http",
                     "scheme": "bearer",
-                    "description": "One of the tokens in the file that nodes are started with (`--admin-token-file`); without \
-                        such a file they ask for none. It guards changes of the cluster, backups, and taking a lock from its \
-                        holder.",
+                    "description": "One of the tokens in the nodes' `--admin-token-file`. Required for \
+                        cluster changes, backups and forced lock releases. Nodes that run \
+                        without a token file require no token.",
                 },
             },
         },
@@ -147,32 +147,32 @@ fn headers() -> Value {
     let number = || json!({ "type": "integer", "minimum": 0 });
     let text = |pattern: &str| json!({ "type": "string", "pattern": pattern });
     json!({
-        header::REVISION: header("The store's revision that the answer reflects.", number(), json!(812)),
+        header::REVISION: header("Store revision that the response reflects.", number(), json!(812)),
         header::CLUSTER_ID: header(
-            "The cluster that answered. A node that waits to be told its cluster has none.",
+            "Id of the cluster. Absent until the node has bootstrapped or joined a cluster.",
             text("^[A-Za-z0-9_.-]{1,64}$"),
             json!("7f3a"),
         ),
         header::SERVED_BY: header(
-            "The node that carried the request out: the leader, when the node that was asked passed it on.",
+            "Id of the node that executed the request. For a forwarded request, this is the leader.",
             text("^[0-9a-f]{16}$"),
             json!("0011223344556677"),
         ),
         header::REQUEST_ID: header(
-            "Finds the request in the logs of the nodes. A request may bring its own.",
+            "Identifies the request in the nodes' logs. A client can set its own id in the request.",
             text("^[!-~]{1,128}$"),
             json!("9f1c4e0a7b2d3c55"),
         ),
-        header::APPLIED_INDEX: header("The last entry of the log in the backup.", number(), json!(4711)),
-        header::TERM: header("The term of that entry.", number(), json!(3)),
-        "ETag": header("The item's revision in quotes.", text("^\"[0-9]+\"$"), json!("\"812\"")),
+        header::APPLIED_INDEX: header("Index of the last log entry in the backup.", number(), json!(4711)),
+        header::TERM: header("Raft term of the last log entry in the backup.", number(), json!(3)),
+        "ETag": header("The item's `mod_revision`, in double quotes.", text("^\"[0-9]+\"$"), json!("\"812\"")),
         "Location": header(
-            "Where to look further.",
+            "URL of the created resource, or the target of a redirect.",
             json!({ "type": "string", "format": "uri-reference" }),
             json!("/v1/sessions/5f0c6a52"),
         ),
-        "Retry-After": header("Seconds after which another try makes sense.", number(), json!(1)),
-        "WWW-Authenticate": header("What to show.", text("^Bearer "), json!("Bearer realm=\"holdfast\"")),
+        "Retry-After": header("Seconds to wait before retrying.", number(), json!(1)),
+        "WWW-Authenticate": header("The required authentication scheme.", text("^Bearer "), json!("Bearer realm=\"holdfast\"")),
     })
 }
 

@@ -47,7 +47,8 @@ pub(in crate::http) async fn file(Path(name): Path<String>) -> Result<Response, 
 
 fn answer(name: &str) -> Result<Response, ApiError> {
     let found = utoipa_swagger_ui::serve(name, Arc::clone(&CONFIG)).ok().flatten();
-    let absent = || ApiError::new(ErrorCode::RouteNotFound, format!("the page has no file {name:?}"));
+    let absent =
+        || ApiError::new(ErrorCode::RouteNotFound, format!("the API documentation has no file {name:?}"));
     let found = found.ok_or_else(absent)?;
     let media_type = HeaderValue::from_str(&found.content_type).expect("a media type is ASCII");
     let mut response = found.bytes.into_owned().into_response();

@@ -17,38 +17,35 @@ pub(super) fn in_path(name: &str, method: &str) -> Value {
     let own = if method == "put" { "(?!c-)" } else { "" };
     let (about, pattern, length_max, example) = match name {
         "namespace" => (
-            "A namespace. `default` always exists.",
+            "Namespace name. `default` always exists.",
             "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?".to_owned(),
             limits::NAMESPACE_BYTES_MAX,
             "default",
         ),
-        "session" => ("The id of a session.", format!("{own}{SEGMENT}"), limits::ID_BYTES_MAX, "worker-7"),
+        "session" => ("Session id.", format!("{own}{SEGMENT}"), limits::ID_BYTES_MAX, "worker-7"),
         "claim" => {
-            let about = "The id of a claim: chosen by whoever claims, and used once.";
+            let about =
+                "Claim id. The client chooses it with `PUT`, the server with `POST`. Ids cannot be reused.";
             (about, format!("{own}{SEGMENT}"), limits::ID_BYTES_MAX, "nightly-2026-12-17")
         }
-        "lock" => (
-            "The name of a lock. Its `/` are sent as `%2F`.",
-            segments,
-            limits::LOCK_NAME_BYTES_MAX,
-            "jobs/nightly",
-        ),
+        "lock" => {
+            ("Lock name. Encode each `/` as `%2F`.", segments, limits::LOCK_NAME_BYTES_MAX, "jobs/nightly")
+        }
         "election" => {
-            let about = "The name of an election. Its `/` are sent as `%2F`.";
+            let about = "Election name. Encode each `/` as `%2F`.";
             (about, segments, limits::LOCK_NAME_BYTES_MAX, "scheduler")
         }
         "key" => {
             let segment = r"(?!\.{1,2}(/|$))[^/\x00-\x1f\x7f-\x9f]+";
-            let about =
-                "The key of a config item: segments split by `/`, which may be sent as it is or as `%2F`.";
+            let about = "Config key: segments separated by `/`. Send `/` either literally or as `%2F`.";
             (about, format!("{segment}(/{segment})*"), limits::KEY_BYTES_MAX, "app/settings")
         }
-        "id" => ("The id of a node.", "(?!0{16})[0-7][0-9a-f]{15}".to_owned(), 16, "000000000000002a"),
+        "id" => ("Node id.", "(?!0{16})[0-7][0-9a-f]{15}".to_owned(), 16, "000000000000002a"),
         "code" => {
             let schema = json!({ "type": "string", "enum": ErrorCode::ALL.map(ErrorCode::as_str).to_vec() });
-            return path_parameter(name, "An error code.", &schema, ErrorCode::LockHeld.as_str());
+            return path_parameter(name, "Error code.", &schema, ErrorCode::LockHeld.as_str());
         }
-        "file" => ("A file of the page.", "[a-z0-9.-]+".to_owned(), 64, "swagger-ui.css"),
+        "file" => ("File name of a Swagger UI asset.", "[a-z0-9.-]+".to_owned(), 64, "swagger-ui.css"),
         other => unreachable!("nothing is known of the path parameter {other}"),
     };
     let schema = json!({
@@ -118,48 +115,49 @@ pub(super) fn in_header(heeded: Heeded) -> Value {
     let (name, about, pattern, example) = match heeded {
         Heeded::IdempotencyKey => (
             header::IDEMPOTENCY_KEY,
-            "Names one logical write. The same request with the same key answers what the first one answered, and changes \
-             nothing again.",
+            "Identifies one logical write. A retry with the same key returns the original response and is \
+             not applied again.",
             // Something besides blanks and quotes.
             "[\\t -~]*[!#-~][\\t -~]*".to_owned(),
             "5f0c6a52-0001",
         ),
         Heeded::IfMatch => (
             "If-Match",
-            "Write only if the item has this entity tag, or with `*` if it exists.",
+            "Write only if the item has this entity tag. With `*`, write only if the item exists.",
             format!("(\\*|\"{number}\")"),
             "\"812\"",
         ),
         Heeded::IfNoneMatch => {
-            ("If-None-Match", "With `*`: write only if the item does not exist.", "\\*".to_owned(), "*")
+            ("If-None-Match", "Set to `*` to write only if the item does not exist.", "\\*".to_owned(), "*")
         }
         Heeded::IfChanged => (
             "If-None-Match",
-            "Answer 304 without the value if the item still has one of these entity tags. What is none matches nothing.",
+            "Return 304 without the value if the item still has one of these entity tags. A malformed tag \
+             matches nothing.",
             "[\\t -~]*".to_owned(),
             "\"812\"",
         ),
         Heeded::Guard => (
             header::GUARD,
-            "Write only while a claim holds this lock, or leads this election, with exactly this fencing token.",
+            "Write only if this lock is held, or this election is led, with exactly this fencing token.",
             format!("(lock|election)={bounded}; token={number}"),
             "lock=jobs/nightly; token=812",
         ),
         Heeded::LeaderGuard => (
             header::GUARD,
-            "The election of the path, and the fencing token of its leader.",
+            "The election named in the path, and the fencing token of its leader.",
             format!("election={contest}; token={number}"),
             "election=scheduler; token=812",
         ),
         Heeded::ManagedBy => (
             header::MANAGED_BY,
-            "Who manages the item: shown with it, and otherwise without meaning.",
+            "Tool or person that manages the item. It is returned with the item and has no other effect.",
             "[\\t -~]*".to_owned(),
             "git",
         ),
         Heeded::LastEventId => (
             header::LAST_EVENT_ID,
-            "Go on after the event with this id. It wins over the parameters that say where to begin.",
+            "Resume after the event with this id. Overrides `from_revision` and `initial`.",
             format!("(0|[1-9a-f][0-9a-f]{{0,15}})-{number}"),
             "1f03a9-812",
         ),
@@ -175,11 +173,11 @@ pub(super) fn in_header(heeded: Heeded) -> Value {
         | Heeded::LastEventId => None,
     };
     // In words: blanks around a header do not count, which a schema cannot say.
-    let bound = bytes_max.map_or_else(String::new, |bytes| format!(" It has at most {bytes} bytes."));
+    let bound = bytes_max.map_or_else(String::new, |bytes| format!(" At most {bytes} bytes."));
     let required = heeded == Heeded::LeaderGuard;
     let mut parameter = json!({
         "name": name, "in": "header", "required": required,
-        "description": format!("{about}{bound} Such as `{example}`."),
+        "description": format!("{about}{bound} Example: `{example}`."),
         "schema": { "type": "string", "pattern": format!("^{pattern}$") },
     });
     // Whoever tries a route on the page sends the examples: what must not be there is not shown as one.

@@ -195,7 +195,7 @@ impl Route {
 
     /// A body of any bytes, kept with its media type.
     pub(super) fn takes_bytes(mut self, about: &str, bytes_max: usize, example: &str) -> Self {
-        let about = format!("{about} It has at most {bytes_max} bytes.");
+        let about = format!("{about} At most {bytes_max} bytes.");
         let content = json!({
             "text/plain": { "schema": { "type": "string" }, "example": example },
             "application/octet-stream": { "schema": { "type": "string" } },
@@ -258,8 +258,8 @@ impl Route {
     /// An endless answer of events: the schema of the data of each kind, and how they look.
     pub(super) fn streams(self, data: Value, example: &str) -> Self {
         let content = json!({ "x-event-data": data, "example": example });
-        let about = "The stream. It ends with an `error` event, or when the node goes away: ask again with the id of the \
-            last event as `Last-Event-ID`.";
+        let about = "A stream of server-sent events. It ends after an `error` event or when the node becomes \
+            unavailable. To resume, reconnect with the id of the last event in `Last-Event-ID`.";
         self.answers(200, about, Some((header::EVENT_STREAM, content)))
     }
 

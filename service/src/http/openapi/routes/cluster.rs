@@ -19,7 +19,7 @@ fn step(route: Route) -> Route {
         .administers()
         .asks_the_leader()
         .refuses(&[ErrorCode::ChangeInFlight, ErrorCode::MembershipChanged])
-        .gives::<MembershipView>(200, "The membership after it.", &[golden!("membership")])
+        .gives::<MembershipView>(200, "The membership after the change.", &[golden!("membership")])
 }
 
 pub(super) fn routes() -> Vec<Route> {
@@ -36,74 +36,86 @@ pub(super) fn routes() -> Vec<Route> {
     };
     let promote = PromoteRequest { expected_membership_log_id: membership() };
     vec![
-        Route::get("/v1/cluster", "getCluster", "See the cluster as this node sees it")
-            .about("Answered by the node itself, also while it waits for a cluster or has no leader.")
-            .gives::<ClusterView>(200, "The cluster.", &[golden!("cluster"), golden!("cluster_waiting")]),
-        Route::get("/v1/cluster/gossip", "getGossip", "See how all nodes do, as this node has heard")
+        Route::get("/v1/cluster", "getCluster", "Get this node's view of the cluster")
+            .about("Served locally, even if the node has no leader or has not yet joined a cluster.")
+            .gives::<ClusterView>(
+                200,
+                "The cluster status.",
+                &[golden!("cluster"), golden!("cluster_waiting")],
+            ),
+        Route::get("/v1/cluster/gossip", "getGossip", "Get this node's gossip view of all nodes")
             .about(
-                "Answered by the node itself, without a leader. A node that does not gossip knows only itself. Nothing \
-                 is decided by it: a node that is held for dead keeps its place, and nobody loses a session or a lock.",
+                "Served locally, and needs no leader. A node with gossip disabled lists only itself. The \
+                 view is advisory: a node that is marked dead remains a member, and no session or lock is \
+                 lost because of it.",
             )
-            .gives::<GossipView>(200, "The nodes.", &[golden!("gossip")]),
+            .gives::<GossipView>(200, "The gossip view.", &[golden!("gossip")]),
         Route::post(
             "/v1/cluster/bootstrap",
             "bootstrap",
-            "Begin a cluster with this node as its only member",
+            "Bootstrap a cluster with this node as its only member",
         )
-        .about("Once in the life of a cluster. Read the node's id from `GET /v1/cluster` first.")
+        .about("Call this once per cluster. Read the node's id from `GET /v1/cluster` first.")
         .administers()
         .takes::<BootstrapRequest>(sent(&BootstrapRequest { node_id: node, cluster_id: None }))
         .refuses(&[ErrorCode::AlreadyBootstrapped])
-        .gives::<BootstrapView>(201, "The cluster has begun.", &[golden!("bootstrap")])
-        .gives::<BootstrapView>(200, "It had begun in just this way.", &[golden!("bootstrap")]),
+        .gives::<BootstrapView>(201, "The cluster was bootstrapped.", &[golden!("bootstrap")])
+        .gives::<BootstrapView>(
+            200,
+            "The cluster was already bootstrapped with the same parameters.",
+            &[golden!("bootstrap")],
+        ),
         step(
             Route::post("/v1/cluster/members", "addMember", "Add a waiting node as a learner")
                 .about(
-                    "It copies the log. Promote it once it has caught up, and it votes; one that is added as an `observer` \
-                     serves reads and watches, and never votes.",
+                    "The new member replicates the log. Once it has caught up, promote it to make it a \
+                     voter. A member added as an `observer` serves reads and watches but never votes.",
                 )
                 .takes::<AddMemberRequest>(sent(&add)),
         ),
         step(
-            Route::post("/v1/cluster/members/{id}/promote", "promoteMember", "Let a learner vote")
+            Route::post("/v1/cluster/members/{id}/promote", "promoteMember", "Promote a learner to voter")
                 .takes::<PromoteRequest>(sent(&promote))
                 .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::WouldLoseQuorum]),
         ),
         step(
-            Route::delete("/v1/cluster/members/{id}", "removeMember", "Remove a member for ever")
+            Route::delete("/v1/cluster/members/{id}", "removeMember", "Remove a member permanently")
                 .queries::<RemoveQuery>(&[])
                 .refuses(&[ErrorCode::MemberNotFound, ErrorCode::LastVoter, ErrorCode::WouldLoseQuorum]),
         ),
         Route::post(
             "/v1/cluster/members/{id}/rebuild",
             "rebuildMember",
-            "Give a member the state of the leader",
+            "Rebuild a member from the leader's state",
         )
         .about(
-            "For a member whose health is `state-differs`, or whose disk damaged its state. It keeps its id, its log and its \
-             vote. Answers after a few seconds even if it is not done: then `rebuilt` is false, and another request waits on.",
+            "Use this for a member whose health is `state-differs`, or whose state was corrupted on disk. \
+             The member keeps its id, its log and its vote. The request returns after a few seconds even if \
+             the rebuild is still running. In that case `rebuilt` is false: repeat the request to keep \
+             waiting.",
         )
         .administers()
         .asks_the_leader()
         .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp])
-        .gives::<RebuildView>(200, "Whether the member has that state.", &[golden!("rebuild")]),
-        Route::post("/v1/cluster/transfer-leader", "transferLeader", "Hand the leadership over")
+        .gives::<RebuildView>(200, "The status of the rebuild.", &[golden!("rebuild")]),
+        Route::post("/v1/cluster/transfer-leader", "transferLeader", "Transfer leadership to another voter")
             .administers()
             .may_take::<TransferRequest>(sent(&TransferRequest { to: None }))
             .asks_the_leader()
             .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::ChangeInFlight])
-            .gives::<TransferView>(200, "Who leads.", &[golden!("transfer")]),
-        Route::get("/v1/cluster/snapshot", "backUp", "Back up all that the cluster keeps")
+            .gives::<TransferView>(200, "The leader after the transfer.", &[golden!("transfer")]),
+        Route::get("/v1/cluster/snapshot", "backUp", "Download a backup of the whole store")
             .about(
-                "One file for `holdfast restore`, read from the asked node while writes go on. It has everything that was \
-                 answered before; `consistency=stale` takes what the node has, also without a leader. A backup that breaks off \
-                 has no end: check it with `holdfast backup verify`.",
+                "Streams one file for `holdfast restore` from the node that receives the request, without \
+                 blocking writes. The backup includes every write acknowledged before the request. With \
+                 `consistency=stale`, it contains the node's local state and needs no leader. An \
+                 interrupted download leaves a truncated file, so check it with `holdfast backup verify`.",
             )
             .queries::<SnapshotQuery>(&[])
             .administers()
             .asks_the_leader()
             .refuses(&[ErrorCode::RevisionNotReached, ErrorCode::ShuttingDown])
-            .gives_text(200, "The backup.", header::BACKUP, "holdfast backup\n")
+            .gives_text(200, "The backup file.", header::BACKUP, "holdfast backup\n")
             .with_headers(200, &[header::APPLIED_INDEX, header::TERM]),
     ]
 }

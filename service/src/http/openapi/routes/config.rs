@@ -18,10 +18,10 @@ const ONE: &str = "/v1/namespaces/{namespace}/config/{key}";
 pub(super) fn routes() -> Vec<Route> {
     let mut routes = item_routes();
     routes.extend(past_routes());
-    let watch = Route::get("/v1/namespaces/{namespace}/watch", "watchConfig", "Follow changes of config items")
+    let watch = Route::get("/v1/namespaces/{namespace}/watch", "watchConfig", "Watch config items")
         .about(
-            "Every change once, in order, a whole revision at a time. `prefix` may be repeated. With `initial=state` the \
-             stream begins with what is there.",
+            "Delivers every change exactly once and in order, with one event per revision. `prefix` can be \
+             repeated. With `initial=state`, the stream starts with the current items.",
         )
         .queries::<WatchQuery>(&[]);
     routes.push(stream::<StateEvent, Change>(
@@ -36,11 +36,11 @@ fn item_routes() -> Vec<Route> {
     let conditions = [Heeded::IfMatch, Heeded::IfNoneMatch, Heeded::Guard];
     let unmet = [ErrorCode::RevisionMismatch, ErrorCode::StaleToken];
     vec![
-        Route::put(ONE, "putConfig", "Write an item")
+        Route::put(ONE, "putConfig", "Write a config item")
             .about(
-                "The body is the value, whatever it is; its `Content-Type` is kept with it. `If-Match` and `If-None-Match` \
-                 make it a compare-and-swap, `Holdfast-Guard` a write under a lock. With `session` the item is deleted when \
-                 that session ends.",
+                "The request body is stored as the value, together with its `Content-Type`. Use `If-Match` \
+                 or `If-None-Match` for a compare-and-swap, and `Holdfast-Guard` to write only while a lock \
+                 is held. With `session`, the item is deleted when that session ends.",
             )
             .queries::<PutQuery>(&[])
             .heeds(&conditions)
@@ -50,36 +50,42 @@ fn item_routes() -> Vec<Route> {
             .replays()
             .refuses(&unmet)
             .refuses(&[ErrorCode::SessionNotFound, ErrorCode::SessionExpired])
-            .gives_nothing(201, "It was created.")
-            .gives_nothing(200, "It was changed.")
+            .gives_nothing(201, "The item was created.")
+            .gives_nothing(200, "The item was updated.")
             .with_headers(201, &["ETag"])
             .with_headers(200, &["ETag"]),
-        Route::get(ONE, "getConfig", "Read an item")
-            .about("The answer is the value itself, with its media type. `at_revision` reads what it was.")
+        Route::get(ONE, "getConfig", "Read a config item")
+            .about(
+                "The response body is the raw value, with its media type. Use `at_revision` to read an \
+                 earlier version.",
+            )
             .queries::<ReadQuery>(&[])
             .reads_as_asked()
             .heeds(&[Heeded::IfChanged])
             .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
             .gives_text(200, "The value.", "*/*", "blue")
-            .gives_nothing(304, "It is still what `If-None-Match` names.")
+            .gives_nothing(304, "Not modified: the item matches `If-None-Match`.")
             .with_headers(200, &["ETag"])
             .with_headers(304, &["ETag"]),
-        Route::delete(ONE, "deleteConfig", "Delete an item")
+        Route::delete(ONE, "deleteConfig", "Delete a config item")
             .heeds(&conditions)
             .asks_the_leader()
             .replays()
             .refuses(&unmet)
-            .gives_nothing(204, "It is gone, also when it was never there."),
-        Route::get("/v1/namespaces/{namespace}/config", "listConfig", "List items")
-            .about("All pages of one list are read at one revision. `values=true` has the values in it.")
+            .gives_nothing(204, "The item was deleted, or did not exist."),
+        Route::get("/v1/namespaces/{namespace}/config", "listConfig", "List config items")
+            .about(
+                "All pages of a list are read at the same revision. Set `values=true` to include the values.",
+            )
             .queries::<ListQuery>(&[])
             .reads_as_asked()
             .refuses(&[ErrorCode::OutOfRange, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
-            .gives::<ConfigList>(200, "A page of them, by key.", &[golden!("config_list")]),
-        Route::post("/v1/namespaces/{namespace}/txn", "transact", "Write several items under conditions")
+            .gives::<ConfigList>(200, "A page of items, sorted by key.", &[golden!("config_list")]),
+        Route::post("/v1/namespaces/{namespace}/txn", "transact", "Run a transaction")
             .about(
-                "If all of `compare` holds, `success` is done, otherwise `failure`; either as a whole, in one revision. A \
-                 condition on a lock's token makes it a write under that lock.",
+                "Runs `success` if all conditions in `compare` are true, and `failure` otherwise. The \
+                 chosen operations are applied atomically, in one revision. Add a condition on a lock's \
+                 fencing token to write only while that lock is held.",
             )
             .heeds(&[Heeded::Guard])
             .takes::<TxnRequest>(sent(&txn()))
@@ -91,7 +97,11 @@ fn item_routes() -> Vec<Route> {
                 ErrorCode::SessionNotFound,
                 ErrorCode::SessionExpired,
             ])
-            .gives::<TxnAnswer>(200, "What was done; `succeeded` tells which list.", &[golden!("txn_answer")]),
+            .gives::<TxnAnswer>(
+                200,
+                "The results. `succeeded` indicates which list of operations ran.",
+                &[golden!("txn_answer")],
+            ),
     ]
 }
 
@@ -120,30 +130,38 @@ fn txn() -> TxnRequest {
 
 fn past_routes() -> Vec<Route> {
     vec![
-        Route::get("/v1/namespaces/{namespace}/history/{key}", "getConfigHistory", "See what an item was")
-            .queries::<HistoryQuery>(&[])
-            .reads_as_asked()
-            .refuses(&[ErrorCode::KeyNotFound, ErrorCode::OutOfRange])
-            .gives::<ConfigHistory>(
-                200,
-                "Its versions that are kept, the newest first.",
-                &[golden!("config_history")],
-            ),
-        Route::get("/v1/namespaces/{namespace}/diff/{key}", "diffConfig", "Compare an item at two revisions")
-            .queries::<DiffQuery>(&[])
-            .reads_as_asked()
-            .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
-            .gives::<ConfigDiff>(
-                200,
-                "The differences.",
-                &[golden!("config_diff"), golden!("config_diff_absent")],
-            ),
+        Route::get(
+            "/v1/namespaces/{namespace}/history/{key}",
+            "getConfigHistory",
+            "Get the history of a config item",
+        )
+        .queries::<HistoryQuery>(&[])
+        .reads_as_asked()
+        .refuses(&[ErrorCode::KeyNotFound, ErrorCode::OutOfRange])
+        .gives::<ConfigHistory>(
+            200,
+            "The retained versions, newest first.",
+            &[golden!("config_history")],
+        ),
+        Route::get(
+            "/v1/namespaces/{namespace}/diff/{key}",
+            "diffConfig",
+            "Compare two revisions of a config item",
+        )
+        .queries::<DiffQuery>(&[])
+        .reads_as_asked()
+        .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
+        .gives::<ConfigDiff>(
+            200,
+            "The diff.",
+            &[golden!("config_diff"), golden!("config_diff_absent")],
+        ),
         Route::post(
             "/v1/namespaces/{namespace}/rollback/{key}",
             "rollBackConfig",
-            "Write again what an item was",
+            "Roll back a config item to an earlier revision",
         )
-        .about("A rollback is a new version, so it can be undone in the same way.")
+        .about("A rollback writes a new version, so it can itself be rolled back.")
         .heeds(&[Heeded::IfMatch, Heeded::IfNoneMatch, Heeded::Guard, Heeded::ManagedBy])
         .takes::<RollbackRequest>(sent(&RollbackRequest { to_revision: 1 }))
         .adds_data()

@@ -21,45 +21,46 @@ fn exclusive() -> Value {
 }
 
 pub(super) fn routes() -> Vec<Route> {
-    let create = Route::post(CANDIDATES, "campaign", "Run for leader")
-        .about("As taking an exclusive lock: whoever holds it leads.")
+    let create = Route::post(CANDIDATES, "campaign", "Campaign in an election")
+        .about("Works like acquiring an exclusive lock. The candidate that holds it is the leader.")
         .replays();
-    let take = Route::put(CANDIDATE, "campaignAs", "Run for leader under an id of your own")
-        .about("Can be sent again after a lost answer.")
+    let take = Route::put(CANDIDATE, "campaignAs", "Campaign with a client-chosen candidate id")
+        .about("Safe to retry if the response is lost.")
         .refuses(&[ErrorCode::ClaimConflict]);
     let events = Route::get(
         "/v1/namespaces/{namespace}/elections/{election}/events",
         "watchElection",
-        "Follow an election",
+        "Watch an election",
     )
-    .about("Who runs, who leads, what the leader publishes, and who stops.")
+    .about("Streams an event whenever a candidate joins, becomes leader, publishes a value or leaves.")
     .queries::<EventsQuery>(&[]);
     vec![
         locks::located(locks::claims(create).narrows_body(exclusive())),
         locks::claims(take).narrows_body(exclusive()),
-        locks::claim(Route::get(CANDIDATE, "getCandidate", "Look at a candidate")),
-        Route::delete(CANDIDATE, "resign", "Resign, or stop running")
+        locks::claim(Route::get(CANDIDATE, "getCandidate", "Get a candidate")),
+        Route::delete(CANDIDATE, "resign", "Resign as leader, or withdraw a candidate")
             .asks_the_leader()
-            .gives_nothing(204, "It is over, also when it was before."),
-        Route::get(ONE, "getElection", "See who leads")
-            .reads()
-            .gives::<ElectionView>(
-                200,
-                "The election; `leader` is null while nobody leads.",
-                &[golden!("election"), golden!("election_idle")],
-            ),
+            .gives_nothing(204, "The candidacy was ended, or had already ended."),
+        Route::get(ONE, "getElection", "Get an election and its leader").reads().gives::<ElectionView>(
+            200,
+            "The election. `leader` is null if there is no leader.",
+            &[golden!("election"), golden!("election_idle")],
+        ),
         Route::put(
             "/v1/namespaces/{namespace}/elections/{election}/value",
             "proclaim",
-            "Publish something as the leader",
+            "Publish a value as the election's leader",
         )
-        .about("Its address, for example. Only the leader can, by its fencing token; it is gone when the leader is.")
+        .about(
+            "Publishes a value, such as the leader's address. The request must carry the fencing token of \
+             the current leader. The value is removed when that leadership ends.",
+        )
         .heeds(&[Heeded::LeaderGuard])
-        .takes_bytes("The value.", limits::ELECTION_VALUE_BYTES_MAX, "10.0.0.7:8080")
+        .takes_bytes("The value to publish.", limits::ELECTION_VALUE_BYTES_MAX, "10.0.0.7:8080")
         .adds_data()
         .replays()
         .refuses(&[ErrorCode::StaleToken])
-        .gives_nothing(204, "It is published."),
+        .gives_nothing(204, "The value was published."),
         stream::<LockStateEvent, LockChange>(events, locks::EVENTS),
     ]
 }

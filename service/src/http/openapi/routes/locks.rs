@@ -43,11 +43,19 @@ pub(super) fn claims(route: Route) -> Route {
         .takes::<ClaimRequest>(sent(&request()))
         .gives::<ClaimView>(
             201,
-            "It is held. Send the fencing token with every side effect.",
+            "The claim was granted. Send the fencing token with every operation on the protected resource.",
             &[golden!("claim_held")],
         )
-        .gives::<ClaimView>(200, "It was held already, with the same token.", &[golden!("claim_held")])
-        .gives::<ClaimView>(202, "It waits on, as `keep_waiting` asked.", &[golden!("claim_queued")])
+        .gives::<ClaimView>(
+            200,
+            "The claim was already granted. The fencing token is unchanged.",
+            &[golden!("claim_held")],
+        )
+        .gives::<ClaimView>(
+            202,
+            "The claim is still queued, because `keep_waiting` was set.",
+            &[golden!("claim_queued")],
+        )
 }
 
 /// Where a claim is whose id the server chose.
@@ -60,7 +68,7 @@ pub(super) fn located(route: Route) -> Route {
 pub(super) fn claim(route: Route) -> Route {
     route.reads().refuses(&[ErrorCode::ClaimNotFound]).gives::<ClaimView>(
         200,
-        "How it stands. An ended one is `released` when its owner asked for it, and `lost` otherwise.",
+        "The state of the claim. An ended claim is `released` if its owner ended it, and `lost` otherwise.",
         &[golden!("claim_held"), golden!("claim_queued"), golden!("claim_released"), golden!("claim_lost")],
     )
 }
@@ -73,23 +81,30 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn claim_routes() -> Vec<Route> {
-    let create = Route::post(CLAIMS, "claimLock", "Take a lock")
+    let create = Route::post(CLAIMS, "claimLock", "Acquire a lock")
         .about(
-            "With `wait_ms` the answer comes when the lock is granted, or the time is over. Without a `session` the claim \
-             makes one of its own, which lives for `ttl_ms` and can be renewed like any other.",
+            "With `wait_ms`, the request blocks until the lock is granted or the wait times out. Without \
+             `session`, the server creates a session for the claim with a TTL of `ttl_ms`. It can be \
+             renewed like any other session.",
         )
         .replays();
-    let take = Route::put(CLAIM, "claimLockAs", "Take a lock with a claim id of your own")
-        .about("Can be sent again after a lost answer: the same claim never gets a lock twice, and keeps its place.")
+    let take = Route::put(CLAIM, "claimLockAs", "Acquire a lock with a client-chosen claim id")
+        .about(
+            "Safe to retry if the response is lost: a claim is never granted twice, and it keeps its \
+             position in the queue.",
+        )
         .refuses(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
     vec![
         located(claims(create).refuses(&[ErrorCode::LockModeConflict])),
         claims(take),
-        claim(Route::get(CLAIM, "getClaim", "Look at a claim")),
+        claim(Route::get(CLAIM, "getClaim", "Get a claim")),
         Route::delete(CLAIM, "releaseClaim", "Release a lock, or leave its queue")
-            .about("Ends this claim and no other. One that was never seen is remembered as ended.")
+            .about(
+                "Ends only this claim. An unknown claim id is recorded as ended, so a delayed request with \
+                 that id cannot acquire the lock.",
+            )
             .asks_the_leader()
-            .gives_nothing(204, "It is over, also when it was before."),
+            .gives_nothing(204, "The claim was ended, or had already ended."),
     ]
 }
 
@@ -100,68 +115,79 @@ fn set_routes() -> Vec<Route> {
         locks: vec![lock("accounts/a"), lock("accounts/b")],
         ..LockSetRequest::default()
     };
-    let take = Route::put(SET, "claimLockSet", "Take several locks at once, all or none")
+    let take = Route::put(SET, "claimLockSet", "Acquire several locks atomically")
         .about(
-            "A set that waits has a place in the queue of each of its locks, and holds none of them until it gets all. Each \
-             lock comes with its own fencing token.",
+            "A waiting set is queued on each of its locks and holds none of them until it can acquire all \
+             of them. Each lock gets its own fencing token.",
         )
         .refuses(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
     vec![
         refusals(take)
             .takes::<LockSetRequest>(sent(&request))
-            .gives::<LockSetView>(201, "All locks are held.", &[golden!("lock_set_held")])
+            .gives::<LockSetView>(201, "All locks were granted.", &[golden!("lock_set_held")])
             .gives::<LockSetView>(
                 200,
-                "It was held already, with the same tokens.",
+                "The set was already granted. The fencing tokens are unchanged.",
                 &[golden!("lock_set_held")],
             )
             .gives::<LockSetView>(
                 202,
-                "It waits on, as `keep_waiting` asked.",
+                "The claim is still queued, because `keep_waiting` was set.",
                 &[golden!("lock_set_queued")],
             ),
-        Route::get(SET, "getLockSet", "Look at a lock set")
+        Route::get(SET, "getLockSet", "Get a lock set")
             .reads()
             .refuses(&[ErrorCode::ClaimNotFound])
             .gives::<LockSetView>(
             200,
-            "How it stands.",
+            "The state of the lock set.",
             &[golden!("lock_set_held"), golden!("lock_set_queued"), golden!("lock_set_lost")],
         ),
-        Route::delete(SET, "releaseLockSet", "Release all locks of a set, or leave all queues")
+        Route::delete(SET, "releaseLockSet", "Release a lock set, or leave its queues")
             .asks_the_leader()
-            .gives_nothing(204, "It is over, also when it was before."),
+            .gives_nothing(204, "The claim was ended, or had already ended."),
     ]
 }
 
 fn lock_routes() -> Vec<Route> {
     let lock = "/v1/namespaces/{namespace}/locks/{lock}";
     let force = ForceReleaseRequest { fencing_token: 812, reason: "the holder hangs".to_owned() };
-    let events = Route::get("/v1/namespaces/{namespace}/locks/{lock}/events", "watchLock", "Follow a lock")
-        .about("Every claim of the lock that waits, is granted or ends.")
+    let events = Route::get("/v1/namespaces/{namespace}/locks/{lock}/events", "watchLock", "Watch a lock")
+        .about("Streams an event whenever a claim on the lock is queued, is granted or ends.")
         .queries::<EventsQuery>(&[]);
     vec![
-        Route::get(lock, "getLock", "See who holds a lock and who waits")
-            .about("A lock that was never used is free, not absent.")
+        Route::get(lock, "getLock", "Get a lock with its holders and waiters")
+            .about("A lock that was never used is reported as free, not as missing.")
             .reads()
-            .gives::<LockView>(200, "The lock.", &[golden!("lock"), golden!("lock_semaphore"), golden!("lock_idle")]),
-        Route::get("/v1/namespaces/{namespace}/locks", "listLocks", "List locks that are in use, or were of late")
-            .queries::<ListQuery>(&["at_revision", "values"])
-            .reads_as_asked()
-            .refuses(&[ErrorCode::OutOfRange])
-            .gives::<LockList>(200, "A page of them, by name.", &[golden!("lock_list")]),
+            .gives::<LockView>(
+                200,
+                "The lock.",
+                &[golden!("lock"), golden!("lock_semaphore"), golden!("lock_idle")],
+            ),
+        Route::get(
+            "/v1/namespaces/{namespace}/locks",
+            "listLocks",
+            "List locks that are in use or were used recently",
+        )
+        .queries::<ListQuery>(&["at_revision", "values"])
+        .reads_as_asked()
+        .refuses(&[ErrorCode::OutOfRange])
+        .gives::<LockList>(200, "A page of locks, sorted by name.", &[golden!("lock_list")]),
         Route::post(
             "/v1/namespaces/{namespace}/locks/{lock}/force-release",
             "forceRelease",
-            "Take a lock away from its holder",
+            "Force-release a lock",
         )
-        .about("For people, when a holder hangs. The token names one grant, so that a later holder is never hit.")
+        .about(
+            "For administrators, when a holder is stuck. The fencing token identifies one grant, so a later \
+             holder is never released by mistake.",
+        )
         .administers()
         .takes::<ForceReleaseRequest>(sent(&force))
         .asks_the_leader()
         .replays()
         .refuses(&[ErrorCode::TokenMismatch])
-        .gives::<ForceReleaseView>(200, "The claim has ended.", &[golden!("force_release")]),
+        .gives::<ForceReleaseView>(200, "The holder's claim was ended.", &[golden!("force_release")]),
         stream::<LockStateEvent, LockChange>(events, EVENTS),
     ]
 }

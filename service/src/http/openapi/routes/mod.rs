@@ -29,13 +29,21 @@ use golden;
 pub(super) fn all() -> Vec<Group> {
     let group = |name, about, routes| Group { name, about, routes };
     vec![
-        group("Locks", "Take locks, wait for them, and let them go.", locks::routes()),
-        group("Sessions", "What owns locks and keys, and lives by keepalives.", sessions::routes()),
-        group("Elections", "Exclusive locks whose holder tells others something.", elections::routes()),
-        group("Configuration", "Values with a past, written under conditions and watched.", config::routes()),
-        group("Namespaces", "Keep the locks and keys of teams apart.", namespaces::routes()),
-        group("Cluster", "Who belongs to the cluster, and who leads it.", cluster::routes()),
-        group("Documentation", "What error codes mean, and this page.", pages::routes()),
+        group("Locks", "Acquire, wait for and release locks.", locks::routes()),
+        group("Sessions", "Sessions own locks and keys, and are renewed by keepalives.", sessions::routes()),
+        group(
+            "Elections",
+            "Leader elections: exclusive locks whose holder can publish a value.",
+            elections::routes(),
+        ),
+        group("Configuration", "Versioned key-value store with transactions and watches.", config::routes()),
+        group(
+            "Namespaces",
+            "Namespaces separate the locks and keys of different teams.",
+            namespaces::routes(),
+        ),
+        group("Cluster", "Cluster status, membership, leadership and backups.", cluster::routes()),
+        group("Documentation", "Error code reference and API documentation.", pages::routes()),
     ]
 }
 

@@ -17,8 +17,12 @@ pub(super) fn routes() -> Vec<Route> {
             .queries::<ListQuery>(&["at_revision", "values"])
             .reads_as_asked()
             .refuses(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
-            .gives::<NamespaceList>(200, "A page of them, by name.", &[golden!("namespace_list")]),
-        Route::get(ONE, "getNamespace", "Look at a namespace")
+            .gives::<NamespaceList>(
+                200,
+                "A page of namespaces, sorted by name.",
+                &[golden!("namespace_list")],
+            ),
+        Route::get(ONE, "getNamespace", "Get a namespace")
             .reads()
             .refuses(&[ErrorCode::NamespaceNotFound])
             .gives::<NamespaceView>(200, "The namespace.", &[golden!("namespace")]),
@@ -26,13 +30,16 @@ pub(super) fn routes() -> Vec<Route> {
             .may_take::<NoFields>(json!({}))
             .adds_data()
             .replays()
-            .gives::<NamespaceView>(201, "It was created.", &[golden!("namespace")])
-            .gives::<NamespaceView>(200, "It was there already.", &[golden!("namespace")]),
+            .gives::<NamespaceView>(201, "The namespace was created.", &[golden!("namespace")])
+            .gives::<NamespaceView>(200, "The namespace already existed.", &[golden!("namespace")]),
         Route::delete(ONE, "deleteNamespace", "Delete an empty namespace")
-            .about("One that holds keys, claims or running lock delays stays, and so does `default`.")
+            .about(
+                "A namespace that has keys, claims or active lock delays cannot be deleted. Neither can \
+                 `default`.",
+            )
             .asks_the_leader()
             .replays()
             .refuses(&[ErrorCode::NamespaceNotFound, ErrorCode::NamespaceNotEmpty])
-            .gives_nothing(204, "It is gone."),
+            .gives_nothing(204, "The namespace was deleted."),
     ]
 }

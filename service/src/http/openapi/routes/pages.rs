@@ -7,32 +7,41 @@ use crate::http::openapi::route::Route;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::get("/errors/{code}", "getErrorPage", "Read what an error code means and what to do")
-            .about("Markdown, or HTML for whoever prefers it.")
+        Route::get("/errors/{code}", "getErrorPage", "Get the causes and remedies of an error code")
+            .about("Returns Markdown, or HTML if the `Accept` header prefers it.")
             .refuses(&[ErrorCode::RouteNotFound])
-            .gives_text(200, "The page.", "text/*", "# lock-held\n\n409 · The lock is held · applied: no\n"),
+            .gives_text(
+                200,
+                "The requested page.",
+                "text/*",
+                "# lock-held\n\n409 · The lock is held · applied: no\n",
+            ),
         Route::get("/errors/", "listErrorPages", "List all error codes").gives_text(
             200,
-            "The list.",
+            "The list of error codes.",
             "text/*",
             "# Error codes\n",
         ),
-        Route::get("/errors", "toErrorPages", "Go to the list of error codes")
-            .gives_nothing(308, "It is at `/errors/`.")
+        Route::get("/errors", "toErrorPages", "Redirect to the list of error codes")
+            .gives_nothing(308, "Redirect to `/errors/`.")
             .with_headers(308, &["Location"]),
-        Route::get("/openapi.json", "getDescription", "Get this description").gives_json(
+        Route::get("/openapi.json", "getDescription", "Get this OpenAPI document").gives_json(
             200,
-            "OpenAPI 3.1.",
+            "The OpenAPI 3.1 document.",
             json!({ "openapi": "3.1.0" }),
         ),
-        Route::get("/docs", "toDescriptionPage", "Go to the page that shows this description")
-            .gives_nothing(308, "It is at `/docs/`.")
+        Route::get("/docs", "toDescriptionPage", "Redirect to the interactive API documentation")
+            .gives_nothing(308, "Redirect to `/docs/`.")
             .with_headers(308, &["Location"]),
-        Route::get("/docs/", "getDescriptionPage", "Read this description, and try it")
-            .about("The node has everything that the page needs: it works without any other network.")
-            .gives_text(200, "The page.", "text/html", "<!DOCTYPE html>"),
-        Route::get("/docs/{file}", "getDescriptionPageFile", "Get a file of that page")
-            .refuses(&[ErrorCode::RouteNotFound])
-            .gives_text(200, "The file, compressed.", "*/*", "html { box-sizing: border-box }"),
+        Route::get("/docs/", "getDescriptionPage", "Get the interactive API documentation")
+            .about("A Swagger UI page. The node serves all of its assets, so it needs no internet access.")
+            .gives_text(200, "The requested page.", "text/html", "<!DOCTYPE html>"),
+        Route::get(
+            "/docs/{file}",
+            "getDescriptionPageFile",
+            "Get an asset of the interactive API documentation",
+        )
+        .refuses(&[ErrorCode::RouteNotFound])
+        .gives_text(200, "The compressed file.", "*/*", "html { box-sizing: border-box }"),
     ]
 }
