@@ -169,20 +169,26 @@ impl Metrics {
         let requests_in_flight = Gauge::default();
         registry.register_with_unit(
             "http_request_duration",
-            "Time from the head of a request to its answer",
+            "Time from receiving the headers of a REST API request until its response headers are ready. \
+             `method` is the HTTP method (`other` if unrecognized), `route` is the matched route pattern \
+             (`unmatched` if none) and `code` is the HTTP status code",
             Unit::Seconds,
             requests.clone(),
         );
         registry.register(
             "http_requests_in_flight",
-            "Requests that have no answer yet",
+            "Number of REST API requests that have been received and have no response yet",
             requests_in_flight.clone(),
         );
         let build = prometheus_client::metrics::info::Info::new(vec![
             ("version".to_owned(), env!("CARGO_PKG_VERSION").to_owned()),
             ("node".to_owned(), node.to_owned()),
         ]);
-        registry.register("build", "This build and this node", build);
+        registry.register(
+            "build",
+            "Build information, always 1. `version` is the Holdfast version and `node` is this node's ID",
+            build,
+        );
         registry.register_collector(Box::new(FsyncDurations(Arc::clone(&counters))));
         let raft = RaftGauges::default();
         raft.register(&mut registry);
@@ -305,7 +311,7 @@ impl Collector for FsyncDurations {
         let durations = self.0.log_sync_durations();
         let mut metric = encoder.encode_descriptor(
             "raft_log_fsync_duration",
-            "Time that a sync of the log takes",
+            "Duration of each fsync of the Raft log.",
             Some(&Unit::Seconds),
             MetricType::Histogram,
         )?;
@@ -321,43 +327,71 @@ impl Collector for FsyncDurations {
 impl RaftGauges {
     fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("raft");
-        registry.register("has_leader", "1 when this node knows a leader", self.has_leader.clone());
-        registry.register("is_leader", "1 when this node leads", self.is_leader.clone());
-        registry.register("term", "The highest term seen", self.term.clone());
-        registry.register("last_log_index", "The last index of the log", self.last_log_index.clone());
+        registry.register(
+            "has_leader",
+            "1 if this node knows the current leader, otherwise 0",
+            self.has_leader.clone(),
+        );
+        registry.register("is_leader", "1 if this node is the leader, otherwise 0", self.is_leader.clone());
+        registry.register("term", "Highest Raft term that this node has seen", self.term.clone());
+        registry.register(
+            "last_log_index",
+            "Index of the last entry in this node's Raft log",
+            self.last_log_index.clone(),
+        );
         registry.register(
             "committed_index",
-            "The last index known to be committed",
+            "Highest Raft log index that this node knows to be committed",
             self.committed_index.clone(),
         );
-        registry.register("applied_index", "The last index applied", self.applied_index.clone());
+        registry.register(
+            "applied_index",
+            "Highest Raft log index that this node has applied",
+            self.applied_index.clone(),
+        );
         registry.register(
             "snapshot_index",
-            "The last index in the newest snapshot",
+            "Last Raft log index included in this node's newest snapshot",
             self.snapshot_index.clone(),
         );
-        registry.register("purged_index", "The last index dropped from the log", self.purged_index.clone());
+        registry.register(
+            "purged_index",
+            "Highest index purged from this node's Raft log",
+            self.purged_index.clone(),
+        );
         registry.register(
             "quorum_ack_age_seconds",
-            "Time since a majority acknowledged this leader; 0 on others",
+            "Seconds since a quorum last acknowledged this node as leader; 0 if it is not the leader",
             self.quorum_ack_age_seconds.clone(),
         );
         registry.register(
             "proposals_pending",
-            "Proposals without an outcome",
+            "Number of Raft proposals on this node that are waiting for a result",
             self.proposals_pending.clone(),
         );
-        registry.register("log_fsyncs", "Syncs of the log since the start", self.log_fsyncs.clone());
-        registry.register("log_appends", "Appends made durable since the start", self.log_appends.clone());
-        registry.register("snapshots_built", "Snapshots built since the start", self.snapshots_built.clone());
+        registry.register(
+            "log_fsyncs",
+            "Number of Raft log fsyncs since process start",
+            self.log_fsyncs.clone(),
+        );
+        registry.register(
+            "log_appends",
+            "Number of Raft log appends made durable since process start; one fsync can cover several",
+            self.log_appends.clone(),
+        );
+        registry.register(
+            "snapshots_built",
+            "Number of snapshots that this node has built since process start",
+            self.snapshots_built.clone(),
+        );
         registry.register(
             "snapshots_installed",
-            "Snapshots installed since the start",
+            "Number of snapshots that this node has received and installed since process start",
             self.snapshots_installed.clone(),
         );
         registry.register(
             "leader_changes",
-            "Changes of leader seen since the start",
+            "Number of leader changes that this node has seen since process start",
             self.leader_changes.clone(),
         );
         self.peers.register(registry);
@@ -366,32 +400,57 @@ impl RaftGauges {
 
 impl PeerGauges {
     fn register(&self, registry: &mut Registry) {
-        registry.register("peer_bytes", "Bytes to and from peers since the start", self.bytes.clone());
-        registry.register("peer_frames", "Frames to and from peers since the start", self.frames.clone());
+        registry.register(
+            "peer_bytes",
+            "Bytes exchanged with peers since process start, including frame headers and excluding \
+             handshakes. `channel` is `append` (log entries), `control` (votes, heartbeats, leadership \
+             transfer) or `snapshot`; `direction` is `in` (received) or `out` (sent)",
+            self.bytes.clone(),
+        );
+        registry.register(
+            "peer_frames",
+            "Number of frames exchanged with peers since process start, excluding handshakes. `channel` is \
+             `append` (log entries), `control` (votes, heartbeats, leadership transfer) or `snapshot`; \
+             `direction` is `in` (received) or `out` (sent)",
+            self.frames.clone(),
+        );
         registry.register(
             "peer_connects",
-            "Connections made to peers since the start",
+            "Number of connections that this node has opened to peers since process start. `channel` is \
+             `append` (log entries), `control` (votes, heartbeats, leadership transfer) or `snapshot`",
             self.connects.clone(),
         );
         registry.register(
             "peer_dial_failures",
-            "Connections to peers that failed since the start",
+            "Number of failed attempts to connect to a peer since process start, including rejected \
+             handshakes. `channel` is `append` (log entries), `control` (votes, heartbeats, leadership \
+             transfer) or `snapshot`",
             self.dial_failures.clone(),
         );
-        registry.register("peer_refusals", "Refused handshakes since the start", self.refusals.clone());
+        registry.register(
+            "peer_refusals",
+            "Number of rejected peer handshakes since process start. `by` is the side that rejected: `here` \
+             (this node) or `there` (the peer). `reason` is `wrong-node` (another node is at the address), \
+             `wrong-cluster` (cluster IDs differ), `unsupported-version` (no common protocol version), \
+             `removed` (the connecting node was removed), `not-accepting` (the accepting node is stopping or \
+             cannot participate), `busy` (too many connections), `key-required` (the connecting node has no \
+             peer key), `no-key` (the accepting node has no peer key) or `wrong-key` (peer keys differ)",
+            self.refusals.clone(),
+        );
         registry.register(
             "peer_round_trips",
-            "Answered control messages since the start",
+            "Number of completed requests to peers on the control channel since process start",
             self.round_trips.clone(),
         );
         registry.register(
             "peer_round_trip_seconds",
-            "Time that answered control messages took since the start",
+            "Total round-trip time in seconds of completed requests to peers on the control channel since \
+             process start",
             self.round_trip_seconds.clone(),
         );
         registry.register(
             "peer_round_trip_last_seconds",
-            "Time that the last answered control message took",
+            "Round-trip time in seconds of the last completed request to a peer on the control channel",
             self.round_trip_last_seconds.clone(),
         );
     }
@@ -426,20 +485,33 @@ impl PeerGauges {
 
 impl StoreGauges {
     fn register(&self, registry: &mut Registry) {
-        registry.register("store_revision", "The revision of this node's state", self.revision.clone());
-        registry.register("sessions", "Live sessions", self.sessions.clone());
-        registry.register("claims", "Held and queued claims", self.claims.clone());
-        registry.register("tombstones", "Ended ids that are remembered", self.tombstones.clone());
-        registry.register("idempotency_records", "Idempotency records", self.idempotency_records.clone());
+        registry.register(
+            "store_revision",
+            "Current revision of the store on this node",
+            self.revision.clone(),
+        );
+        registry.register("sessions", "Number of live sessions", self.sessions.clone());
+        registry.register("claims", "Number of lock claims, held or queued", self.claims.clone());
+        registry.register(
+            "tombstones",
+            "Number of ended session and claim IDs retained as tombstones, excluding those that a live \
+             session retains",
+            self.tombstones.clone(),
+        );
+        registry.register(
+            "idempotency_records",
+            "Number of stored idempotency records",
+            self.idempotency_records.clone(),
+        );
         registry.register(
             "idempotency_bytes",
-            "Bytes of the answers in idempotency records",
+            "Bytes of responses stored in idempotency records",
             self.idempotency_bytes.clone(),
         );
-        registry.register("namespaces", "Namespaces", self.namespaces.clone());
+        registry.register("namespaces", "Number of namespaces", self.namespaces.clone());
         registry.register(
             "lock_waiting_requests",
-            "Requests that wait for a lock on this node",
+            "Number of requests on this node that are waiting for a lock",
             self.waiting_requests.clone(),
         );
         self.register_past(registry);
@@ -448,34 +520,39 @@ impl StoreGauges {
     fn register_past(&self, registry: &mut Registry) {
         registry.register(
             "config_compacted_revision",
-            "Config below this revision may be incomplete",
+            "Revision up to which config history is compacted: older versions may be missing, and changes up \
+             to it can no longer be watched",
             self.compacted_revision.clone(),
         );
         registry.register(
             "events_compacted_revision",
-            "Changes of locks and sessions up to this revision are dropped",
+            "Revision up to which lock and session events are compacted and can no longer be watched",
             self.events_compacted_revision.clone(),
         );
         registry.register(
             "config_superseded_versions",
-            "Superseded versions of config keys that are kept",
+            "Number of superseded versions of config keys retained in the history",
             self.superseded_versions.clone(),
         );
         registry.register(
             "config_history_bytes",
-            "Bytes of their keys and values",
+            "Bytes of keys and values in the superseded config versions retained in the history",
             self.history_bytes.clone(),
         );
         registry.register(
             "logged_events",
-            "Changes of locks and sessions that are kept for watches",
+            "Number of lock and session events retained for watches",
             self.logged_events.clone(),
         );
         registry.register(
             "compaction_slices",
-            "Slices of compactions that this node proposed since the start",
+            "Number of compaction batches that this node has successfully proposed since process start",
             self.compaction_slices.clone(),
         );
-        registry.register("compaction_rows", "Rows that they dropped", self.compaction_rows.clone());
+        registry.register(
+            "compaction_rows",
+            "Number of rows deleted by compaction batches that this node has proposed since process start",
+            self.compaction_rows.clone(),
+        );
     }
 }

@@ -36,7 +36,8 @@ impl AccessCounters {
         }
         registry.register(
             "admin_requests_denied",
-            "Requests refused for want of a valid admin token since the start",
+            "Number of admin requests rejected for lack of a valid admin token since process start. `token` \
+             is `missing` (none was sent) or `wrong` (it is not a configured token)",
             self.denied.clone(),
         );
     }

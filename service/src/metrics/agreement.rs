@@ -24,23 +24,30 @@ impl AgreementGauges {
         let registry = registry.sub_registry_with_prefix("state");
         registry.register(
             "differs",
-            "1 when a majority agrees on another state than this node's, which is out of service",
+            "1 if the consistency check found that this node's state differs from that of a quorum, which \
+             takes the node out of service; otherwise 0",
             self.differs.clone(),
         );
         registry.register(
             "disputed",
-            "1 when this node's state is damaged or differs from another one, and no majority says which is right",
+            "1 if this node's state is damaged or differs from another member's and no quorum agrees on the \
+             correct state, otherwise 0",
             self.disputed.clone(),
         );
-        registry.register("counts", "Counts of all rows of the state since the start", self.counts.clone());
+        registry.register(
+            "counts",
+            "Number of completed integrity scans of all rows of this node's state since process start",
+            self.counts.clone(),
+        );
         registry.register(
             "apply_seconds",
-            "Time that it took to apply entries since the start",
+            "Total seconds spent applying Raft log entries since process start",
             self.apply_seconds.clone(),
         );
         registry.register(
             "hash_seconds",
-            "How much of that went into the hash of the state",
+            "Total seconds spent updating the state hash since process start; included in \
+             `holdfast_state_apply_seconds`",
             self.hash_seconds.clone(),
         );
     }

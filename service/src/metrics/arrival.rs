@@ -17,17 +17,20 @@ impl ArrivalGauges {
         let registry = registry.sub_registry_with_prefix("raft");
         registry.register(
             "snapshots_resumed",
-            "Transfers of snapshots to this node that went on where an earlier one had ended",
+            "Number of snapshot transfers to this node that resumed an interrupted transfer since process \
+             start",
             self.resumed.clone(),
         );
         registry.register(
             "snapshot_arriving_done_bytes",
-            "Bytes that are here of the snapshot that this node receives or installs; 0 without one",
+            "Bytes received so far of the snapshot that this node is receiving or installing; 0 if there is \
+             none",
             self.bytes_done.clone(),
         );
         registry.register(
             "snapshot_arriving_bytes",
-            "All bytes of that snapshot; 0 without one",
+            "Total size in bytes of the snapshot that this node is receiving or installing; 0 if there is \
+             none",
             self.bytes_total.clone(),
         );
     }

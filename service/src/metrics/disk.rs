@@ -18,17 +18,19 @@ impl DiskGauges {
         let registry = registry.sub_registry_with_prefix("disk");
         registry.register(
             "free_bytes",
-            "Bytes of the data directory's disk that anybody may take",
+            "Free bytes on the file system of the data directory, excluding the disk reserve",
             self.free_bytes.clone(),
         );
         registry.register(
             "reserve_bytes",
-            "Bytes of it that are kept back for what must go on when it is full",
+            "Size in bytes of the disk reserve: space set aside so that releases, deletes and expiry \
+             continue when the disk is full",
             self.reserve_bytes.clone(),
         );
         registry.register(
             "is_full",
-            "1 when this node, as the leader, refuses writes that add data",
+            "1 if this node rejects writes that add data, or would as the leader, because its own disk or \
+             the disks of too many voters are full; otherwise 0",
             self.is_full.clone(),
         );
     }

@@ -52,15 +52,26 @@ impl GossipCounters {
         let registry = registry.sub_registry_with_prefix("gossip");
         registry.register(
             "messages",
-            "Gossip messages to and from other nodes since the start",
+            "Number of gossip messages exchanged with other nodes since process start. `kind` is `push`, \
+             `pull`, `push-pull` or `delta` (anti-entropy), `rumors` (rumor mongering), `probe` (liveness \
+             probe) or `answer` (response to a probe); `direction` is `in` (received) or `out` (sent)",
             self.messages.clone(),
         );
         registry.register(
             "dropped",
-            "Gossip messages that were not listened to since the start",
+            "Number of received gossip messages discarded since process start. `reason` is `wrong-key` \
+             (gossip keys differ, or only one side has a key), `replay` (duplicate), `too-old` (outside the \
+             replay window, or from an earlier process of the sender), `other-cluster` (for another cluster, \
+             or this node has none yet), `other-node` (for another node), `other-version` (different message \
+             format version) or `malformed` (cannot be decoded)",
             self.dropped.clone(),
         );
-        registry.register("nodes", "Nodes that gossip knows, this one included", self.nodes.clone());
+        registry.register(
+            "nodes",
+            "Number of nodes known through gossip, including this one. `status` is `alive`, `suspect` \
+             (heartbeats are overdue and the node is being probed) or `dead` (no node can reach it)",
+            self.nodes.clone(),
+        );
     }
 
     pub(super) fn observe(&self, app: &App) {

@@ -26,25 +26,27 @@ struct RefusedLabels {
 impl RoomGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("http");
-        registry.register("connections", "Open connections of the REST API", self.connections.clone());
+        registry.register("connections", "Number of open REST API connections", self.connections.clone());
         registry.register(
             "requests_waiting",
-            "Requests that only wait: for a lock, the rest of their body or a leader",
+            "Number of requests that are waiting for a lock, for the rest of their body or for a leader",
             self.waiting.clone(),
         );
         registry.register(
             "request_bytes",
-            "Bytes of large requests that are received or worked on",
+            "Bytes of large request bodies (over 8 KiB) that are being received or processed",
             self.request_bytes.clone(),
         );
         registry.register(
             "answer_bytes",
-            "Bytes of large answers that clients have not taken yet",
+            "Bytes of large responses (over 8 KiB) that clients have not read yet",
             self.answer_bytes.clone(),
         );
         registry.register(
             "requests_refused",
-            "Requests refused for want of room since the start",
+            "Number of requests rejected by an admission limit since process start. `scarce` is the limit: \
+             `places` (concurrent requests), `waits` (waiting requests), `bodies` (request bytes), `answers` \
+             (response bytes), `connections` (open connections) or `backups` (concurrent backups)",
             self.refused.clone(),
         );
     }

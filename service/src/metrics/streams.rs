@@ -31,12 +31,26 @@ struct EndLabels {
 impl StreamGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("watch");
-        registry.register("streams", "Streams of events that are open", self.open.clone());
-        registry.register("frames", "Frames given to streams since the start", self.frames.clone());
-        registry.register("ends", "Streams that this node ended since the start", self.ends.clone());
+        registry.register("streams", "Number of open watch streams", self.open.clone());
+        registry.register(
+            "frames",
+            "Number of frames sent to watch streams since process start. `kind` is `state` (initial state), \
+             `change` (the events of one revision), `progress` (progress notification) or `error` (why the \
+             stream ends)",
+            self.frames.clone(),
+        );
+        registry.register(
+            "ends",
+            "Number of watch streams that this node has closed since process start. `reason` is `over` (the \
+             watched object has ended or its namespace was deleted), `slow_reader` (the client read too \
+             slowly), `shutting_down` (the node is stopping), `compacted` (a required revision was \
+             compacted), `history_changed` (the store has a different history, as after a restore) or \
+             `failed` (the state could not be read)",
+            self.ends.clone(),
+        );
         registry.register(
             "catch_up_pages",
-            "Reads of the state for streams that were behind, since the start",
+            "Number of pages read from storage for watch streams that were catching up since process start",
             self.pages.clone(),
         );
     }
