@@ -19,10 +19,10 @@ enum CompactError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The store takes no compaction yet.
-    #[error("refused: {0:?}")]
+    #[error("compaction rejected: {0:?}")]
     Refused(Rejection),
     /// A bug.
-    #[error("the outcome of another command: {0:?}")]
+    #[error("unexpected result for a compaction command: {0:?}")]
     Stray(Box<Success>),
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(handle: Handle, metrics: Arc<Metrics>, period: Duration)
         match handle.look(|view| view.compaction_due(handle.log_time())) {
             Ok(Some(due)) => compact(&handle, &metrics, due).await,
             Ok(None) => {}
-            Err(error) => tracing::error!(%error, "failed to read what is to be compacted"),
+            Err(error) => tracing::error!(%error, "failed to check whether compaction is due"),
         }
     }
 }
@@ -61,12 +61,12 @@ async fn compact(handle: &Handle, metrics: &Metrics, due: Compact) {
                 rows += slice.rows;
                 if !slice.more {
                     let compacted_revision = slice.compacted_revision.as_u64();
-                    tracing::info!(slices, rows, compacted_revision, "compacted the history of config");
+                    tracing::info!(slices, rows, compacted_revision, "compacted config history");
                     return;
                 }
             }
             Err(error) => {
-                tracing::debug!(slices, rows, %error, "the compaction ended early");
+                tracing::debug!(slices, rows, %error, "compaction stopped early; the next run continues it");
                 return;
             }
         }

@@ -40,18 +40,19 @@ pub(crate) enum SecretError {
     #[error("{reason}")]
     Unreadable { reason: String },
     /// It is something else.
-    #[error("it has more than {FILE_BYTES_MAX} bytes")]
+    #[error("file is larger than {FILE_BYTES_MAX} bytes")]
     TooLarge,
     /// No line has anything.
-    #[error("it is empty")]
+    #[error("file is empty")]
     Empty,
     /// A line is no key.
     #[error(
-        "line {line} is not the base64 of {KEY_BYTES} bytes; `openssl rand -base64 {KEY_BYTES}` makes a key"
+        "line {line} is not a base64-encoded {KEY_BYTES}-byte key; generate one with `openssl rand -base64 \
+         {KEY_BYTES}`"
     )]
     NotAKey { line: usize },
     /// More keys than an exchange needs.
-    #[error("it has more than {KEYS_MAX} keys")]
+    #[error("file contains more than {KEYS_MAX} keys")]
     TooManyKeys,
     /// A line is no token.
     #[error("line {line} is not a token of {min} to {max} visible ASCII characters")]
@@ -210,10 +211,15 @@ impl<T: FromStr<Err = SecretError>> SecretFile<T> {
         match text.and_then(|text| text.parse::<T>()) {
             Ok(secret) => {
                 self.taken.send_replace(Arc::new(secret));
-                tracing::info!(flag, %path, "took over the changed file");
+                tracing::info!(flag, %path, "reloaded secret file");
             }
             Err(error) => {
-                tracing::warn!(flag, %path, %error, "the changed file is not usable; what it said before stays in force");
+                tracing::warn!(
+                    flag,
+                    %path,
+                    %error,
+                    "failed to reload secret file; keeping the previous contents"
+                );
             }
         }
     }

@@ -177,7 +177,10 @@ impl Leases {
                 Current { leadership: Some(leader), deadlines, rebuilt_at, under_way: None }
             }
             Some(Err(error)) => {
-                tracing::error!(%error, "failed to read the sessions; nothing expires until this node leads again");
+                tracing::error!(
+                    %error,
+                    "failed to load sessions; no session expires until the next leader election"
+                );
                 Current::default()
             }
             None => Current::default(),
@@ -285,7 +288,7 @@ impl Leases {
             } else if TICK_PERIOD <= last_tick.elapsed() || self.lock_delay_is_over(&handle) {
                 last_tick = Instant::now();
                 if let Err(error) = handle.propose(Command::Tick, None).await {
-                    tracing::debug!(%error, "the clock was not moved");
+                    tracing::debug!(%error, "failed to propose a clock tick");
                     tokio::time::sleep(REFUSED_PAUSE).await;
                 }
             }
@@ -304,7 +307,10 @@ impl Leases {
             let mut current = self.current();
             if current.leadership.is_some() {
                 current.deadlines.stall(stall_ms);
-                tracing::warn!(stall_ms, "this node was stalled; all sessions get that much more time");
+                tracing::warn!(
+                    stall_ms,
+                    "leader was stalled; extending all session deadlines by the length of the stall"
+                );
             }
         }
     }
@@ -331,7 +337,7 @@ impl Leases {
         match handle.propose(Command::Expire(expire.clone()), None).await {
             Ok(applied) => {
                 if let Ok(ended) = &applied.outcome {
-                    tracing::debug!(?ended, "expired what was due");
+                    tracing::debug!(?ended, "applied expiry");
                 }
                 if self.wait_followed(handle, applied.revision).await.is_ok() {
                     self.settled(&expire);
@@ -346,12 +352,12 @@ impl Leases {
                 | ProposeError::DiskReserve
                 | ProposeError::TooLarge { .. }),
             ) => {
-                tracing::debug!(%error, "nothing was expired");
+                tracing::debug!(%error, "expiry proposal rejected");
                 self.refused(&expire);
                 tokio::time::sleep(REFUSED_PAUSE).await;
             }
             Err(ProposeError::Unknown { reason }) => {
-                tracing::debug!(reason, "the outcome of an expiry is open");
+                tracing::debug!(reason, "outcome of expiry proposal is unknown");
                 self.unanswered();
             }
         }
@@ -385,7 +391,7 @@ impl Leases {
             Ok(Some(due)) => due <= handle.log_time(),
             Ok(None) => false,
             Err(error) => {
-                tracing::error!(%error, "failed to read the lock delays");
+                tracing::error!(%error, "failed to read lock delays");
                 false
             }
         }

@@ -45,8 +45,8 @@ const CONSENSUS_STOP_PATIENCE: Duration = Duration::from_secs(5);
 const STORAGE_LOOK_PERIOD: Duration = Duration::from_millis(500);
 
 /// What to do with a node whose disk is of no more use.
-const REPLACE_ADVICE: &str = "if the cluster has a majority without this node, remove it from the cluster and start a new one \
-                              on an empty directory";
+const REPLACE_ADVICE: &str = "if the cluster has a quorum without this node, remove it from the cluster and \
+                              start a new node with an empty data directory";
 
 /// A running node.
 pub(crate) struct Node {
@@ -81,7 +81,7 @@ impl Node {
         // A start that fails closes the port.
         let starting = stop_http.clone().drop_guard();
         let ops = OpsPort::open(ops, stop_http.clone()).map_err(|error| {
-            Fatal::new(Ending::ConsensusStopped, format!("cannot start a thread: {error}"))
+            Fatal::new(Ending::ConsensusStopped, format!("cannot start the thread for the ops port: {error}"))
         })?;
         let mut loops = JoinSet::new();
         let peer_keys = keys::follow("peer-key-file", config.peer_key_file.as_deref(), &mut loops).await?;
@@ -182,7 +182,7 @@ impl Node {
                         break reason;
                     }
                     if changed.is_err() {
-                        break "it ended".to_owned();
+                        break "Raft stopped unexpectedly".to_owned();
                     }
                 }
                 _ = look.tick() => {
@@ -198,7 +198,7 @@ impl Node {
         if let Some(reversion) = self.app.raft.reversion() {
             return Fatal::new(
                 Ending::DataDamaged,
-                format!("this node cannot go on: {reversion}; {REPLACE_ADVICE}"),
+                format!("node stopped on a fatal error: {reversion}; {REPLACE_ADVICE}"),
             );
         }
         // The consensus stops when its storage fails, and the storage knows better why.
@@ -210,7 +210,7 @@ impl Node {
             },
             None => (Ending::ConsensusStopped, stopped),
         };
-        Fatal::new(ending, format!("this node cannot go on: {reason}; nothing that was acknowledged is lost"))
+        Fatal::new(ending, format!("node stopped on a fatal error: {reason}; no acknowledged write is lost"))
     }
 
     /// Stops in order: unready and leadership handed over, then no new requests, then what waits ends, then the disk.
@@ -232,12 +232,9 @@ impl Node {
         }
         match self.app.raft.transfer(None).await {
             Ok(status) => {
-                tracing::info!(
-                    leader = status.leader.map(tracing::field::display),
-                    "handed the leadership over"
-                )
+                tracing::info!(leader = status.leader.map(tracing::field::display), "transferred leadership")
             }
-            Err(error) => tracing::warn!(%error, "the leadership was not handed over"),
+            Err(error) => tracing::warn!(%error, "leadership transfer failed"),
         }
     }
 
@@ -248,13 +245,13 @@ impl Node {
         self.stop_peers.cancel();
         self.app.peers.close().await;
         if tokio::time::timeout(CONSENSUS_STOP_PATIENCE, self.app.raft.shutdown()).await.is_err() {
-            tracing::warn!("the consensus did not stop in time");
+            tracing::warn!("timed out waiting for Raft to shut down");
         }
         // Each server bounds what it waits for.
         while self.servers.join_next().await.is_some() {}
         self.loops.shutdown().await;
         if (&mut self.peer_server).await.is_err() {
-            tracing::debug!("the peers' server was gone already");
+            tracing::debug!("peer server had already stopped");
         }
         self.app.raft.flush().await;
     }
@@ -311,7 +308,8 @@ fn not_listening(error: &ListenError) -> Fatal {
     Fatal::new(
         Ending::AddressInUse,
         format!(
-            "cannot listen on {address} (--{field}): {source}; stop what uses it, or choose another address"
+            "cannot listen on {address} (--{field}): {source}; stop the process that uses this address, or \
+             choose another one"
         ),
     )
 }
@@ -320,8 +318,8 @@ fn disk_is_full(config: &NodeConfig) -> Fatal {
     Fatal::new(
         Ending::DiskFull,
         format!(
-            "the disk of {} is full, and what was kept back is used up: make room, or enlarge the volume, then start the node \
-             again; nothing that was acknowledged is lost",
+            "the disk of {} is full and the disk reserve is exhausted; free up space or expand the volume, \
+             then restart the node; no acknowledged write is lost",
             config.data_dir.display()
         ),
     )
@@ -359,7 +357,7 @@ pub(crate) fn data_refused(error: &OpenError) -> Fatal {
         OpenError::Older { .. } => Ending::DataOlder,
         OpenError::Damaged { .. } | OpenError::Missing { .. } => Ending::DataDamaged,
     };
-    Fatal::new(ending, format!("{error}; nothing in it was changed"))
+    Fatal::new(ending, format!("{error}; the data directory was not changed"))
 }
 
 fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
@@ -368,14 +366,17 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
     }
     let (ending, advice) = match error.finding() {
         Finding::Damaged => (Ending::DataDamaged, REPLACE_ADVICE),
-        Finding::Newer => (Ending::DataNewer, "start the version that wrote it, or a later one"),
+        Finding::Newer => (Ending::DataNewer, "run the version that wrote the data, or a later one"),
         Finding::Nothing => (
             Ending::StorageFailed,
-            "the data may be whole: look at the disk, its room and its mount, then start the node again",
+            "the data may be intact: check the disk, its free space and its mount, then restart the node",
         ),
     };
     let dir = config.data_dir.display();
-    Fatal::new(ending, format!("cannot start on {dir}: {error}; nothing was changed; {advice}"))
+    Fatal::new(
+        ending,
+        format!("cannot start with data directory {dir}: {error}; nothing was changed; {advice}"),
+    )
 }
 
 fn forward_client() -> Result<reqwest::Client, Fatal> {
@@ -387,7 +388,12 @@ fn forward_client() -> Result<reqwest::Client, Fatal> {
         .connect_timeout(Duration::from_secs(2))
         .redirect(reqwest::redirect::Policy::none())
         .build()
-        .map_err(|error| Fatal::new(Ending::Usage, format!("cannot make the client to other nodes: {error}")))
+        .map_err(|error| {
+            Fatal::new(
+                Ending::Usage,
+                format!("cannot create the HTTP client for requests to other nodes: {error}"),
+            )
+        })
 }
 
 /// Begins what a node does by itself for as long as it lives.
@@ -443,7 +449,7 @@ async fn found(handle: Handle, app: Arc<App>) {
         let history_id = rand::random::<u64>() >> 11;
         let command = Command::Found { cluster_id, history_id, settings: app.config.founding.clone() };
         if let Err(error) = handle.propose(command, None).await {
-            tracing::debug!(%error, "the store has no identity yet");
+            tracing::debug!(%error, "failed to initialize the store; retrying");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }

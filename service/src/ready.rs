@@ -85,20 +85,22 @@ impl<'a> Sight<'a> {
             reasons.push("the node is shutting down".to_owned());
         }
         if let Some(fatal) = &self.status.fatal {
-            reasons.push(format!("the consensus stopped: {fatal}"));
+            reasons.push(format!("Raft has stopped: {fatal}"));
         }
         match self.phase() {
             Phase::Serving => {}
-            Phase::Waiting => reasons.push("the node belongs to no cluster yet".to_owned()),
-            Phase::Electing => reasons.push("the node hears no leader".to_owned()),
+            Phase::Waiting => reasons.push("the node has not joined a cluster yet".to_owned()),
+            Phase::Electing => reasons.push("the node has no contact with a leader".to_owned()),
             Phase::Synchronizing if self.is_withdrawn => reasons.push(
-                "the state of the node differs from that of a majority: `holdfast cluster rebuild` gives it another one"
-                    .to_owned(),
+                "the node's state differs from that of a quorum; run `holdfast cluster rebuild`".to_owned(),
             ),
-            Phase::Synchronizing => reasons.push("the node has not applied what is committed".to_owned()),
-            Phase::NoQuorum => reasons.push("no majority answers the leader".to_owned()),
+            Phase::Synchronizing => {
+                reasons.push("the node has not applied all committed entries yet".to_owned())
+            }
+            Phase::NoQuorum => reasons.push("the node is the leader but cannot reach a quorum".to_owned()),
             Phase::Removed => reasons.push(
-                "the node was removed from the cluster, for ever; on an empty data directory it can join as a new one"
+                "the node was permanently removed from the cluster; restart it with an empty data directory \
+                 to join as a new member"
                     .to_owned(),
             ),
         }

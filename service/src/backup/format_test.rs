@@ -140,12 +140,12 @@ fn a_fault_names_the_part_and_the_byte() {
     let said = |backup: &[u8]| unpack(backup, usize::MAX).unwrap_err().to_string();
     let mut altered = backup.clone();
     altered[245] ^= 1;
-    assert_eq!(said(&altered), "it is damaged at byte 240, in part 2 (rows): its checksum is wrong");
+    assert_eq!(said(&altered), "backup is damaged at byte 240, in part 2 (rows): checksum mismatch");
     altered = backup.clone();
     altered[228] ^= 1;
-    assert_eq!(said(&altered), "it is damaged at byte 227, in the head of part 2: its checksum is wrong");
-    assert_eq!(said(&backup[..300]), "it is cut off after 300 bytes, in part 3 (end)");
-    assert_eq!(said(&backup[..9]), "it is cut off after 9 bytes, in its first line");
+    assert_eq!(said(&altered), "backup is damaged at byte 227, in the header of part 2: checksum mismatch");
+    assert_eq!(said(&backup[..300]), "backup is truncated after 300 bytes, in part 3 (end)");
+    assert_eq!(said(&backup[..9]), "backup is truncated after 9 bytes, in the first line");
 }
 
 #[test]
@@ -154,7 +154,10 @@ fn parts_that_are_whole_but_not_this_backups_are_noticed() {
     let end = one.len() - 110;
     let mixed = [&one[..end], &other[end..]].concat();
     let fault = unpack(&mixed, usize::MAX).unwrap_err().to_string();
-    assert!(fault.ends_with("in part 3 (end): it is the end of another backup"), "{fault}");
+    assert!(
+        fault.ends_with("in part 3 (end): end record does not match the contents of the backup"),
+        "{fault}"
+    );
     let two = pack(ROWS);
     let elsewhere = [&one[..end], &two[two.len() - 110..]].concat();
     assert!(matches!(unpack(&elsewhere, usize::MAX), Err(Fault::Damaged { .. })));
@@ -169,7 +172,10 @@ fn a_row_that_was_damaged_before_it_was_backed_up_is_noticed() {
         let mut damaged = value.to_vec();
         damaged[at] ^= 1;
         let fault = unpack(&pack([first, (key, &damaged)]), usize::MAX).unwrap_err().to_string();
-        assert!(fault.ends_with("in part 2 (rows): a row was damaged before the backup was made"), "{fault}");
+        assert!(
+            fault.ends_with("in part 2 (rows): a row was already damaged when the backup was created"),
+            "{fault}"
+        );
     }
     let unknown = pack([first, (b"\xee", value)]);
     assert!(matches!(unpack(&unknown, usize::MAX), Err(Fault::Damaged { .. })));

@@ -71,13 +71,13 @@ pub(crate) enum RestoreError {
     #[error(transparent)]
     Backup(#[from] Fault),
     /// It is another one than a moment ago.
-    #[error("it changed while it was read")]
+    #[error("the backup file changed while it was being read")]
     Changed,
     /// No revision is left above it.
-    #[error("there are no revisions above {0} left to begin with")]
+    #[error("revision space exhausted: cannot start a new cluster above revision {0}")]
     Exhausted(Revision),
     /// There is data in the directory.
-    #[error("there is data in the directory")]
+    #[error("the data directory already contains data")]
     Taken(Occupant),
     /// The directory cannot be made.
     #[error(transparent)]
@@ -86,7 +86,7 @@ pub(crate) enum RestoreError {
     #[error(transparent)]
     State(#[from] StorageError),
     /// What the backup holds is not a store.
-    #[error("its rows cannot be used: {0}")]
+    #[error("cannot load the rows of the backup: {0}")]
     Rows(io::Error),
 }
 

@@ -18,10 +18,10 @@ const CHUNK_BYTES: usize = 256 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Fault {
     /// Its first line is another one.
-    #[error("it is no backup: it does not begin with the line \"holdfast backup\"")]
+    #[error("not a Holdfast backup: the first line is not \"holdfast backup\"")]
     Foreign,
     /// It ends too early.
-    #[error("it is cut off after {at} bytes, in {place}")]
+    #[error("backup is truncated after {at} bytes, in {place}")]
     CutOff {
         /// Its length.
         at: u64,
@@ -29,7 +29,7 @@ pub(crate) enum Fault {
         place: Place,
     },
     /// It is not what was written.
-    #[error("it is damaged at byte {at}, in {place}: {what}")]
+    #[error("backup is damaged at byte {at}, in {place}: {what}")]
     Damaged {
         /// Where what is wrong begins.
         at: u64,
@@ -39,14 +39,15 @@ pub(crate) enum Fault {
         what: &'static str,
     },
     /// It goes on after its end.
-    #[error("it ends at byte {at}, and something follows")]
+    #[error("unexpected data after the end of the backup at byte {at}")]
     Trailing {
         /// Where the backup ends.
         at: u64,
     },
     /// A newer version made it.
     #[error(
-        "holdfast {version} made it, and this is {}, which does not read it: use that version",
+        "backup was created by holdfast {version} and this version ({}) cannot read it; use holdfast \
+         {version}",
         env!("CARGO_PKG_VERSION")
     )]
     Newer {
@@ -54,7 +55,9 @@ pub(crate) enum Fault {
         version: String,
     },
     /// A version made it that is too old.
-    #[error("holdfast {version} made it, a build before the first release, which nothing reads any more")]
+    #[error(
+        "backup was created by holdfast {version}, a pre-release build whose format is no longer supported"
+    )]
     Older {
         /// The version that made it.
         version: String,
@@ -72,8 +75,8 @@ pub(crate) struct Place {
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.number, self.kind) {
-            (0, _) => f.write_str("its first line"),
-            (number, None) => write!(f, "the head of part {number}"),
+            (0, _) => f.write_str("the first line"),
+            (number, None) => write!(f, "the header of part {number}"),
             (number, Some(kind)) => write!(f, "part {number} ({})", kind.name()),
         }
     }
@@ -177,14 +180,14 @@ impl Unpacker {
         }
         let Some(head) = self.ahead.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
         let Some(head) = Head::read(self.at, head) else {
-            return Err(self.damaged(0, "its checksum is wrong"));
+            return Err(self.damaged(0, "checksum mismatch"));
         };
         self.place.kind = Some(head.kind);
         if (head.kind == Kind::Manifest) != self.manifest.is_none() {
-            return Err(self.damaged(0, "another part should be here"));
+            return Err(self.damaged(0, "unexpected part type"));
         }
         if BODY_BYTES_MAX < head.length as usize {
-            return Err(self.damaged(0, "it is too long"));
+            return Err(self.damaged(0, "part exceeds the size limit"));
         }
         Ok(Some(head))
     }
@@ -217,7 +220,7 @@ impl Unpacker {
         take: &mut impl FnMut(Piece<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         if crc32c::crc32c(body) != head.checksum {
-            return Err(self.damaged(HEAD_BYTES, "its checksum is wrong").into());
+            return Err(self.damaged(HEAD_BYTES, "checksum mismatch").into());
         }
         match head.kind {
             Kind::Manifest => {
@@ -226,7 +229,7 @@ impl Unpacker {
                 self.manifest = Some(manifest);
             }
             Kind::Rows => {
-                let rows = rows_of(body).ok_or_else(|| self.damaged(HEAD_BYTES, "it holds half a row"))?;
+                let rows = rows_of(body).ok_or_else(|| self.damaged(HEAD_BYTES, "incomplete row"))?;
                 self.note(&rows)?;
                 take(Piece::Rows(&rows))?;
             }
@@ -242,7 +245,7 @@ impl Unpacker {
             format: u32,
             version: String,
         }
-        let malformed = |_| self.damaged(HEAD_BYTES, "it is no manifest");
+        let malformed = |_| self.damaged(HEAD_BYTES, "invalid manifest");
         let Origin { format, version } = serde_json::from_slice(body).map_err(malformed)?;
         if FORMAT < format {
             return Err(Fault::Newer { version });
@@ -255,7 +258,7 @@ impl Unpacker {
         let mut recount = Recount::default();
         for (key, value) in rows {
             let Some((table, place)) = key.split_first().filter(|_| self.last_key.as_slice() < *key) else {
-                return Err(self.damaged(HEAD_BYTES, "its rows are out of order"));
+                return Err(self.damaged(HEAD_BYTES, "rows are out of order"));
             };
             recount.add(*table, place, value);
             *self.rows.entry(*table).or_default() += 1;
@@ -266,16 +269,17 @@ impl Unpacker {
         // Of what this version does not read it cannot tell.
         let is_readable = self.manifest.as_ref().is_some_and(|manifest| manifest.check_readable().is_ok());
         if is_readable && recount.is_damaged() {
-            return Err(self.damaged(HEAD_BYTES, "a row was damaged before the backup was made"));
+            return Err(self.damaged(HEAD_BYTES, "a row was already damaged when the backup was created"));
         }
         Ok(())
     }
 
     fn read_end(&mut self, body: &[u8]) -> Result<(), Fault> {
-        let end: End = serde_json::from_slice(body).map_err(|_| self.damaged(HEAD_BYTES, "it is no end"))?;
+        let end: End =
+            serde_json::from_slice(body).map_err(|_| self.damaged(HEAD_BYTES, "invalid end record"))?;
         let sha256 = hex(&self.hash.clone().finalize());
         if end != (End { rows: self.rows.values().sum(), bytes: self.bytes, sha256 }) {
-            return Err(self.damaged(HEAD_BYTES, "it is the end of another backup"));
+            return Err(self.damaged(HEAD_BYTES, "end record does not match the contents of the backup"));
         }
         self.ended = true;
         Ok(())

@@ -68,9 +68,9 @@ type Reports = BTreeMap<NodeId, DiskReport>;
 /// that of their slowest second.
 fn successor(own: DiskReport, others: &Reports, slow: Duration) -> Option<(NodeId, &'static str)> {
     let why = if !own.takes_data {
-        "the disk of the leader is full"
+        "leader's disk is full"
     } else if own.sync.is_some_and(|sync| slow < sync) {
-        "the disk of the leader is slow"
+        "leader's disk is slow"
     } else {
         return None;
     };
@@ -149,17 +149,19 @@ pub(crate) async fn look_after_leadership(handle: Handle, peers: PeerPool, slow:
         let full = no_majority_has_room(status.node, &status.membership.voter_sets, &others);
         match (handle.note_others_full(full), full) {
             (false, true) => {
-                tracing::warn!("the disks of too many nodes are full: writes that add data are refused")
+                tracing::warn!(
+                    "too many voters have full disks to form a quorum; rejecting writes that add data"
+                )
             }
-            (true, false) => tracing::info!("the disks of a majority have room again"),
+            (true, false) => tracing::info!("a quorum of voters has free disk space again"),
             (true, true) | (false, false) => {}
         }
         let own = DiskReport { sync: judged.map(|(quickest, _)| quickest), ..handle.disk_report() };
         let better = if since.elapsed() < REST { None } else { successor(own, &others, slow) };
         let Some((to, why)) = better else { continue };
-        tracing::warn!(%to, why, "handing the leadership over");
+        tracing::warn!(%to, why, "transferring leadership");
         if let Err(error) = handle.transfer(Some(to)).await {
-            tracing::warn!(%error, "the leadership was not handed over");
+            tracing::warn!(%error, "leadership transfer failed");
         }
         settled = Some((leader, Instant::now()));
     }

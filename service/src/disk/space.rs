@@ -146,12 +146,16 @@ impl SpaceKeeper {
     fn open_now(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
         let place = data.root().display().to_string();
         let disk = DiskSize::of(data.root()).map_err(|error| {
-            Fatal::new(Ending::DataUnwritable, format!("cannot look at the disk of {place}: {error}"))
+            Fatal::new(Ending::DataUnwritable, format!("cannot read the free disk space of {place}: {error}"))
         })?;
         let mut reserve = match ReserveFile::open(data.root()) {
             Ok(reserve) => Some(reserve),
             Err(error) => {
-                tracing::warn!(%error, place, "no disk space can be kept back");
+                tracing::warn!(
+                    %error,
+                    place,
+                    "cannot open the disk reserve file; running without a disk reserve"
+                );
                 None
             }
         };
@@ -164,8 +168,8 @@ impl SpaceKeeper {
             return Err(Fatal::new(
                 Ending::DiskFull,
                 format!(
-                    "the disk of {place} is full: {free} MiB are free, at least {needed} MiB are needed to start; \
-                     nothing was changed. Make room, or enlarge the volume"
+                    "the disk of {place} is full: {free} MiB free, at least {needed} MiB needed to start; \
+                     nothing was changed; free up space or expand the volume"
                 ),
             ));
         }
@@ -173,7 +177,7 @@ impl SpaceKeeper {
             && room.reserve(held) < held
             && let Err(error) = reserve.resize(room.reserve(held))
         {
-            tracing::warn!(%error, place, "the disk space that was kept back is not given back");
+            tracing::warn!(%error, place, "failed to release space from the disk reserve");
         }
         let keeper = Self { data, reserve, wanted };
         keeper.tell(room);
@@ -200,7 +204,7 @@ impl SpaceKeeper {
         let disk = match DiskSize::of(self.data.root()) {
             Ok(disk) => disk,
             Err(error) => {
-                tracing::warn!(%error, "the free space of the disk is not known");
+                tracing::warn!(%error, "failed to read free disk space");
                 return LOOK_PERIOD_MAX;
             }
         };
@@ -239,7 +243,7 @@ impl SpaceKeeper {
         }
         if let Err(error) = reserve.resize(bytes) {
             // Somebody else was quicker, or the file system keeps nothing back. The next look sees how much there is.
-            tracing::debug!(%error, bytes, "the reserve keeps its size");
+            tracing::debug!(%error, bytes, "failed to resize the disk reserve");
         }
     }
 
@@ -257,15 +261,15 @@ impl SpaceKeeper {
         let (state, free_mib) = (fullness.name(), room.total >> 20);
         match fullness {
             Fullness::Ample => {
-                tracing::info!(free_mib, "the disk has room again: writes that add data are taken")
+                tracing::info!(free_mib, "disk has enough free space again; accepting writes that add data")
             }
             Fullness::Reserve | Fullness::Spent => tracing::warn!(
                 free_mib,
                 state,
-                "the disk is nearly full: make room, or enlarge the volume. Writes that add data are refused; reads, releases \
-                 and deletes go on"
+                "disk is nearly full: rejecting writes that add data, still serving reads, releases and \
+                 deletes; free up space or expand the volume"
             ),
-            Fullness::Exhausted => tracing::error!(free_mib, "the disk is full"),
+            Fullness::Exhausted => tracing::error!(free_mib, "disk is full"),
         }
         space
     }

@@ -62,8 +62,8 @@ impl Gossiper {
         if sockets.is_none() {
             tracing::warn!(
                 address = %config.gossip_addr,
-                "gossip is off: without a key it takes only loopback addresses; give all nodes the same --gossip-key-file, and \
-                 they see how the others do"
+                "gossip is disabled: a non-loopback gossip address requires a key; set the same \
+                 --gossip-key-file on all nodes to enable health monitoring by gossip"
             );
         }
         let line = sockets.map(|sockets| Line::new(node, generation, sockets, keys, metrics));
@@ -169,7 +169,12 @@ impl Gossiper {
 
     fn tell(&self, node: NodeId, status: Status) {
         let name = self.gossip.record(node).map_or("?", |record| &record.name);
-        tracing::info!(%node, %name, status = hearsay::status(status).as_str(), "gossip has news of a node");
+        tracing::info!(
+            %node,
+            %name,
+            status = hearsay::status(status).as_str(),
+            "gossip status of a node changed"
+        );
     }
 }
 

@@ -113,7 +113,7 @@ impl Line {
         let Some((to, bytes)) = self.prepare(to, message) else { return };
         match self.datagrams.try_send_to(&bytes, to) {
             Ok(_) => self.metrics.gossip_sent(message.body.kind()),
-            Err(error) => tracing::trace!(%to, %error, "a gossip message was lost"),
+            Err(error) => tracing::trace!(%to, %error, "failed to send gossip datagram"),
         }
     }
 
@@ -165,7 +165,7 @@ impl Line {
                 received = self.datagrams.recv_from(&mut self.buffer) => match received {
                     Ok((length, from)) => (self.buffer[..length].to_vec(), Some(from)),
                     Err(error) => {
-                        tracing::debug!(%error, "failed to receive gossip");
+                        tracing::debug!(%error, "failed to receive gossip datagram");
                         tokio::time::sleep(FAILURE_PAUSE).await;
                         continue;
                     }

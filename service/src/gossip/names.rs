@@ -59,7 +59,7 @@ impl Names {
         let Some(known) = self.known.get_mut(&name) else { return };
         found.retain(|address| self.has_ipv6 || address.is_ipv4());
         if found.is_empty() {
-            tracing::debug!(%name, "a name of a node that gossips has no address");
+            tracing::debug!(%name, "gossip host name did not resolve to a usable address");
             // Where it was before is better than nowhere.
             known.due = Instant::now() + RETRY_PAUSE;
         } else {

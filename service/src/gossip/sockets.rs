@@ -68,7 +68,7 @@ pub(super) async fn receive_streams(listener: TcpListener, arrived: mpsc::Sender
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "failed to accept a connection for gossip");
+                tracing::warn!(%error, "failed to accept gossip connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -93,7 +93,7 @@ pub(super) async fn send_stream(to: SocketAddr, message: Vec<u8>) {
     };
     match tokio::time::timeout(STREAM_PATIENCE, sent).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%to, %error, "a long gossip message was lost"),
-        Err(_) => tracing::debug!(%to, "a long gossip message took too long"),
+        Ok(Err(error)) => tracing::debug!(%to, %error, "failed to send gossip message over TCP"),
+        Err(_) => tracing::debug!(%to, "timed out sending gossip message over TCP"),
     }
 }

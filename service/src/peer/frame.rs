@@ -115,43 +115,46 @@ pub(super) struct Frame {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     /// The other side closed between two frames.
-    #[error("the peer closed the connection")]
+    #[error("connection closed by peer")]
     Closed,
     /// The other side closed inside a frame.
-    #[error("the connection ended inside a frame")]
+    #[error("connection closed in the middle of a frame")]
     Truncated,
     /// A length beyond what this side takes.
-    #[error("a frame of {bytes} bytes is longer than {bytes_max}")]
+    #[error("frame of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLong { bytes: usize, bytes_max: usize },
     /// A length that has no room for a header.
-    #[error("a frame of {bytes} bytes is shorter than its header")]
+    #[error("frame of {bytes} bytes is shorter than a frame header")]
     TooShort { bytes: usize },
     /// Written by software that is newer than this.
-    #[error("peer protocol version {version} is newer than {PROTOCOL_VERSION}, the newest this node speaks")]
+    #[error(
+        "peer protocol version {version} is newer than {PROTOCOL_VERSION}, the newest that this node \
+         supports"
+    )]
     NewerVersion { version: u8 },
     /// Not a version at all.
-    #[error("{version} is not a peer protocol version")]
+    #[error("invalid peer protocol version {version}")]
     NoSuchVersion { version: u8 },
     /// Damaged on the way, or not from a Holdfast node.
-    #[error("a frame's checksum is {found:08x} and should be {computed:08x}")]
+    #[error("frame checksum mismatch: received {found:08x}, computed {computed:08x}")]
     Checksum { found: u32, computed: u32 },
     /// A type of frame that this protocol version does not have.
-    #[error("{code} is not a type of frame")]
+    #[error("unknown frame type {code}")]
     NoSuchType { code: u8 },
     /// An intact frame that has no place here.
-    #[error("a frame of type {kind} has no place here")]
+    #[error("unexpected frame of type {kind}")]
     Unexpected { kind: u8 },
     /// An intact frame whose payload does not read.
-    #[error("{what} does not read")]
+    #[error("malformed {what}")]
     Malformed { what: &'static str },
     /// The other side's socket takes no bytes.
-    #[error("the peer took no bytes for {} s", .after.as_secs())]
+    #[error("write to peer stalled for {} s", .after.as_secs())]
     Stalled { after: Duration },
     /// The other side owes answers and sends nothing.
-    #[error("the peer sent nothing for {} ms", .after.as_millis())]
+    #[error("no data received from peer for {} ms", .after.as_millis())]
     Silent { after: Duration },
     /// The socket failed.
-    #[error("the connection failed: {0}")]
+    #[error("connection failed: {0}")]
     Io(#[from] io::Error),
 }
 

@@ -139,9 +139,9 @@ pub(super) struct Greeting {
 impl Greeting {
     /// The versions that the dialer offers, and the rest once the versions fit.
     fn decode(mut payload: Bytes) -> Result<Result<Self, Refusal>, FrameError> {
-        const BROKEN: FrameError = FrameError::Malformed { what: "the hello" };
+        const BROKEN: FrameError = FrameError::Malformed { what: "hello message" };
         if payload.try_get_u32().ok() != Some(u32::from_be_bytes(MAGIC)) {
-            return Err(FrameError::Malformed { what: "the magic of the hello" });
+            return Err(FrameError::Malformed { what: "magic number in hello message" });
         }
         let oldest = payload.try_get_u8().map_err(|_| BROKEN)?;
         let newest = payload.try_get_u8().map_err(|_| BROKEN)?;
@@ -167,32 +167,36 @@ impl Greeting {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     /// Another node lives at this address.
-    #[error("the address belongs to node {actual}")]
+    #[error("address belongs to a different node, {actual}")]
     WrongNode { actual: NodeId },
     /// The node belongs to another cluster.
-    #[error("the node belongs to cluster {actual:?}")]
+    #[error("peer belongs to a different cluster, {actual:?}")]
     WrongCluster { actual: String },
     /// No version is spoken by both.
-    #[error("the node speaks peer protocol versions {min} to {max}")]
+    #[error("no common peer protocol version: peer supports {min} to {max}")]
     UnsupportedVersion { min: u8, max: u8 },
     /// The dialer was removed from the cluster, for ever.
-    #[error("this node was removed from the cluster")]
+    #[error("connecting node was removed from the cluster")]
     Removed,
     /// The node is stopping, or may not take part.
-    #[error("the node takes no peers at this time")]
+    #[error("peer is not accepting connections")]
     NotAccepting,
     /// The node has too many connections, or an earlier one of the same kind has not ended.
-    #[error("the node is busy")]
+    #[error("peer is busy")]
     Busy,
     /// The dialer has no key, and the node has one.
-    #[error("the node asks for the peer key, and this one has none: start it with --peer-key-file")]
+    #[error(
+        "peer requires a peer key and the connecting node has none; start the connecting node with \
+         --peer-key-file"
+    )]
     KeyRequired,
     /// The dialer has a key, and the node has none.
-    #[error("the node has no peer key, and this one asks for it: start that node with --peer-key-file")]
+    #[error("connecting node requires a peer key and the peer has none; start the peer with --peer-key-file")]
     NoKey,
     /// Both have keys, and the dialer's is none of the node's.
     #[error(
-        "the node does not know the peer key of this one: compare the first line of --peer-key-file here with all lines there"
+        "peer key mismatch: the first line of the connecting node's --peer-key-file must be one of the lines \
+         in the peer's"
     )]
     WrongKey,
 }
@@ -295,7 +299,7 @@ impl Refusal {
     /// # Errors
     /// [`FrameError::Malformed`] for a reason that this version does not have, or one that is not whole.
     pub(super) fn decode(payload: &mut Bytes) -> Result<Self, FrameError> {
-        const BROKEN: FrameError = FrameError::Malformed { what: "the refusal" };
+        const BROKEN: FrameError = FrameError::Malformed { what: "handshake rejection" };
         let code = payload.try_get_u8().map_err(|_| BROKEN)?;
         let reason = RefusalReason::ALL.into_iter().find(|reason| reason.code() == code).ok_or(BROKEN)?;
         Ok(match reason {
@@ -321,13 +325,13 @@ impl Refusal {
 /// How the dialer's half of the handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GreetError {
-    #[error("the peer refused the connection: {0}")]
+    #[error("peer rejected the connection: {0}")]
     Refused(Refusal),
-    #[error("the handshake failed: {0}")]
+    #[error("handshake failed: {0}")]
     Broken(#[from] FrameError),
-    #[error("the peer did not answer the handshake")]
+    #[error("handshake timed out")]
     TimedOut,
-    #[error("the peer did not prove that it knows the key")]
+    #[error("peer failed to authenticate with the peer key")]
     Unproved,
 }
 
@@ -360,7 +364,7 @@ where
     say(link, FrameType::Hello, &hello.encode(&VERSIONS)).await?;
     let Answer { decided, proof } = Answer::of(link.reader.next().await?)?;
     if !proof.is_empty() {
-        return Err(FrameError::Malformed { what: "the answer to the hello" }.into());
+        return Err(FrameError::Malformed { what: "hello response" }.into());
     }
     decided.map_err(GreetError::Refused)
 }
@@ -377,7 +381,7 @@ where
         return believed(Answer::of(challenge)?.decided, false);
     }
     let of_acceptor = Nonce::try_from(&challenge.payload[..])
-        .map_err(|_| FrameError::Malformed { what: "the challenge" })?;
+        .map_err(|_| FrameError::Malformed { what: "handshake challenge" })?;
     let statement = Statement { hello, of_dialer, of_acceptor };
     say(link, FrameType::HelloProof, &statement.prove(Side::Dialer, key)).await?;
     let Answer { decided, proof } = Answer::of(link.reader.next().await?)?;
@@ -405,9 +409,8 @@ impl Answer {
     fn of(frame: Frame) -> Result<Self, FrameError> {
         let mut payload = frame.payload;
         let decided = match frame.kind {
-            FrameType::HelloAck => {
-                Ok(decode_ack(&mut payload).ok_or(FrameError::Malformed { what: "the agreed version" })?)
-            }
+            FrameType::HelloAck => Ok(decode_ack(&mut payload)
+                .ok_or(FrameError::Malformed { what: "negotiated protocol version" })?),
             FrameType::HelloRefused => Err(Refusal::decode(&mut payload)?),
             FrameType::Hello
             | FrameType::HelloChallenge

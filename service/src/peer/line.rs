@@ -24,11 +24,11 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum CallError {
     /// No byte of the request left this node.
-    #[error("not sent: {0}")]
+    #[error("request not sent: {0}")]
     NotSent(NotSent),
     /// The request was handed to the connection, and no answer came: the peer may or may not have acted on
     /// it.
-    #[error("sent, no answer: {0}")]
+    #[error("request sent but no response received: {0}")]
     Lost(Lost),
 }
 
@@ -44,16 +44,16 @@ pub(crate) enum NotSent {
     #[error("{0}")]
     Broken(Arc<FrameError>),
     /// As many calls or bytes wait for answers as may.
-    #[error("too many calls to the peer are in flight")]
+    #[error("too many requests to the peer are in flight")]
     WindowFull,
     /// The payload does not fit a frame.
-    #[error("a payload of {bytes} bytes is larger than {CALL_BYTES_MAX}")]
+    #[error("payload of {bytes} bytes exceeds the limit of {CALL_BYTES_MAX} bytes")]
     TooLarge { bytes: usize },
     /// The time was over before the request's turn came.
-    #[error("timed out in the queue")]
+    #[error("timed out in the send queue")]
     TimedOut,
     /// The pool is closed.
-    #[error("the peer transport is closed")]
+    #[error("peer transport is closed")]
     Closed,
 }
 
@@ -67,7 +67,7 @@ pub(crate) enum Lost {
     #[error("{0}")]
     Broken(Arc<FrameError>),
     /// The pool was closed.
-    #[error("the peer transport is closed")]
+    #[error("peer transport is closed")]
     Closed,
 }
 

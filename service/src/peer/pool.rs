@@ -42,19 +42,19 @@ pub(crate) struct PeerIdentity {
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum DialError {
     /// The address does not resolve, or nothing answers there.
-    #[error("connect to {address}: {cause}")]
+    #[error("cannot connect to {address}: {cause}")]
     Unreachable { address: Arc<str>, cause: Arc<io::Error> },
     /// The node there wants no connection with this one.
-    #[error("{address} refused: {refusal}")]
+    #[error("{address} rejected the connection: {refusal}")]
     Refused { address: Arc<str>, refusal: Refusal },
     /// Something answered that is no Holdfast node, or the connection broke.
-    #[error("handshake with {address}: {cause}")]
+    #[error("handshake with {address} failed: {cause}")]
     Handshake { address: Arc<str>, cause: Arc<FrameError> },
     /// Something accepted and said nothing.
-    #[error("handshake with {address}: no answer")]
+    #[error("handshake with {address} timed out")]
     Silent { address: Arc<str> },
     /// Something answered as a node does, and does not know the peer key.
-    #[error("refused {address}: it did not prove that it knows the peer key")]
+    #[error("rejected {address}: it failed to authenticate with the peer key")]
     Unproved { address: Arc<str> },
 }
 
@@ -163,7 +163,12 @@ impl PeerPool {
         let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
         let dialed = self.shared.stop.run_until_cancelled(dialer.dial(Channel::Append)).await;
         if let Some(Err(error)) = dialed {
-            tracing::debug!(peer = %id, address, %error, "a peer does not take this node");
+            tracing::debug!(
+                peer = %id,
+                address,
+                %error,
+                "failed to confirm this node's membership with peer"
+            );
         }
     }
 
@@ -380,7 +385,11 @@ impl Dialer {
         if let Some(heard_at) = heard_at {
             match self.greet_at(&heard_at.to_string().into(), HEARD_TIMEOUT, channel).await {
                 Err(error) if error.may_be_elsewhere() => {
-                    tracing::debug!(peer = %self.peer, %error, "a peer is not where it was last heard");
+                    tracing::debug!(
+                        peer = %self.peer,
+                        %error,
+                        "cannot reach peer at the address from gossip; trying its advertised address"
+                    );
                 }
                 greeted => return greeted,
             }

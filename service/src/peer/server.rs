@@ -73,7 +73,7 @@ impl<P: PeerService> Server<P> {
                 accepted = listener.accept() => match accepted {
                     Ok((socket, remote)) => self.accept(&mut connections, socket, remote),
                     Err(error) => {
-                        tracing::warn!(%error, "failed to accept a peer");
+                        tracing::warn!(%error, "failed to accept peer connection");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                     }
                 },
@@ -87,7 +87,7 @@ impl<P: PeerService> Server<P> {
 
     fn accept(self: &Arc<Self>, connections: &mut JoinSet<()>, socket: TcpStream, remote: SocketAddr) {
         let Some(place) = Place::take(self, remote.ip()) else {
-            tracing::warn!(%remote, "too many peer connections, closing this one");
+            tracing::warn!(%remote, "peer connection limit reached; closing the new connection");
             return;
         };
         connections.spawn(async move {
@@ -224,28 +224,40 @@ impl From<FrameError> for ConnectionError {
 fn log_end(remote: SocketAddr, error: &ConnectionError) {
     match error {
         ConnectionError::Handshake(error) if error.is_garbage() => {
-            tracing::warn!(%remote, %error, "closed a connection that does not speak the peer protocol");
+            tracing::warn!(%remote, %error, "closed a connection that does not use the peer protocol");
         }
         ConnectionError::Handshake(error) => {
-            tracing::debug!(%remote, %error, "peer handshake did not finish")
+            tracing::debug!(%remote, %error, "peer handshake failed")
         }
-        ConnectionError::Refused(refusal) => tracing::debug!(%remote, %refusal, "refused a peer"),
+        ConnectionError::Refused(refusal) => tracing::debug!(%remote, %refusal, "rejected peer connection"),
         ConnectionError::Calls { from, channel, error } if error.is_garbage() => {
             let channel = channel.name();
-            tracing::warn!(%remote, peer = %from, channel, %error, "closed a damaged peer connection");
+            tracing::warn!(
+                %remote,
+                peer = %from,
+                channel,
+                %error,
+                "closed peer connection after an invalid frame"
+            );
         }
         ConnectionError::Calls { from, channel, error } => {
-            tracing::debug!(%remote, peer = %from, channel = channel.name(), %error, "peer connection broke");
+            tracing::debug!(
+                %remote,
+                peer = %from,
+                channel = channel.name(),
+                %error,
+                "peer connection failed"
+            );
         }
         ConnectionError::Transfer { from, error } => {
-            tracing::warn!(%remote, peer = %from, %error, "failed to receive files");
+            tracing::warn!(%remote, peer = %from, %error, "failed to receive snapshot files");
         }
     }
 }
 
 fn note_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
-        tracing::error!(%error, "a peer connection's task died");
+        tracing::error!(%error, "peer connection task failed");
     }
 }
 
@@ -303,7 +315,7 @@ fn start<P: PeerService>(
     if frame_type != FrameType::Request {
         return Err(FrameError::Unexpected { kind: frame_type.code() });
     }
-    let kind = payload.try_get_u8().map_err(|_| FrameError::Malformed { what: "the request" })?;
+    let kind = payload.try_get_u8().map_err(|_| FrameError::Malformed { what: "request frame" })?;
     Ok(Box::pin(async move { (id, service.handle(from, channel, kind, payload).await) }))
 }
 

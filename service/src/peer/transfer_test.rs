@@ -182,7 +182,7 @@ async fn a_service_can_end_a_transfer_for_another_one() {
     let node = TestNode::start(id(2)).await;
     let mut link = begun(&node, "x", &[("a", 5)]).await;
     node.service.stop.lock().unwrap().cancel();
-    assert_eq!(failure(&mut link).await, "the node is stopping, or files come from elsewhere");
+    assert_eq!(failure(&mut link).await, "node is shutting down, or another transfer replaced this one");
     drop(link);
     assert_a_whole_transfer_works(&node).await;
     node.stop().await;
@@ -208,21 +208,21 @@ async fn wrong_lengths_checksums_and_frames_are_refused_and_leave_nothing() {
     let crc = encode_file_end(crc32c::crc32c(b"01234"));
     let oversized = vec![0; CHUNK_BYTES + 1];
     let cases: [(Frames<'_>, &str); 7] = [
-        (&[(FrameType::TransferChunk, b"012345")], "file \"a\" has more bytes than announced"),
+        (&[(FrameType::TransferChunk, b"012345")], "file \"a\" is longer than announced"),
         (
             &[(FrameType::TransferChunk, b"01"), (FrameType::TransferFileEnd, &crc)],
-            "file \"a\" ends 3 bytes early",
+            "file \"a\" is 3 bytes shorter than announced",
         ),
         (
             &[(FrameType::TransferChunk, b"01235"), (FrameType::TransferFileEnd, &crc)],
-            "file \"a\" has checksum 9dce9e9b and should have 6fa51d98",
+            "checksum mismatch in file \"a\": computed 9dce9e9b, expected 6fa51d98",
         ),
-        (&[(FrameType::TransferFinish, b"")], "a frame of type 10 has no place here"),
-        (&[(FrameType::TransferChunk, b"")], "a frame of type 8 has no place here"),
-        (&[(FrameType::TransferChunk, &oversized)], "a frame of type 8 has no place here"),
+        (&[(FrameType::TransferFinish, b"")], "unexpected frame of type 10"),
+        (&[(FrameType::TransferChunk, b"")], "unexpected frame of type 8"),
+        (&[(FrameType::TransferChunk, &oversized)], "unexpected frame of type 8"),
         (
             &[(FrameType::TransferChunk, b"01234"), (FrameType::TransferFileEnd, b"1")],
-            "the end of a file does not read",
+            "malformed end-of-file frame",
         ),
     ];
     for (n, (frames, why)) in cases.into_iter().enumerate() {
@@ -251,8 +251,7 @@ async fn names_that_leave_the_directory_are_refused_by_the_receiver() {
         let mut link = greeted(node.address, &hello(id(1), id(2), Channel::Snapshot)).await;
         send(&mut link, FrameType::TransferBegin, &payload).await;
         let why = failure(&mut link).await;
-        let refused = why.ends_with("is not a name for a file of a transfer")
-            || why == "the beginning of a transfer does not read";
+        let refused = why.starts_with("invalid file name ") || why == "malformed transfer start frame";
         assert!(refused, "{name:?}: {why}");
     }
     assert_eq!(node.service.seen.borrow().begun, 0);
@@ -309,7 +308,7 @@ async fn a_receiver_that_shuts_down_removes_what_it_has_and_says_so() {
     let mut link = begun(&node, "x", &[("a", 5)]).await;
     send(&mut link, FrameType::TransferChunk, b"012").await;
     node.begin_shutdown();
-    assert_eq!(failure(&mut link).await, "the node is stopping, or files come from elsewhere");
+    assert_eq!(failure(&mut link).await, "node is shutting down, or another transfer replaced this one");
     drop(link);
     let service = node.stop().await;
     assert_eq!(service.leftovers(), Vec::<PathBuf>::new());

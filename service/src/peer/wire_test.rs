@@ -176,7 +176,10 @@ async fn a_newer_version_is_refused_by_name_before_its_checksum() {
     let mut bytes = encoded(FrameType::Request, 1, &[1], b"x").await;
     bytes[4] = 2;
     let error = FrameReader::new(&bytes[..]).next().await.unwrap_err();
-    assert_eq!(error.to_string(), "peer protocol version 2 is newer than 1, the newest this node speaks");
+    assert_eq!(
+        error.to_string(),
+        "peer protocol version 2 is newer than 1, the newest that this node supports"
+    );
     bytes[4] = 0;
     let error = FrameReader::new(&bytes[..]).next().await.unwrap_err();
     assert!(matches!(error, FrameError::NoSuchVersion { version: 0 }), "{error}");

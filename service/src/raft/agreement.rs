@@ -68,13 +68,17 @@ impl Agreement {
             }
             match standing {
                 Standing::Disputed if node == status.node => tracing::error!(
-                    "this node's state is damaged or differs from another member's, and no majority says which is right: \
-                     all go on serving; compare the members before one of them is rebuilt"
+                    "consistency check failed: this node's state is damaged or differs from another \
+                     member's, and no quorum agrees on the correct state; all members keep serving; compare \
+                     the members before rebuilding one"
                 ),
                 // The node itself tells that it leaves service.
                 Standing::Differs if node == status.node => {}
                 Standing::Differs => {
-                    tracing::warn!(%node, "the state of a member differs from that of a majority")
+                    tracing::warn!(
+                        %node,
+                        "consistency check failed: a member's state differs from that of a quorum"
+                    )
                 }
                 Standing::Agrees | Standing::Disputed => {}
             }
@@ -138,13 +142,14 @@ impl Handle {
         let witness = Arc::clone(&self.agreement().witness);
         match tokio::task::spawn_blocking(move || witness.withdraw(generation)).await {
             Ok(Ok(true)) => tracing::error!(
-                "this node's state differs from that of a majority: it answers no client and does not lead until it has \
-                 another one; `holdfast cluster rebuild` gives it that of the leader"
+                "consistency check failed: this node's state differs from that of a quorum; it does not \
+                 serve clients or become leader until it is rebuilt; run `holdfast cluster rebuild` to copy \
+                 the leader's state"
             ),
             Ok(Ok(false)) => {}
             // The database has failed, and the node ends with it.
-            Ok(Err(error)) => tracing::error!(%error, "failed to note that this node's state is wrong"),
-            Err(error) => tracing::error!(%error, "failed to note that this node's state is wrong"),
+            Ok(Err(error)) => tracing::error!(%error, "failed to mark this node's state as inconsistent"),
+            Err(error) => tracing::error!(%error, "failed to mark this node's state as inconsistent"),
         }
     }
 
@@ -201,7 +206,10 @@ impl Handle {
         if !fit.is_empty()
             && let Err(error) = self.hand_over(status, &fit).await
         {
-            tracing::warn!(%error, "this node still leads, although it is out of service");
+            tracing::warn!(
+                %error,
+                "leadership transfer failed; this node is out of service but still the leader"
+            );
         }
     }
 }

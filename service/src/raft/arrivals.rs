@@ -87,14 +87,16 @@ impl Arrivals {
         let (incoming, resumed, missing) = received.map_err(|error| error.to_string())?;
         let announced = files.iter().map(|file| (file.name.as_str(), file.bytes));
         if !announced.eq(incoming.files().iter().map(|file| (file.name.as_str(), file.size))) {
-            return Err("the announced files are not those of the manifest".to_owned());
+            return Err("announced files do not match the snapshot manifest".to_owned());
         }
         if !self.data.space().has_room_for(missing) {
             tokio::time::sleep(FULL_PAUSE).await;
-            return Err(format!("the disk has no room for {missing} more bytes of a snapshot"));
+            return Err(format!(
+                "not enough free disk space for the remaining {missing} bytes of the snapshot"
+            ));
         }
         let (dir, bytes) = (incoming.files_dir(), incoming.size());
-        tracing::info!(files = files.len(), bytes, resumed, "receiving a snapshot");
+        tracing::info!(files = files.len(), bytes, resumed, "receiving snapshot");
         if resumed {
             self.counters.snapshot_resumed();
         }
@@ -120,7 +122,7 @@ impl Arrivals {
     pub(super) async fn take_verified(
         &self,
     ) -> Result<(Incoming, Place), Box<dyn std::error::Error + Send + Sync>> {
-        let arrival = self.current().take().ok_or("the transfer was given up")?;
+        let arrival = self.current().take().ok_or("snapshot transfer was aborted")?;
         let Arrival { mut incoming, stop: _, place } = arrival;
         let verified = tokio::task::spawn_blocking(move || incoming.verify().map(|()| incoming));
         Ok((verified.await??, place))
@@ -131,7 +133,7 @@ impl Arrivals {
         let store = Arc::clone(&self.store);
         let cleared = tokio::task::spawn_blocking(move || store.forget_incoming(|_| true)).await;
         if let Err(error) = cleared {
-            tracing::warn!(%error, "a part of a snapshot may be left");
+            tracing::warn!(%error, "failed to remove a partially received snapshot");
         }
     }
 }
@@ -204,7 +206,7 @@ mod tests {
         let Fixture { _dir, sent, files, counters, arrivals } = fixture();
         let stop = CancellationToken::new();
         let other = arrivals.begin(sent.manifest().clone(), &files[1..], &stop).await;
-        assert_eq!(other, Err("the announced files are not those of the manifest".to_owned()));
+        assert_eq!(other, Err("announced files do not match the snapshot manifest".to_owned()));
         let dir = arrivals.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
         std::fs::create_dir(&dir).unwrap();
         for file in &sent.files()[1..] {

@@ -180,7 +180,7 @@ impl Handle {
         let _ = tokio::task::spawn_blocking(move || log.write_out()).await;
         tracing::info!(
             last = applied,
-            "gave up the log before the last snapshot, because the disk is nearly full"
+            "purged the Raft log up to the latest snapshot because the disk is nearly full"
         );
     }
 }

@@ -41,19 +41,19 @@ const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProposeError {
     /// It was never handed to the log: certainly not applied.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeading,
     /// It was never handed to the log, because those before it wait for a majority: certainly not applied.
-    #[error("this leader reaches no majority")]
+    #[error("the leader cannot reach a quorum")]
     NoQuorum,
     /// It was never handed to the log: certainly not applied.
     #[error("too many proposals are in flight")]
     Overloaded,
     /// It was never handed to the log, because too little room is left on the disks for what it adds: certainly not applied.
-    #[error("too little disk space is left")]
+    #[error("not enough free disk space")]
     DiskReserve,
     /// It was never handed to the log: certainly not applied.
-    #[error("an entry of {bytes} bytes is larger than {bytes_max}")]
+    #[error("entry of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLarge {
         /// Its size.
         bytes: usize,
@@ -72,13 +72,13 @@ pub(crate) enum ProposeError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReadError {
     /// Only the leader answers for the cluster.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeading,
     /// No majority confirmed the leader in time.
-    #[error("no majority confirmed the leader in time")]
+    #[error("timed out waiting for a quorum to confirm the leader")]
     NoQuorum,
     /// The revision did not come in time.
-    #[error("revision {wanted} was not reached, this node is at {revision}")]
+    #[error("timed out waiting for revision {wanted}; this node is at revision {revision}")]
     NotReached {
         /// What was asked for.
         wanted: u64,
@@ -148,7 +148,7 @@ pub(super) async fn confirm(raft: &HoldfastRaft) -> Result<Leading, ReadError> {
 
 /// The node ends.
 pub(super) fn stopped() -> ReadError {
-    ReadError::Failed { reason: "the consensus has stopped".to_owned() }
+    ReadError::Failed { reason: "Raft has stopped".to_owned() }
 }
 
 /// The consensus of one node. Cheap to clone.
@@ -336,7 +336,7 @@ impl Handle {
         match outcome {
             Ok(outcome) => outcome,
             Err(_) if proposed.take_back() => Err(ProposeError::NoQuorum),
-            Err(_) => Err(ProposeError::Unknown { reason: "no answer from a majority in time".to_owned() }),
+            Err(_) => Err(ProposeError::Unknown { reason: "timed out waiting for a quorum".to_owned() }),
         }
     }
 
@@ -399,7 +399,7 @@ impl Handle {
     /// Stops the consensus: nothing is proposed, voted or applied any more.
     pub(crate) async fn shutdown(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "the consensus ended badly");
+            tracing::warn!(%error, "Raft shutdown failed");
         }
     }
 
@@ -427,10 +427,10 @@ impl Handle {
         match tokio::task::spawn_blocking(move || state.flush()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "the state was not flushed; the next start applies the log again")
+                tracing::warn!(%error, "failed to flush the state; the next start replays the Raft log")
             }
             Err(error) => {
-                tracing::warn!(%error, "the state was not flushed; the next start applies the log again")
+                tracing::warn!(%error, "failed to flush the state; the next start replays the Raft log")
             }
         }
     }

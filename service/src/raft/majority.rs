@@ -58,7 +58,7 @@ impl Handle {
             before != is_silent
         });
         if changed && is_silent {
-            tracing::warn!("no majority answers this leader: it takes no writes until one does");
+            tracing::warn!("leader lost contact with a quorum; rejecting writes until contact is restored");
             self.inner.proposer.refuse_waiting();
         }
     }

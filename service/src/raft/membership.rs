@@ -34,10 +34,10 @@ const JOINT_PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MembershipError {
     /// This node does not lead: certainly nothing happened.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeading,
     /// The caller saw another membership.
-    #[error("the membership is {actual}, the request expects {expected}")]
+    #[error("membership has changed: it is {actual}, but the request expects {expected}")]
     Changed {
         /// What the caller saw.
         expected: String,
@@ -48,7 +48,7 @@ pub(crate) enum MembershipError {
     #[error("{0}")]
     Refused(#[from] StepRefusal),
     /// The node is a member with other addresses or another role, and those never change.
-    #[error("node {0} is a member with another name, role or address")]
+    #[error("node {0} is already a member with a different name, role or address")]
     OtherMember(NodeId),
     /// It may or may not happen.
     #[error("{reason}")]
@@ -216,7 +216,7 @@ impl Handle {
         });
         let answered = match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
             // The task goes on, and ends when its entry is committed or discarded.
-            Err(_) => return Err(unknown("no answer from a majority in time")),
+            Err(_) => return Err(unknown("timed out waiting for a quorum")),
             Ok(ended) => ended.map_err(unknown)?,
         };
         let done = match answered {
@@ -248,7 +248,8 @@ impl Handle {
                     MembershipError::NotLeading
                 } else {
                     unknown(
-                        "the leadership changed in the middle of it; the next leader finishes what has begun",
+                        "leadership changed during the membership change; the next leader completes a change \
+                         that has begun",
                     )
                 }
             }
@@ -289,10 +290,10 @@ impl Handle {
             match self.raft.change_membership_if(finish, false, preconditions).await {
                 Ok(_) => {
                     let membership = &found.membership.log_id;
-                    tracing::info!(membership, "finished a membership change that was left half done");
+                    tracing::info!(membership, "completed an interrupted membership change");
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a membership change is half done and cannot be finished yet");
+                    tracing::warn!(%error, "cannot complete an interrupted membership change yet; retrying");
                     tokio::time::sleep(JOINT_PATIENCE).await;
                 }
             }

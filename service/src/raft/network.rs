@@ -187,7 +187,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         // Once only: nothing is kept for a member that is not there, however often it is tried.
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         if is_first && self.catching_up.expect(self.target, Instant::now()).await {
-            let newer = std::io::Error::other("there is a newer snapshot by now");
+            let newer = std::io::Error::other("a newer snapshot is available");
             return Err(StreamingError::Network(NetworkError::new(&newer)));
         }
         let Sending { manifest, files } = snapshot
@@ -208,7 +208,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         // The snapshot is held until here, so that nobody removes its files.
         let answer = sent.map_err(|error| {
             if error.is_damage_here() {
-                tracing::warn!(%error, "a snapshot of this node is damaged");
+                tracing::warn!(%error, "local snapshot is damaged");
                 snapshot.snapshot.doubt();
             }
             transfer_failed(&error)
@@ -282,7 +282,7 @@ pub(super) fn decode_answer<T: Encoded>(answer: &Bytes) -> Result<T, AnyError> {
     match answer.first() {
         Some(&ANSWERED) => codec::decode(&[], &answer.slice(1..)).map_err(|error| AnyError::new(&error)),
         Some(&FAILED) => Err(AnyError::error(String::from_utf8_lossy(&answer[1..]).into_owned())),
-        Some(_) | None => Err(AnyError::error("the peer's answer is of an unknown kind")),
+        Some(_) | None => Err(AnyError::error("unknown response type from peer")),
     }
 }
 

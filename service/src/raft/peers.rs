@@ -71,7 +71,7 @@ impl RaftPeers {
                 }
                 if !request.entries.is_empty() && Fullness::Spent <= self.data.space().fullness {
                     tokio::time::sleep(FULL_PAUSE).await;
-                    return Ok(refuse(&"the disk has no room for more of the log"));
+                    return Ok(refuse(&"not enough free disk space to append to the Raft log"));
                 }
                 let answered = self.raft().append_entries(request).await?;
                 self.reversion.append(&answered).await;
@@ -82,12 +82,12 @@ impl RaftPeers {
             KIND_TRANSFER => answer(&self.raft().handle_transfer_leader(codec::decode(&[], payload)?).await?),
             KIND_DISK => answer(&self.handle.disk_report()),
             KIND_TESTIMONY => answer(&self.handle.agreement().witness.says().1),
-            KIND_REBUILD if self.handle.status().leading.is_some() => refuse(&"this node leads"),
+            KIND_REBUILD if self.handle.status().leading.is_some() => refuse(&"cannot rebuild the leader"),
             KIND_REBUILD => {
                 self.handle.agreement().donor.expect();
                 answer(&self.handle.agreement().witness.says().1)
             }
-            unknown => refuse(&format_args!("messages of kind {unknown} are not known here")),
+            unknown => refuse(&format_args!("unknown message kind {unknown}")),
         })
     }
 
@@ -128,7 +128,7 @@ impl RaftPeers {
         let last = meta.last_log_id.map_or(0, |id| id.index());
         let is_ordered = self.handle.is_ordered(last);
         if is_ordered && self.handle.status().leading.is_some() {
-            return Ok(refuse(&"this node leads by now"));
+            return Ok(refuse(&"cannot rebuild a member that has become the leader"));
         }
         let answered = if is_ordered {
             let (data, store) = (Arc::clone(&self.data), Arc::clone(&self.snapshots));
@@ -177,11 +177,11 @@ impl PeerService for RaftPeers {
                 self.pool
                     .join_cluster(&hello.cluster_id)
                     .map_err(|actual| Refusal::WrongCluster { actual })?;
-                tracing::info!(cluster_id = hello.cluster_id, "adopted by a cluster");
+                tracing::info!(cluster_id = hello.cluster_id, "joined cluster");
                 Ok(())
             }
             Ok(Err(error)) => {
-                tracing::error!(%error, "failed to store the cluster's id");
+                tracing::error!(%error, "failed to persist the cluster ID");
                 Err(Refusal::NotAccepting)
             }
             Err(_) => Err(Refusal::NotAccepting),
@@ -217,7 +217,7 @@ impl PeerService for RaftPeers {
         // Who led before may not know it yet, and must not take the place of who leads.
         let known = self.raft().metrics().borrow_watched().vote;
         if header.vote < known {
-            return Err(format!("node {from} no longer leads"));
+            return Err(format!("node {from} is no longer the leader"));
         }
         self.arrivals.begin(header.manifest, files, stop).await
     }
@@ -230,7 +230,7 @@ impl PeerService for RaftPeers {
         match self.install(header).await {
             Ok(answered) => answered,
             Err(error) => {
-                tracing::warn!(%error, "failed to install a received snapshot");
+                tracing::warn!(%error, "failed to install received snapshot");
                 refuse(&error)
             }
         }

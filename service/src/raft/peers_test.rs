@@ -90,7 +90,7 @@ async fn a_log_that_lacks_what_it_acknowledged_fails_and_tells_its_leader_no_con
         told = ask(&peers, CallChannel::Append, heartbeat(3, Some(5))) => panic!("the leader was told {told:?}"),
         refusal = ask(&peers, CallChannel::Control, heartbeat(3, Some(5))) => refusal.unwrap_err(),
     };
-    assert!(refusal.contains("log entry 5 is gone"), "{refusal}");
+    assert!(refusal.contains("log entry 5 is missing although this node acknowledged it"), "{refusal}");
     assert!(handle.reversion().is_some());
     handle.shutdown().await;
 }

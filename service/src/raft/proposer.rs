@@ -175,7 +175,7 @@ impl Proposed<'_> {
     /// # Errors
     /// [`ProposeError`] tells whether it can still happen.
     pub(super) async fn outcome(&mut self) -> Result<Applied, ProposeError> {
-        let stopped = || ProposeError::Unknown { reason: "the consensus has stopped".to_owned() };
+        let stopped = || ProposeError::Unknown { reason: "Raft has stopped".to_owned() };
         (&mut self.answer).await.unwrap_or_else(|_| Err(stopped()))
     }
 
@@ -225,12 +225,12 @@ fn outcome(result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>) -> Result
     match result {
         Ok(Ok(written)) => match written.response {
             Response::Applied(applied) => Ok(*applied),
-            Response::Nothing => unknown("the entry was applied without an answer".to_owned()),
+            Response::Nothing => unknown("the entry was applied but produced no result".to_owned()),
         },
         // Only this very error says that nothing was appended; every other one leaves it open.
         Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeading),
         Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => {
-            unknown("another leader took over before a majority had the entry".to_owned())
+            unknown("the leader changed before the entry was replicated to a quorum".to_owned())
         }
         Ok(Err(error)) => unknown(error.to_string()),
         Err(fatal) => unknown(fatal.to_string()),

@@ -54,19 +54,19 @@ const ROUNDS: usize = 3;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RebuildError {
     /// This node does not lead: nothing happened.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeading,
     /// There is no such member.
     #[error("node {0} is not a member")]
     NotMember(NodeId),
     /// It did not succeed.
-    #[error("{reason}; the member has the state that it had")]
+    #[error("{reason}; the member's state is unchanged")]
     Failed {
         /// What went wrong.
         reason: String,
     },
     /// The answer was lost.
-    #[error("{reason}; the member may have the state of the leader or the one that it had: ask again")]
+    #[error("{reason}; the member's state may or may not have been replaced; retry the rebuild")]
     Unknown {
         /// What went wrong.
         reason: String,
@@ -119,7 +119,7 @@ fn failed(reason: impl ToString) -> RebuildError {
 /// Lets a member expect a state.
 async fn order(id: NodeId, peer: &Peer) -> Result<(), RebuildError> {
     let ordered = peer.call(CallChannel::Control, KIND_REBUILD, Bytes::new(), ORDER_TIMEOUT).await;
-    let ordered = ordered.map_err(|error| failed(format!("node {id} does not answer: {error}")))?;
+    let ordered = ordered.map_err(|error| failed(format!("no response from node {id}: {error}")))?;
     decode_answer::<Said>(&ordered).map_err(failed)?;
     Ok(())
 }
@@ -148,16 +148,18 @@ impl Handle {
         };
         if id == status.node {
             return Err(match self.transfer(None).await {
-                Ok(now) if now.leader == Some(id) => failed("no other voter has a state to give"),
+                Ok(now) if now.leader == Some(id) => {
+                    failed("the member is the leader, and no other voter can provide the state")
+                }
                 Ok(_) | Err(MembershipError::NotLeading) => RebuildError::NotLeading,
-                Err(error) => failed(format!("this leader cannot hand over: {error}")),
+                Err(error) => failed(format!("cannot transfer leadership away from the member: {error}")),
             });
         }
         let mut outcome = self.begin_rebuild(id, member, peers);
         let ended = match tokio::time::timeout(REBUILD_PATIENCE, outcome.wait_for(Option::is_some)).await {
             Err(_) => return Ok(false),
             Ok(Ok(ended)) => ended.clone().unwrap_or(Ok(())),
-            Ok(Err(_)) => Err(failed("the rebuild broke off")),
+            Ok(Err(_)) => Err(failed("the rebuild was interrupted")),
         };
         self.agreement().donor.forget(id, &outcome);
         ended.map(|()| true)
@@ -175,8 +177,8 @@ impl Handle {
         tokio::spawn(async move {
             let result = Box::pin(handle.give_state(id, &member, &peers)).await;
             match &result {
-                Ok(()) => tracing::info!(member = %id, "gave a member the state of this node"),
-                Err(error) => tracing::warn!(member = %id, %error, "failed to rebuild a member"),
+                Ok(()) => tracing::info!(member = %id, "rebuilt member from this node's state"),
+                Err(error) => tracing::warn!(member = %id, %error, "failed to rebuild member"),
             }
             tell.send_replace(Some(result));
             tokio::time::sleep(OUTCOME_KEPT).await;
@@ -227,7 +229,7 @@ impl Handle {
         incoming: Incoming,
     ) -> io::Result<()> {
         if tokio::time::timeout(APPLY_PATIENCE, self.wait_applied(last)).await.is_err() {
-            let why = format!("the node has not applied entry {last} yet: ask again once it has caught up");
+            let why = format!("the member has not applied entry {last} yet; retry when it has caught up");
             return Err(io::Error::other(why));
         }
         // The live state's files have all that the snapshot has: a node that restarts must not take the snapshot for newer.
@@ -241,7 +243,7 @@ impl Handle {
         let beside = self.catch_up(beside.await.map_err(stopped)??).await?;
         let replaced = self.raft.with_state_machine(move |live| Box::pin(live.take_over(beside, snapshot)));
         replaced.await.map_err(stopped)??;
-        tracing::info!("another state has taken the place of this node's own");
+        tracing::info!("replaced this node's state with the leader's");
         Ok(())
     }
 
@@ -271,7 +273,7 @@ fn unpack(incoming: Incoming, store: &SnapshotStore, data: &DataDir) -> io::Resu
         Ok(Some(false) | None) | Err(_) => {
             state.retire();
             store.forget(&snapshot);
-            let why = "the state of the leader is damaged itself: transfer the leadership, and ask again";
+            let why = "the leader's state is damaged; transfer leadership and retry";
             Err(io::Error::other(why))
         }
     }

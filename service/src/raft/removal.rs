@@ -51,7 +51,8 @@ impl Handle {
             }
         }
         tracing::warn!(
-            "this node was removed from its cluster, for ever: it serves no more and can be stopped"
+            "this node was permanently removed from the cluster; it no longer serves requests and can be \
+             stopped"
         );
         self.inner.removed.send_replace(true);
         self.raft.runtime_config().elect(false);

@@ -35,7 +35,7 @@ impl Handle {
             let stop = stop.clone();
             let counting = tokio::task::spawn_blocking(move || scan(&witness, &counters, &stop));
             if let Err(error) = counting.await {
-                tracing::error!(%error, "failed to count the rows of the state");
+                tracing::error!(%error, "state integrity scan failed");
             }
             tokio::time::sleep(COUNT_PAUSE).await;
         }
@@ -57,11 +57,15 @@ fn scan(witness: &Witness, counters: &RaftCounters, stop: &CancellationToken) {
     let why = match sound {
         Ok(None) => return,
         Ok(Some(true)) => return counters.state_counted(),
-        Ok(Some(false)) => "they are not those that were written".to_owned(),
+        Ok(Some(false)) => "rows do not match the state hash".to_owned(),
         Err(error) => error.to_string(),
     };
     counters.state_counted();
     if witness.doubt(generation) {
-        tracing::error!(why, "rows of this node's state are damaged; the other members decide what follows");
+        tracing::error!(
+            why,
+            "integrity scan found damaged rows in this node's state; the consistency check with the other \
+             members decides whether it stays in service"
+        );
     }
 }

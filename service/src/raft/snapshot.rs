@@ -48,7 +48,7 @@ impl SnapshotFiles {
                 });
                 Ok(Sending { manifest: snapshot.manifest().clone(), files: files.collect() })
             }
-            Self::Received(_) => Err(io::Error::other("a snapshot that is not installed yet cannot be sent")),
+            Self::Received(_) => Err(io::Error::other("cannot send a snapshot that is not installed yet")),
         }
     }
 
@@ -122,7 +122,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             snapshots.forget(&snapshot);
         };
         counters.snapshot_built();
-        tracing::debug!(bytes = snapshot.size(), "built a snapshot");
+        tracing::debug!(bytes = snapshot.size(), "built snapshot");
         let snapshot = stored(snapshot)?;
         // Who can make one of its own has no use for a part of an older one, unless that is on its way to replace this state.
         if counters.arriving().is_none() {

@@ -66,10 +66,10 @@ pub(crate) enum StartError {
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     /// The state machine cannot read its own state.
-    #[error("load the state: {0}")]
+    #[error("cannot load the state: {0}")]
     Load(std::io::Error),
     /// The consensus refused what it found.
-    #[error("start the consensus: {0}")]
+    #[error("cannot start Raft: {0}")]
     Consensus(String),
 }
 
@@ -190,7 +190,7 @@ pub(crate) async fn start(
     let raft = unheard(Box::pin(starting), &mut told).await.map_err(|error| consensus(&error))?;
     // Nobody may be told of a term before the one that this node voted in.
     let known = |metrics: &RaftMetrics<TypeConfig>| voted.is_none_or(|voted| voted <= metrics.vote);
-    let recalled = raft.wait(Some(RECALL_PATIENCE)).metrics(known, "the vote is recalled").await;
+    let recalled = raft.wait(Some(RECALL_PATIENCE)).metrics(known, "persisted vote is loaded").await;
     recalled.map_err(|error| consensus(&error))?;
     let first = status_of(&raft.metrics().borrow_watched(), *applied_watch.borrow(), *withdrawn.borrow());
     let (status, status_watch) = watch::channel(Arc::new(first));
@@ -245,7 +245,7 @@ fn open(data: &DataDir) -> Result<Opened, StartError> {
     let state = StateHandle::new(StateDb::open(&data.current_state_dir()?)?);
     let (snapshots, unreadable) = SnapshotStore::open(&data.snapshots_dir())?;
     for error in unreadable {
-        tracing::warn!(%error, "ignoring a snapshot that cannot be read");
+        tracing::warn!(%error, "ignoring unreadable snapshot");
     }
     Ok(Opened { log, state, snapshots: Arc::new(snapshots) })
 }
@@ -297,7 +297,7 @@ async fn watch_status(
                 && before.leader != now.leader
             {
                 counters.leader_changed();
-                tracing::info!(term = now.term, %leader, "the leader changed");
+                tracing::info!(term = now.term, %leader, "leader changed");
             }
             let changed = **before != now;
             *before = Arc::new(now);

@@ -180,7 +180,7 @@ impl StateMachine {
         let found = tokio::task::spawn_blocking(move || store.newest_valid()).await;
         let (snapshot, damaged) = found.map_err(io::Error::other)?;
         for error in damaged {
-            tracing::warn!(%error, "not using a damaged snapshot");
+            tracing::warn!(%error, "ignoring damaged snapshot");
         }
         let purged = self.log.purged()?;
         Ok(snapshot.map(stored).transpose()?.filter(|found| purged <= found.meta.last_log_id))
@@ -189,7 +189,7 @@ impl StateMachine {
     /// Waits until this node's own log has the entry on disk.
     async fn wait_flushed(&mut self, index: u64) -> io::Result<()> {
         let flushed = self.flushed.wait_for(|flushed| flushed.is_some_and(|flushed| index <= flushed));
-        flushed.await.map(drop).map_err(|_| io::Error::other("the log has stopped"))
+        flushed.await.map(drop).map_err(|_| io::Error::other("the Raft log has stopped"))
     }
 
     /// Applies entries as one write. Answers go out after it, in order.
@@ -332,7 +332,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         .map_err(io::Error::other)?;
         let contained = meta_of(snapshot.meta())?;
         if contained != *meta {
-            return Err(io::Error::other("a snapshot contains something else than its sender says"));
+            return Err(io::Error::other("snapshot contents do not match the metadata from the sender"));
         }
         self.witness.forget();
         self.state.replace(installed);
@@ -340,7 +340,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.machine = load_machine(&self.state)?;
         self.read_applied()?;
         self.counters.snapshot_installed();
-        tracing::info!(last = self.last_applied.map(|id| id.index()), "installed a snapshot");
+        tracing::info!(last = self.last_applied.map(|id| id.index()), "installed snapshot");
         // Nobody listens only while the node ends.
         let _ = self.notices.send(Notice::Replaced).await;
         Ok(())

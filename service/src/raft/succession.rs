@@ -37,7 +37,7 @@ impl Handle {
         if self.raft.handle_transfer_leader(forget_lease).await.is_err() {
             return;
         }
-        tracing::info!(leader = %gone, "the leader's process has ended");
+        tracing::info!(leader = %gone, "leader's process has exited; starting fast failover");
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..=HEAD_START_MS_MAX))).await;
         if led_by(self) == Some(vote) && self.may_lead() {
             // It only fails while this node ends.

@@ -55,12 +55,15 @@ impl Handle {
             match tokio::time::timeout_at(until, taken_over).await {
                 Ok(Ok(now)) => return Ok(now.clone()),
                 Err(_) if Instant::now() < deadline => {
-                    tracing::warn!(%successor, "a successor did not take over, the next one is asked");
+                    tracing::warn!(
+                        %successor,
+                        "leadership transfer to this voter timed out; trying the next one"
+                    );
                 }
                 Ok(Err(_)) | Err(_) => break,
             }
         }
-        Err(unknown("no voter took over in time"))
+        Err(unknown("leadership transfer timed out: no voter became leader"))
     }
 }
 

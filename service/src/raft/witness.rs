@@ -27,7 +27,7 @@ use crate::storage::state_db::{StateDb, StateHandle, StateView};
 pub(super) const HASH_KEY: [u8; 2] = [RAFT_ROWS, b'h'];
 /// The row of a state that was proved wrong. Only another state is without it again.
 const WRONG_KEY: [u8; 2] = [RAFT_ROWS, b'w'];
-const WRONG: Kind = Kind { what: "verdict on the state", version: 1 };
+const WRONG: Kind = Kind { what: "state inconsistency marker", version: 1 };
 
 /// All members remember their hash after the entries whose index is a multiple of this.
 const MARK_ENTRIES: u64 = 256;
@@ -132,7 +132,7 @@ pub(super) struct Said {
 }
 
 impl Encoded for Said {
-    const KIND: Kind = Kind { what: "testimony", version: 1 };
+    const KIND: Kind = Kind { what: "state hash report", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         let Self { begun, testimony: Testimony { is_damaged, hashes } } = self;

@@ -92,7 +92,8 @@ pub(crate) enum OpenError {
     },
     /// It is another node's: it was first used under another name.
     #[error(
-        "data directory {} belongs to node {node}, which is named {found}, not {expected}: start it as {found}, or use another directory",
+        "data directory {} belongs to node {node}, which is named {found}, not {expected}; start the node as \
+         {found}, or use another directory",
         path.display()
     )]
     AnotherNode {
@@ -115,8 +116,9 @@ pub(crate) enum OpenError {
     },
     /// Written by a build that is too old.
     #[error(
-        "{}: data directory format {found} is older than {LAYOUT_OLDEST}, the oldest this build reads; a build before the first \
-         release wrote it: start on an empty directory and join the cluster again",
+        "{}: data directory format {found} is older than {LAYOUT_OLDEST}, the oldest that this build \
+         supports; it was written by a pre-release build; start with an empty data directory and rejoin the \
+         cluster",
         path.display()
     )]
     Older {
@@ -140,13 +142,13 @@ pub(crate) enum OpenError {
         path: PathBuf,
     },
     /// It holds something, but no identity.
-    #[error("{} is in the way: its directory is neither empty nor a data directory", path.display())]
+    #[error("unexpected file {}: the directory is neither empty nor a data directory", path.display())]
     NotOurs {
         /// The first name that does not belong there.
         path: PathBuf,
     },
     /// An operation failed.
-    #[error("{action} {}: {source}", path.display())]
+    #[error("cannot {action} {}: {source}", path.display())]
     Io {
         /// What was tried.
         action: &'static str,
@@ -352,7 +354,7 @@ fn lock(root: &Path) -> Result<File, OpenError> {
     fs::create_dir_all(root).map_err(unwritable)?;
     if is_new {
         // Or a power cut could take the whole directory, and with it what this node has confirmed by then.
-        let root = fs::canonicalize(root).map_err(|source| io_error("find", root, source))?;
+        let root = fs::canonicalize(root).map_err(|source| io_error("resolve", root, source))?;
         sync_parent(&root)?;
     }
     let path = root.join(LOCK);
@@ -471,9 +473,10 @@ fn read_identity(root: &Path) -> Result<Identity, OpenError> {
         return Err(OpenError::Older { path, found: version });
     }
     let damaged = |reason| OpenError::Damaged { path: path.clone(), reason };
-    let identity: Identity = postcard::from_bytes(&payload).map_err(|_| damaged("not an identity"))?;
+    let identity: Identity =
+        postcard::from_bytes(&payload).map_err(|_| damaged("invalid identity record"))?;
     // Deserialisation does not pass the validating constructor.
-    NodeId::new(identity.node_id.as_u64()).map_err(|_| damaged("not a node id"))?;
+    NodeId::new(identity.node_id.as_u64()).map_err(|_| damaged("invalid node ID"))?;
     Ok(identity)
 }
 
@@ -485,7 +488,10 @@ fn write_identity(root: &Path, identity: &Identity) -> Result<(), OpenError> {
 fn read_pointer(root: &Path) -> Result<String, OpenError> {
     let (_, payload) = read(root, CURRENT_STATE, POINTER_RECORD)?;
     let name = String::from_utf8(payload.into()).ok().filter(|name| durable::number_of(name).is_some());
-    name.ok_or_else(|| OpenError::Damaged { path: root.join(CURRENT_STATE), reason: "names no state" })
+    name.ok_or_else(|| OpenError::Damaged {
+        path: root.join(CURRENT_STATE),
+        reason: "invalid state directory name",
+    })
 }
 
 fn write_pointer(root: &Path, name: &str) -> Result<(), OpenError> {
@@ -503,7 +509,7 @@ fn read(root: &Path, name: &str, kind: Kind) -> Result<(u8, Bytes), OpenError> {
     };
     kind.open_any(name.as_bytes(), &record).map_err(|error| match error {
         source @ RecordError::Newer { .. } => OpenError::Newer { path, source },
-        RecordError::Damaged { .. } => OpenError::Damaged { path, reason: "bad checksum" },
+        RecordError::Damaged { .. } => OpenError::Damaged { path, reason: "checksum mismatch" },
     })
 }
 

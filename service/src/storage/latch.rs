@@ -14,7 +14,7 @@ const GONE: [&str; 2] = ["No such file or directory", "does not exist (create_if
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StorageError {
     /// RocksDB or the file system refused.
-    #[error("{action} in {}: {detail}", path.display())]
+    #[error("cannot {action} in {}: {detail}", path.display())]
     Failed {
         /// What was tried.
         action: &'static str,
@@ -41,8 +41,8 @@ pub(crate) enum StorageError {
     },
     /// The log has gone back behind what a leader was told of it.
     #[error(
-        "in {}: log entry {index} is gone, which this node had acknowledged: the disk is an older copy, or has lost what it \
-         confirmed",
+        "in {}: log entry {index} is missing although this node acknowledged it: the disk was rolled back to \
+         an older copy, or lost synced writes",
         path.display()
     )]
     Reverted {
@@ -52,7 +52,7 @@ pub(crate) enum StorageError {
         index: u64,
     },
     /// An append that would leave a hole or overwrite an entry.
-    #[error("in {}: append of entry {found} where {expected} is next", path.display())]
+    #[error("in {}: cannot append log entry {found}: the next index is {expected}", path.display())]
     NotNext {
         /// The database's directory.
         path: PathBuf,
@@ -62,7 +62,7 @@ pub(crate) enum StorageError {
         found: u64,
     },
     /// The thread that makes writes durable has ended.
-    #[error("the sync thread of {} has ended", path.display())]
+    #[error("the log sync thread for {} has stopped", path.display())]
     Stopped {
         /// The database's directory.
         path: PathBuf,
@@ -128,7 +128,7 @@ mod tests {
         assert_eq!(latch.fail(first.clone()), first);
         let second = StorageError::Stopped { path: "/log".into() };
         assert_eq!(latch.fail(second), first);
-        assert_eq!(latch.check().unwrap_err().to_string(), "flush in /log: input/output error");
+        assert_eq!(latch.check().unwrap_err().to_string(), "cannot flush in /log: input/output error");
     }
 
     #[test]

@@ -92,7 +92,7 @@ impl MetaRow {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogOpenError {
     /// There is no database where one must be: creating an empty one would forget the log.
-    #[error("there is no log in {}", path.display())]
+    #[error("no Raft log found in {}", path.display())]
     Absent {
         /// The database's directory.
         path: PathBuf,
@@ -173,7 +173,7 @@ impl LogDb {
         options.set_error_if_exists(true);
         DB::open(&options, path)
             .map(drop)
-            .map_err(|error| StorageError::failed("create the log", path, &error))
+            .map_err(|error| StorageError::failed("create the Raft log", path, &error))
     }
 
     /// Opens the log in `path` and checks every record of its write-ahead log and every entry. `entries` is the kind of
@@ -190,10 +190,15 @@ impl LogDb {
         }
         if let Some(cut) = wal_check::check_and_cut(path)? {
             let wal_check::Cut { path, offset, bytes } = cut;
-            tracing::info!(path = %path.display(), offset, bytes, "cut an unfinished write from the log");
+            tracing::info!(
+                path = %path.display(),
+                offset,
+                bytes,
+                "truncated an incomplete write at the end of the write-ahead log"
+            );
         }
-        let db =
-            DB::open(&options(), path).map_err(|error| StorageError::failed("open the log", path, &error))?;
+        let db = DB::open(&options(), path)
+            .map_err(|error| StorageError::failed("open the Raft log", path, &error))?;
         let bounds = check_rows(&db, path, entries)?;
         let latch = Latch::default();
         let end = bounds.last.or(bounds.purged).map_or(0, |last| last + 1);
@@ -357,7 +362,8 @@ impl LogDb {
     /// When the database fails or has failed.
     pub(crate) fn meta(&self, row: MetaRow) -> Result<Option<Bytes>, StorageError> {
         self.log.latch.check()?;
-        let value = self.log.db.get(row.key()).map_err(|error| self.log.fail("read metadata", &error))?;
+        let value =
+            self.log.db.get(row.key()).map_err(|error| self.log.fail("read Raft log metadata", &error))?;
         Ok(value.map(Bytes::from))
     }
 
@@ -401,7 +407,7 @@ impl Log {
         batch.put_log_data(WRITE_END);
         let bytes = u64::try_from(batch.size_in_bytes()).unwrap_or(u64::MAX);
         let rows = u64::try_from(batch.len()).unwrap_or(u64::MAX);
-        self.db.write(batch).map_err(|error| self.fail("write the log", &error))?;
+        self.db.write(batch).map_err(|error| self.fail("write the Raft log", &error))?;
         writer.memtable_bytes += bytes + rows * ROW_OVERHEAD_BYTES;
         writer.unsynced = true;
         Ok(())
@@ -449,7 +455,7 @@ impl Log {
             let Some((key, row)) = iterator.item() else {
                 iterator
                     .status()
-                    .map_err(|error| StorageError::failed("read the log", &self.path, &error))?;
+                    .map_err(|error| StorageError::failed("read the Raft log", &self.path, &error))?;
                 return Err(StorageError::Missing { path: self.path.clone(), index });
             };
             if index_of(key) != Some(index) {
@@ -469,11 +475,13 @@ impl Log {
     fn put_outside_wal(&self, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         batch.put(key, value);
-        self.db.write_without_wal(batch).map_err(|error| self.fail("write the log", &error))
+        self.db.write_without_wal(batch).map_err(|error| self.fail("write the Raft log", &error))
     }
 
     fn flush_wal(&self) -> Result<(), StorageError> {
-        self.db.flush_wal(true).map_err(|error| StorageError::failed("flush the log", &self.path, &error))
+        self.db
+            .flush_wal(true)
+            .map_err(|error| StorageError::failed("flush the Raft log", &self.path, &error))
     }
 
     /// Begins the next memtable and write-ahead log. Everything in the old one must be synced (invariant 3).
@@ -482,7 +490,7 @@ impl Log {
         options.set_wait(false);
         self.db
             .flush_opt(&options)
-            .map_err(|error| StorageError::failed("switch the write-ahead log", &self.path, &error))?;
+            .map_err(|error| StorageError::failed("rotate the write-ahead log", &self.path, &error))?;
         writer.memtable_bytes = 0;
         Ok(())
     }
@@ -595,7 +603,7 @@ fn entries_of(db: &DB) -> DBRawIterator<'_> {
 
 /// Reads every entry: that none is missing, that each is intact. Memory is bounded by one row.
 fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<LogBounds, StorageError> {
-    let failed = |error: &rocksdb::Error| StorageError::failed("check the log", path, error);
+    let failed = |error: &rocksdb::Error| StorageError::failed("verify the Raft log", path, error);
     let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
     let purged = match db.get(PURGED_INDEX_KEY).map_err(|error| failed(&error))? {
         None => None,

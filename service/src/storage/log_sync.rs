@@ -154,7 +154,7 @@ impl LogSync {
         let thread = thread::Builder::new()
             .name("log-sync".to_owned())
             .spawn(move || run(&*wal, &latch, &requests, &shared_stats))
-            .map_err(|error| StorageError::failed("start the sync thread", path, &error))?;
+            .map_err(|error| StorageError::failed("start the log sync thread", path, &error))?;
         Ok(Self { queue: Some(queue), thread: Some(thread), path: path.to_owned(), stats })
     }
 
@@ -180,7 +180,7 @@ impl Drop for LogSync {
         if let Some(thread) = self.thread.take() {
             // A callback may hold the last handle, and a thread cannot wait for itself.
             if thread.thread().id() != thread::current().id() && thread.join().is_err() {
-                tracing::error!(path = %self.path.display(), "the sync thread panicked");
+                tracing::error!(path = %self.path.display(), "log sync thread panicked");
             }
         }
     }
@@ -364,7 +364,10 @@ mod tests {
         fixture.request(2);
         assert_eq!(fixture.answers(1), [(2, false)]);
         assert_eq!(fixture.wal.flushes.load(Ordering::SeqCst), 1);
-        assert_eq!(fixture.latch.error().unwrap().to_string(), "flush the log in /log: input/output error");
+        assert_eq!(
+            fixture.latch.error().unwrap().to_string(),
+            "cannot flush the log in /log: input/output error"
+        );
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(crate) const HEADER_LEN: usize = 5;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
     /// Written by a newer build.
-    #[error("{what} format {found} is newer than {known}, the newest this build reads")]
+    #[error("{what} format {found} is newer than {known}, the newest that this build supports")]
     Newer {
         /// The kind of record.
         what: &'static str,
@@ -179,7 +179,10 @@ mod tests {
     #[test]
     fn a_newer_record_is_refused_by_name() {
         let error = OLD.open(b"key", &sealed(NEW)).unwrap_err();
-        assert_eq!(error.to_string(), "log entry format 2 is newer than 1, the newest this build reads");
+        assert_eq!(
+            error.to_string(),
+            "log entry format 2 is newer than 1, the newest that this build supports"
+        );
         assert_eq!(NEW.open(b"key", &sealed(OLD)).unwrap(), "payload");
     }
 

@@ -45,7 +45,7 @@ pub(crate) const MANIFEST_RECORD: Kind = Kind { what: "snapshot manifest", versi
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
     /// A file system operation failed.
-    #[error("{action} {}: {source}", path.display())]
+    #[error("cannot {action} {}: {source}", path.display())]
     Io {
         /// What was tried.
         action: &'static str,
@@ -408,7 +408,7 @@ impl SnapshotStore {
             fs::rename(path, &complete)?;
             durable::sync_dir(&self.root)
         };
-        sync().map_err(|source| io_error("complete", path, source))?;
+        sync().map_err(|source| io_error("finalize", path, source))?;
         let snapshot = Arc::new(Snapshot::load(&complete, work.number)?);
         // Its checksums were made from its files, or compared with them, a moment ago.
         snapshot.sound.store(true, Ordering::Release);

@@ -216,7 +216,7 @@ impl StateDb {
     /// When RocksDB or the file system refuses.
     pub(crate) fn checkpoint(&self, path: &Path) -> Result<(), StorageError> {
         self.latch.check()?;
-        let failed = |error: &rocksdb::Error| StorageError::failed("make a checkpoint", path, error);
+        let failed = |error: &rocksdb::Error| StorageError::failed("create a checkpoint", path, error);
         let checkpoint = Checkpoint::new(&self.db).map_err(|error| failed(&error))?;
         checkpoint.create_checkpoint(path).map_err(|error| failed(&error))?;
         sync_tree(path).map_err(|error| StorageError::failed("sync the checkpoint", path, &error))
@@ -336,7 +336,7 @@ impl StateView<'_> {
             iterator.next();
         }
         let failed =
-            |error: rocksdb::Error| StorageError::failed("read all of the state", self.state.path(), &error);
+            |error: rocksdb::Error| StorageError::failed("scan the state", self.state.path(), &error);
         iterator.status().map_err(failed)
     }
 }
@@ -392,7 +392,11 @@ impl Drop for RetiredDir {
         }
         // What stays behind is removed at the next start.
         if let Err(error) = durable::remove_dir(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "failed to remove a replaced directory");
+            tracing::warn!(
+                path = %self.path.display(),
+                %error,
+                "failed to remove a replaced state directory"
+            );
         }
     }
 }

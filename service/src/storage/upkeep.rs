@@ -86,7 +86,7 @@ impl Upkeep<'_> {
         *present = wanted;
         // They are in force before RocksDB notes them in a file, which nobody reads.
         if let Err(error) = self.db.set_options(&wanted.options()) {
-            tracing::debug!(%error, ?wanted, "the options of a database were not noted");
+            tracing::debug!(%error, ?wanted, "failed to persist database options; they are still in effect");
         }
     }
 
@@ -101,7 +101,7 @@ impl Upkeep<'_> {
             Err(error) => Err(error),
         };
         if let Err(error) = checked {
-            self.latch.fail(StorageError::failed("write in the background", self.path, &error));
+            self.latch.fail(StorageError::failed("run a background flush or compaction", self.path, &error));
         }
     }
 }

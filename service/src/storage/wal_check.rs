@@ -34,7 +34,7 @@ const LAST: u8 = 4;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WalError {
     /// A file cannot be read or cut.
-    #[error("{action} {}: {source}", path.display())]
+    #[error("cannot {action} {}: {source}", path.display())]
     Io {
         /// What was tried.
         action: &'static str,
@@ -84,7 +84,7 @@ pub(crate) fn check_and_cut(dir: &Path) -> Result<Option<Cut>, WalError> {
     let Some((_, newest)) = logs.pop() else { return Ok(None) };
     for (_, path) in logs {
         if let End::Torn { offset } = RecordFile::open(&path, LastByte::NeverZero)?.check()? {
-            let reason = "incomplete record, and a newer write-ahead log exists";
+            let reason = "incomplete record in a write-ahead log that is not the newest";
             return Err(WalError::Damaged { path, offset, reason });
         }
     }
@@ -93,7 +93,7 @@ pub(crate) fn check_and_cut(dir: &Path) -> Result<Option<Cut>, WalError> {
         End::Whole => Ok(None),
         End::Torn { offset } => {
             let bytes = file.len - offset;
-            cut(&newest, offset).map_err(|source| io_error("cut", &newest, source))?;
+            cut(&newest, offset).map_err(|source| io_error("truncate", &newest, source))?;
             Ok(Some(Cut { path: newest, offset, bytes }))
         }
     }
@@ -105,7 +105,7 @@ fn check_manifest(dir: &Path) -> Result<(), WalError> {
     let name = std::fs::read_to_string(&current).map_err(|source| io_error("read", &current, source))?;
     let named = name.strip_suffix('\n').filter(|name| name.starts_with("MANIFEST-") && !name.contains('/'));
     let Some(manifest) = named else {
-        return Err(WalError::Damaged { path: current, offset: 0, reason: "names no MANIFEST" });
+        return Err(WalError::Damaged { path: current, offset: 0, reason: "invalid MANIFEST file name" });
     };
     RecordFile::open(&dir.join(manifest), LastByte::Any)?.check().map(drop)
 }
@@ -217,7 +217,11 @@ impl<'a> RecordFile<'a> {
                     (FULL | LAST, start) if start.is_some() == (kind == LAST) => None,
                     (FIRST, None) => Some(offset),
                     (MIDDLE, Some(start)) => Some(start),
-                    _ => return Err(self.damaged(offset, "fragment out of order, or of an unknown type")),
+                    _ => {
+                        return Err(
+                            self.damaged(offset, "record fragment is out of order or has an unknown type")
+                        );
+                    }
                 };
                 at = next;
             }
@@ -236,7 +240,7 @@ impl<'a> RecordFile<'a> {
         let Some(header) = Header::at(&block[at..]) else { return Ok(()) };
         let payload = at + HEADER;
         if BLOCK < payload + header.len {
-            return Err(self.damaged(offset, "length beyond its block"));
+            return Err(self.damaged(offset, "record length exceeds its block"));
         }
         let end = block_start + to_u64(payload + header.len);
         let complete = match self.last_byte {
@@ -244,10 +248,10 @@ impl<'a> RecordFile<'a> {
             LastByte::Any => end <= self.len,
         };
         if complete {
-            return Err(self.damaged(offset, "bad checksum of a complete record"));
+            return Err(self.damaged(offset, "checksum mismatch in a complete record"));
         }
         if header.matches_a_prefix(&block[payload..]) {
-            return Err(self.damaged(offset, "bad length or type of a complete record"));
+            return Err(self.damaged(offset, "invalid length or type in a complete record"));
         }
         self.check_no_record_after(block, block_start, at + 1)
     }

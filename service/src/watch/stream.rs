@@ -384,7 +384,7 @@ impl<P: Past> Stream<P> {
         &self,
         read: impl FnOnce(&P, &Origin) -> Result<T, Unreadable> + Send + 'static,
     ) -> Result<T, Unreadable> {
-        let closed = |_| Unreadable::Failed { reason: "the node ends".to_owned() };
+        let closed = |_| Unreadable::Failed { reason: "the node is shutting down".to_owned() };
         let turn = self.feed.reads().acquire_owned().await.map_err(closed)?;
         let (past, origin) = (self.past.clone(), self.origin.clone());
         let reading = tokio::task::spawn_blocking(move || {

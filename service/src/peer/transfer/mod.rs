@@ -58,25 +58,25 @@ pub(crate) enum TransferError {
     #[error("{0}")]
     Unreachable(DialError),
     /// Another transfer to this peer is running.
-    #[error("a transfer to this peer is in progress")]
+    #[error("a snapshot transfer to this peer is already in progress")]
     InProgress,
     /// The caller or the closing pool ended it.
-    #[error("the transfer was cancelled")]
+    #[error("snapshot transfer was cancelled")]
     Cancelled,
     /// A file here cannot be read.
-    #[error("read file {name:?}: {cause}")]
+    #[error("cannot read file {name:?}: {cause}")]
     ReadFile { name: String, cause: io::Error },
     /// A file here has fewer bytes than at the beginning.
-    #[error("file {name:?} shrank while it was sent")]
+    #[error("file {name:?} shrank while it was being sent")]
     FileShrank { name: String },
     /// A file here is not what it was when its checksum was made.
-    #[error("file {name:?} is damaged on this side")]
+    #[error("file {name:?} is damaged on the sending node")]
     SourceDamaged { name: String },
     /// The receiver would not take these files.
     #[error("{0}")]
     InvalidFiles(#[from] InvalidFiles),
     /// The receiver gave up and says why.
-    #[error("the receiver gave up: {0}")]
+    #[error("receiver aborted the transfer: {0}")]
     Refused(String),
     /// The connection broke, or stood still.
     #[error("{0}")]
@@ -105,19 +105,19 @@ impl TransferError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidFiles {
     /// Too many files.
-    #[error("{count} files are more than {TRANSFER_FILES_MAX}")]
+    #[error("transfer of {count} files exceeds the limit of {TRANSFER_FILES_MAX} files")]
     TooMany { count: usize },
     /// Too many bytes.
-    #[error("the files have more than {TRANSFER_BYTES_MAX} bytes")]
+    #[error("transfer exceeds the limit of {TRANSFER_BYTES_MAX} bytes")]
     TooLarge,
     /// A name that could leave the directory, or that not every file system has.
-    #[error("{name:?} is not a name for a file of a transfer")]
+    #[error("invalid file name {name:?} in transfer")]
     BadName { name: String },
     /// Two files of one name.
-    #[error("two files have the name {name:?}")]
+    #[error("duplicate file name {name:?} in transfer")]
     Duplicate { name: String },
     /// The opaque header is too long.
-    #[error("a header of {bytes} bytes is larger than {TRANSFER_HEADER_BYTES_MAX}")]
+    #[error("transfer header of {bytes} bytes exceeds the limit of {TRANSFER_HEADER_BYTES_MAX} bytes")]
     HeaderTooLarge { bytes: usize },
 }
 
@@ -173,7 +173,7 @@ impl Begin {
     /// # Errors
     /// [`FrameError::Malformed`].
     pub(super) fn decode(payload: Bytes) -> Result<Self, FrameError> {
-        Self::read(payload).ok_or(FrameError::Malformed { what: "the beginning of a transfer" })
+        Self::read(payload).ok_or(FrameError::Malformed { what: "transfer start frame" })
     }
 
     fn read(mut payload: Bytes) -> Option<Self> {
@@ -217,7 +217,7 @@ pub(super) fn decode_stock(mut payload: Bytes, files: &[FileSpec]) -> Result<Vec
     }
     let there = |file: &FileSpec| payload.try_get_u64().ok().filter(|there| *there <= file.bytes);
     let stock = files.iter().map(there).collect::<Option<Vec<_>>>();
-    stock.filter(|_| payload.is_empty()).ok_or(FrameError::Malformed { what: "what the receiver has" })
+    stock.filter(|_| payload.is_empty()).ok_or(FrameError::Malformed { what: "transfer resume offsets" })
 }
 
 /// The payload of a failure frame.
@@ -228,8 +228,7 @@ pub(super) fn encode_failure(why: &str) -> Bytes {
 }
 
 fn decode_failure(mut payload: Bytes) -> Result<String, FrameError> {
-    text(&mut payload, FAILURE_TEXT_BYTES_MAX)
-        .ok_or(FrameError::Malformed { what: "the failure of a transfer" })
+    text(&mut payload, FAILURE_TEXT_BYTES_MAX).ok_or(FrameError::Malformed { what: "transfer failure frame" })
 }
 
 /// The payload of a file's last frame.
@@ -238,7 +237,7 @@ pub(super) fn encode_file_end(crc: u32) -> [u8; 4] {
 }
 
 fn decode_file_end(payload: &[u8]) -> Result<u32, FrameError> {
-    let bytes = payload.try_into().map_err(|_| FrameError::Malformed { what: "the end of a file" })?;
+    let bytes = payload.try_into().map_err(|_| FrameError::Malformed { what: "end-of-file frame" })?;
     Ok(u32::from_be_bytes(bytes))
 }
 

@@ -22,19 +22,19 @@ pub(in crate::peer) enum ReceiveError {
     InvalidFiles(#[from] InvalidFiles),
     #[error("{0}")]
     Rejected(String),
-    #[error("the node is stopping, or files come from elsewhere")]
+    #[error("node is shutting down, or another transfer replaced this one")]
     Stopped,
-    #[error("look at the directory of the transfer: {0}")]
+    #[error("cannot read the transfer directory: {0}")]
     TakeStock(io::Error),
-    #[error("write file {name:?}: {cause}")]
+    #[error("cannot write file {name:?}: {cause}")]
     WriteFile { name: String, cause: io::Error },
-    #[error("fsync the directory of the transfer: {0}")]
+    #[error("cannot fsync the transfer directory: {0}")]
     SyncDir(io::Error),
-    #[error("file {name:?} has more bytes than announced")]
+    #[error("file {name:?} is longer than announced")]
     FileTooLong { name: String },
-    #[error("file {name:?} ends {missing} bytes early")]
+    #[error("file {name:?} is {missing} bytes shorter than announced")]
     FileTooShort { name: String, missing: u64 },
-    #[error("file {name:?} has checksum {found:08x} and should have {expected:08x}")]
+    #[error("checksum mismatch in file {name:?}: computed {found:08x}, expected {expected:08x}")]
     FileChecksum { name: String, found: u32, expected: u32 },
 }
 

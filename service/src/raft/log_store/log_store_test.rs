@@ -184,7 +184,7 @@ async fn an_append_with_a_hole_in_it_is_refused_whole() {
     let (callback, done) = flushed();
     let entries = [entry(1, 0, vec![]), entry(1, 2, vec![])];
     let error = fixture.store.append(entries, callback).await.unwrap_err();
-    assert!(error.to_string().ends_with("append of entry 2 where 1 is next"), "{error}");
+    assert!(error.to_string().ends_with("cannot append log entry 2: the next index is 1"), "{error}");
     assert!(done.await.unwrap().is_err());
     assert_eq!(fixture.store.try_get_log_entries(..).await.unwrap(), []);
 }

@@ -57,7 +57,7 @@ impl StateMachine {
             }
             let entries = self.log.limited_get_log_entries(next, until + 1).await?;
             if entries.first().map(|entry| entry.log_id.index()) != Some(next) {
-                let why = format!("this node's log does not reach back to entry {next}: ask again");
+                let why = format!("the member's Raft log no longer contains entry {next}; retry the rebuild");
                 return Err(io::Error::other(why));
             }
             self.apply(stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))).await?;
@@ -103,7 +103,9 @@ impl StateMachine {
     async fn be_durable_at(&mut self, applied: Option<LogId>) -> io::Result<()> {
         self.catch_up(applied.map_or(0, |id| id.index())).await?;
         if self.last_applied != applied {
-            return Err(io::Error::other("the other state has applied other entries"));
+            return Err(io::Error::other(
+                "the rebuilt state and the current state are at different log entries",
+            ));
         }
         let state = self.state.current();
         let flushed = tokio::task::spawn_blocking(move || state.flush()).await;
@@ -122,6 +124,6 @@ impl StateMachine {
     fn fail(&self, error: &io::Error) -> io::Error {
         let state = self.state.current();
         let (path, detail) = (state.path().to_owned(), error.to_string());
-        state.latch().fail(StorageError::Failed { action: "put another state in place", path, detail }).into()
+        state.latch().fail(StorageError::Failed { action: "replace the state", path, detail }).into()
     }
 }

@@ -132,7 +132,7 @@ fn a_newer_directory_is_refused_by_name() {
     let newer = super::Kind { version: 5, ..IDENTITY_RECORD };
     fs::write(root.join(IDENTITY), newer.seal(IDENTITY.as_bytes(), |out| out.push(0))).unwrap();
     let error = open(&root).unwrap_err();
-    let reason = "data directory format 5 is newer than 4, the newest this build reads";
+    let reason = "data directory format 5 is newer than 4, the newest that this build supports";
     assert_eq!(error.to_string(), format!("{}: {reason}", root.join(IDENTITY).display()));
 }
 

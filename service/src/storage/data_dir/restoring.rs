@@ -80,7 +80,7 @@ impl NewDirectory {
             return Ok(Place::Taken(occupant));
         }
         let held = lock(target)?;
-        let target = fs::canonicalize(target).map_err(|source| io_error("find", target, source))?;
+        let target = fs::canonicalize(target).map_err(|source| io_error("resolve", target, source))?;
         match occupant(&target)? {
             None => Self::make(target, None, vec![held]).map(Place::Free),
             Some(_) if replace => {
@@ -150,7 +150,7 @@ impl Drop for NewDirectory {
         let removed = if self.replaces.is_some() { remove(&self.root) } else { self.empty() };
         // What stays behind counts as a first start that was cut off.
         if let Err(error) = removed {
-            tracing::warn!(%error, "failed to remove a data directory that was not completed");
+            tracing::warn!(%error, "failed to remove an incomplete data directory");
         }
     }
 }
@@ -207,7 +207,8 @@ fn occupant(root: &Path) -> Result<Option<Occupant>, OpenError> {
 fn read_restored(root: &Path) -> Result<Option<Restored>, OpenError> {
     match read(root, RESTORED, RESTORED_RECORD) {
         Ok((_, payload)) => {
-            let damaged = || OpenError::Damaged { path: root.join(RESTORED), reason: "not a restore's" };
+            let damaged =
+                || OpenError::Damaged { path: root.join(RESTORED), reason: "invalid restore record" };
             postcard::from_bytes(&payload).map(Some).map_err(|_| damaged())
         }
         Err(OpenError::Missing { .. }) => Ok(None),
@@ -218,14 +219,14 @@ fn read_restored(root: &Path) -> Result<Option<Restored>, OpenError> {
 /// A name beside `target` for the directory that takes its place, and then for the one that was there.
 fn free_name_beside(target: &Path) -> Result<PathBuf, OpenError> {
     let device = |path: &Path| {
-        fs::metadata(path).map(|file| file.dev()).map_err(|source| io_error("look at", path, source))
+        fs::metadata(path).map(|file| file.dev()).map_err(|source| io_error("stat", path, source))
     };
     let is_mounted = match target.parent() {
         Some(parent) => device(parent)? != device(target)?,
         None => true,
     };
     if is_mounted {
-        let why = "it is a mount point: move what it holds elsewhere, or restore into another directory";
+        let why = "it is a mount point; move its contents elsewhere, or restore into another directory";
         return Err(io_error("replace", target, io::Error::other(why)));
     }
     let mut number = 1_u64;

@@ -308,7 +308,7 @@ fn a_damaged_row_is_refused_with_its_index_and_a_newer_one_by_name() {
     let newer = Kind { version: 2, ..ROW };
     db.put(entry_key(1), newer.seal(&entry_key(1), |out| out.push(ENTRY_PREFIX))).unwrap();
     drop(db);
-    let reason = "log entry format 2 is newer than 1, the newest this build reads";
+    let reason = "log entry format 2 is newer than 1, the newest that this build supports";
     assert_eq!(refusal(&path), format!("in {}: {reason}", path.display()));
 }
 

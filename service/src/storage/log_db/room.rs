@@ -49,7 +49,8 @@ impl LogDb {
         let written = synced.and_then(|()| self.log.switch(&mut writer)).and_then(|()| {
             // Nobody writes meanwhile, so this only waits.
             let waited = self.log.db.flush();
-            waited.map_err(|error| StorageError::failed("write out", &self.log.path, &error))
+            waited
+                .map_err(|error| StorageError::failed("flush the Raft log memtable", &self.log.path, &error))
         });
         if let Err(error) = written {
             self.log.latch.fail(error);

@@ -96,7 +96,7 @@ impl SnapshotStore {
         let Manifest { meta, files } = Manifest::decode(&manifest)
             .map_err(|source| SnapshotError::Manifest { path: path.clone(), source })?;
         if !fs::read(path.join(MANIFEST)).is_ok_and(|found| found == manifest) {
-            self.begin(&path, &manifest).map_err(|source| io_error("begin", &path, source))?;
+            self.begin(&path, &manifest).map_err(|source| io_error("initialize", &path, source))?;
         }
         Ok(Incoming { path, manifest, meta: meta.into(), files, verified: false })
     }
@@ -144,7 +144,7 @@ impl SnapshotStore {
             fs::read(path.join(MANIFEST)).ok().and_then(|found| Manifest::decode(&found.into()).ok());
         let useless = manifest.is_none_or(|manifest| is_useless(&manifest.meta.into()));
         if useless && let Err(error) = durable::remove_dir(&path) {
-            tracing::warn!(path = %path.display(), %error, "failed to remove a part of a snapshot");
+            tracing::warn!(path = %path.display(), %error, "failed to remove a partially received snapshot");
         }
     }
 }
