@@ -53,25 +53,30 @@ pub struct Members {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StepRefusal {
     /// Another change is not finished.
-    #[error("another membership change is not finished")]
+    #[error("another membership change is in progress")]
     ChangeInFlight,
     /// The node is no member.
     #[error("node {0} is not a member")]
     NotMember(NodeId),
     /// The id was removed and is refused for ever.
-    #[error("node {0} was removed; a node that comes back is a new one with a new id and an empty disk")]
+    #[error(
+        "node {0} was removed and its id cannot be reused; to rejoin, start it with an empty data \
+         directory, which gives it a new id"
+    )]
     Removed(NodeId),
     /// The node is there to watch.
     #[error(
-        "node {0} is an observer, and observers never vote; to have a voter instead, remove it and add a new node"
+        "node {0} is an observer, and observers never vote; to replace it with a voter, remove it and \
+         add a new node"
     )]
     Observer(NodeId),
     /// The node does not vote.
-    #[error("node {0} does not vote")]
+    #[error("node {0} is not a voter")]
     NotVoter(NodeId),
     /// The node lacks too much of the log, or does not answer.
     #[error(
-        "node {node} lacks {lag} entries, at most {CAUGHT_UP_LAG_MAX} are allowed, or has not answered lately"
+        "node {node} is too far behind or has not responded recently (lag: {lag} log entries, limit: \
+         {CAUGHT_UP_LAG_MAX})"
     )]
     NotCaughtUp {
         /// The node.
@@ -80,7 +85,7 @@ pub enum StepRefusal {
         lag: u64,
     },
     /// The voters of this moment can commit nothing, and so no step.
-    #[error("only {live} of {voters} voters answer, {needed} are needed to change anything")]
+    #[error("only {live} of {voters} voters are reachable; a membership change needs a quorum of {needed}")]
     NoQuorum {
         /// Voters that answer.
         live: usize,
@@ -90,7 +95,10 @@ pub enum StepRefusal {
         needed: usize,
     },
     /// The voters after the step could not commit anything.
-    #[error("after the step {ready} of {voters} voters would answer and have the log, {needed} are needed")]
+    #[error(
+        "after the change, only {ready} of {voters} voters would be reachable and caught up; a quorum \
+         needs {needed}"
+    )]
     WouldLoseQuorum {
         /// Voters that answer and are caught up.
         ready: usize,

@@ -17,7 +17,7 @@ pub enum InvalidName {
         kind: &'static str,
     },
     /// Longer than the kind allows.
-    #[error("{kind} has {bytes} bytes, at most {bytes_max} are allowed")]
+    #[error("{kind} is {bytes} bytes long; the limit is {bytes_max}")]
     TooLong {
         /// The kind of name.
         kind: &'static str,
@@ -40,12 +40,13 @@ pub enum InvalidName {
 
 /// The rule of one segment of an id, as `InvalidName::Malformed` states it.
 const SEGMENT_RULE: &str =
-    "a segment is a letter or digit, then up to 127 of letters, digits, '.', '_', ':' and '-'";
+    "a segment must be a letter or digit followed by up to 127 letters, digits, '.', '_', ':' or '-'";
 /// The rule of a namespace name.
-const LABEL_RULE: &str =
-    "a namespace is a DNS label: up to 63 of a-z, 0-9 and '-', starting and ending with a letter or digit";
+const LABEL_RULE: &str = "a namespace must be a DNS label: up to 63 characters from a-z, 0-9 and '-', \
+                          starting and ending with a letter or digit";
 /// The rule of a config key.
-const KEY_RULE: &str = "a key is segments split by '/', none empty, none '.' or '..', no control characters";
+const KEY_RULE: &str =
+    "a key's '/'-separated segments must not be empty, '.' or '..', or contain control characters";
 
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident, $kind:literal, $validate:ident) => {

@@ -14,10 +14,10 @@ pub struct NodeId(u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidNodeId {
     /// Not exactly 16 hexadecimal digits.
-    #[error("a node id is 16 hexadecimal digits")]
+    #[error("a node id must be 16 hexadecimal digits")]
     NotHex,
     /// Zero, or 2^63 and above.
-    #[error("a node id is a number from 1 to 2^63 - 1")]
+    #[error("a node id must be between 1 and 2^63 - 1")]
     OutOfRange,
 }
 

@@ -352,7 +352,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         let claim_ref = ClaimRef { lock: lock.clone(), claim };
         let Some(claim) = self.claim(&claim_ref)? else {
             let key = key::claim(&claim_ref);
-            return Err(Fault::damaged(Table::Claim, &key, "it is missing while it holds a lock"));
+            return Err(Fault::damaged(
+                Table::Claim,
+                &key,
+                "the claim is missing but is listed as a lock holder",
+            ));
         };
         let revision = self.take_revision();
         self.end_claim(&claim_ref, &claim, EndReason::Forced, revision)?;

@@ -135,7 +135,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             ConfigVersion::Deleted { .. } => Err(Fault::damaged(
                 Table::ConfigVersion,
                 &row,
-                "it is a delete among the versions of a key that exists",
+                "unexpected deletion marker among the versions of an existing key",
             )),
         }
     }
@@ -163,7 +163,11 @@ impl<T: Tables> Entry<'_, '_, T> {
                 record::open::<()>(Table::Prunable, &row, &value)?;
                 let place = Place::of_key(Table::Prunable, &row)?;
                 let superseded = self.superseded(&place)?.ok_or_else(|| {
-                    Fault::damaged(Table::Superseded, &row, "it is missing while it is prunable")
+                    Fault::damaged(
+                        Table::Superseded,
+                        &row,
+                        "the superseded version is missing but is marked for compaction",
+                    )
                 })?;
                 if before <= superseded.time {
                     return Ok(false);
@@ -195,7 +199,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         while bytes_max < self.meta.counters.history_bytes {
             let page = self.rows.oldest(Index::Superseded, PAGE_ROWS_MAX)?;
             if page.is_empty() {
-                let what = "it counts superseded versions that are missing";
+                let what = "its count of superseded versions includes missing versions";
                 return Err(Fault::damaged(Table::Meta, key::META, what));
             }
             for (row, value) in page {

@@ -78,8 +78,13 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn live(&self, claim_ref: &ClaimRef) -> Result<Claim, Fault> {
-        let missing =
-            || Fault::damaged(Table::Claim, &key::claim(claim_ref), "it is missing while it has a place");
+        let missing = || {
+            Fault::damaged(
+                Table::Claim,
+                &key::claim(claim_ref),
+                "the claim is missing but is listed as a holder or waiter",
+            )
+        };
         self.claim(claim_ref)?.ok_or_else(missing)
     }
 
@@ -211,7 +216,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         let (wait_ref, parts) = if claim.takes.is_part() {
             let (set_ref, set) = self.set_of(&claim_ref)?;
             let Takes::Set(locks) = set.takes else {
-                return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "it is no set"));
+                return Err(Fault::damaged(
+                    Table::Claim,
+                    &key::claim(&set_ref),
+                    "the claim is not a lock set",
+                ));
             };
             let parts = locks.iter().map(|(name, mode)| (set_ref.of_lock(name).lock, *mode)).collect();
             (set_ref, parts)

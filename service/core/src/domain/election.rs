@@ -36,7 +36,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         let claim_ref = ClaimRef { lock: election.clone(), claim };
         let Some(claim) = self.claim(&claim_ref)? else {
             let key = key::claim(&claim_ref);
-            return Err(Fault::damaged(Table::Claim, &key, "it is missing while it leads"));
+            return Err(Fault::damaged(
+                Table::Claim,
+                &key,
+                "the claim is missing but is listed as the election leader",
+            ));
         };
         let revision = self.take_revision();
         let (value, content_type) = (value.clone(), content_type.clone());

@@ -70,7 +70,7 @@ impl Holders {
         };
         if self.others != 0 {
             let Some(next) = self.following(rows, lock, 1)?.pop() else {
-                let what = "it counts holders that are missing";
+                let what = "its holder count includes missing claims";
                 return Err(Fault::damaged(Table::Lock, &key::lock(lock), what));
             };
             rows.delete(Table::Holder, key::holder(lock, next.token));

@@ -346,7 +346,7 @@ impl<'k> KeyReader<'k> {
     }
 
     pub(crate) fn damaged(&self) -> Fault {
-        Fault::damaged(self.table, self.key, "its key does not decode")
+        Fault::damaged(self.table, self.key, "cannot decode the row key")
     }
 }
 
@@ -534,7 +534,7 @@ mod tests {
     #[test]
     fn a_key_that_does_not_decode_is_damage_and_names_its_row() {
         let fault = KeyReader::new(Table::Queue, b"a\0b").lock().unwrap_err();
-        assert_eq!(fault.to_string(), "row a\\x00b of table Queue is damaged: its key does not decode");
+        assert_eq!(fault.to_string(), "row a\\x00b of table Queue is damaged: cannot decode the row key");
         assert!(KeyReader::new(Table::Queue, b"A\0b\0").lock().is_err());
         assert!(KeyReader::new(Table::Session, b"\xff").last_session().is_err());
         assert!(KeyReader::new(Table::RemovedNode, &[0; 8]).node().is_err());

@@ -139,11 +139,19 @@ pub(crate) fn holders_of(
         let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
         let Some(held) = claim::live(tables, &claim_ref)? else {
             let key = key::claim(&claim_ref);
-            return Err(Fault::damaged(Table::Claim, &key, "it is missing while it holds a lock"));
+            return Err(Fault::damaged(
+                Table::Claim,
+                &key,
+                "the claim is missing but is listed as a lock holder",
+            ));
         };
         let Standing::Held { token: _, since } = held.standing else {
             let key = key::claim(&claim_ref);
-            return Err(Fault::damaged(Table::Claim, &key, "it is queued while it holds a lock"));
+            return Err(Fault::damaged(
+                Table::Claim,
+                &key,
+                "the claim is marked as queued but is listed as a lock holder",
+            ));
         };
         let session = record::read::<Session>(tables, Table::Session, &key::session(&held.session))?;
         holders.push(Holder {
@@ -186,7 +194,8 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// The lock of a claim that exists, or of a running delay.
     pub(crate) fn used_lock(&self, lock: &LockRef) -> Result<Lock, Fault> {
-        let missing = || Fault::damaged(Table::Lock, &key::lock(lock), "it is missing while it is in use");
+        let missing =
+            || Fault::damaged(Table::Lock, &key::lock(lock), "the lock is missing but is still in use");
         self.lock(lock)?.ok_or_else(missing)
     }
 
@@ -219,10 +228,10 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn drop_idle_lock(&mut self, age: &Age) -> Result<(), Fault> {
         let (place, key) = (Idle { time: age.time, revision: age.revision }, age.key());
         let Aged::Lock(lock_ref) = &age.aged else {
-            return Err(Fault::damaged(Table::Age, &key, "it is indexed as an idle lock"));
+            return Err(Fault::damaged(Table::Age, &key, "the age index entry is not for an idle lock"));
         };
         let Some(mut lock) = self.lock(lock_ref)?.filter(|lock| lock.aged == Some(place)) else {
-            return Err(Fault::damaged(Table::Age, &key, "its lock stands elsewhere"));
+            return Err(Fault::damaged(Table::Age, &key, "the age index entry does not match its lock"));
         };
         self.rows.delete(Table::Age, key);
         if lock.idle == Some(place) {
@@ -328,7 +337,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn head(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<Head, Fault> {
         let first = record::rows(self.rows, Table::Queue, &lock.queue_range(lock_ref), 1)?.pop();
         let Some((place, value)) = first else {
-            let what = "it counts waits that are missing";
+            let what = "its waiter count includes missing claims";
             return Err(Fault::damaged(Table::Lock, &key::lock(lock_ref), what));
         };
         let mut reader = KeyReader::new(Table::Queue, &place);
@@ -345,7 +354,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
         let Some(claim) = self.claim(&claim_ref)? else {
             let key = key::claim(&claim_ref);
-            return Err(Fault::damaged(Table::Claim, &key, "it is missing while it waits"));
+            return Err(Fault::damaged(Table::Claim, &key, "the claim is missing but is listed as a waiter"));
         };
         Ok(Head { claim_ref, claim, place })
     }

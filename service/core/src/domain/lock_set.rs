@@ -181,7 +181,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn grant_set(&mut self, head: &Head) -> Result<bool, Fault> {
         let (set_ref, mut set) = self.set_of(&head.claim_ref)?;
         let Takes::Set(locks) = set.takes.clone() else {
-            return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "it is no set"));
+            return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
         };
         let mut heads = Vec::new();
         for (name, mode) in &locks {
@@ -211,16 +211,23 @@ impl<T: Tables> Entry<'_, '_, T> {
         let set_ref = part_ref.of_lock(&LockName::lock_sets());
         match self.claim(&set_ref)? {
             Some(set) => Ok((set_ref, set)),
-            None => {
-                Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "it is missing while it has a part"))
-            }
+            None => Err(Fault::damaged(
+                Table::Claim,
+                &key::claim(&set_ref),
+                "the lock set is missing but one of its claims exists",
+            )),
         }
     }
 
     /// A part of a set that is live.
     pub(crate) fn part(&self, part_ref: &ClaimRef) -> Result<Claim, Fault> {
-        let missing =
-            || Fault::damaged(Table::Claim, &key::claim(part_ref), "it is missing while its set is live");
+        let missing = || {
+            Fault::damaged(
+                Table::Claim,
+                &key::claim(part_ref),
+                "the claim is missing but its lock set exists",
+            )
+        };
         self.claim(part_ref)?.ok_or_else(missing)
     }
 
@@ -239,7 +246,11 @@ impl<T: Tables> Entry<'_, '_, T> {
                     let part_ref = set_ref.of_lock(name);
                     let Standing::Held { token, since: _ } = self.part(&part_ref)?.standing else {
                         let key = key::claim(&part_ref);
-                        return Err(Fault::damaged(Table::Claim, &key, "it waits while its set holds"));
+                        return Err(Fault::damaged(
+                            Table::Claim,
+                            &key,
+                            "the claim is queued but its lock set is held",
+                        ));
                     };
                     tokens.insert(name.clone(), token);
                 }

@@ -38,7 +38,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         change: impl FnOnce(&mut Namespace),
     ) -> Result<(), Fault> {
         let key = key::namespace(name);
-        let missing = || Fault::damaged(Table::Namespace, &key, "it is missing while something lives in it");
+        let missing =
+            || Fault::damaged(Table::Namespace, &key, "the namespace is missing but still has contents");
         let mut namespace = self.rows.read(Table::Namespace, &key)?.ok_or_else(missing)?;
         change(&mut namespace);
         self.rows.put(Table::Namespace, key, &namespace);

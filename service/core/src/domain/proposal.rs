@@ -21,7 +21,7 @@ pub enum ProposalError {
         found: u8,
     },
     /// The bytes do not decode, or bytes are left over.
-    #[error("it does not decode as format {FORMAT}")]
+    #[error("it is not valid format {FORMAT} data")]
     Malformed,
 }
 

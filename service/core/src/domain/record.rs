@@ -49,12 +49,12 @@ pub(crate) fn open<R: DeserializeOwned>(table: Table, key: &[u8], bytes: &[u8]) 
     }
     let (stored, payload) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is too short"))?;
     if u32::from_le_bytes(*stored) != checksum(table, key, *format, payload) {
-        return Err(damaged("its checksum is wrong"));
+        return Err(damaged("checksum mismatch"));
     }
     match postcard::take_from_bytes(payload) {
         Ok((record, [])) => Ok(record),
-        Ok((_, _)) => Err(damaged("bytes are left over")),
-        Err(_) => Err(damaged("it does not decode")),
+        Ok((_, _)) => Err(damaged("trailing bytes after the value")),
+        Err(_) => Err(damaged("cannot decode the value")),
     }
 }
 
@@ -142,7 +142,7 @@ mod tests {
         let mut bytes = seal(Table::Lock, b"a\0b", &7_u64);
         *bytes.last_mut().unwrap() ^= 1;
         let fault = open::<u64>(Table::Lock, b"a\0b", &bytes).unwrap_err();
-        assert_eq!(fault.to_string(), "row a\\x00b of table Lock is damaged: its checksum is wrong");
+        assert_eq!(fault.to_string(), "row a\\x00b of table Lock is damaged: checksum mismatch");
     }
 
     #[test]
@@ -157,6 +157,6 @@ mod tests {
     fn a_record_of_another_shape_is_damage() {
         let bytes = seal(Table::Lock, KEY, &(7_u64, 8_u64));
         let fault = open::<u64>(Table::Lock, KEY, &bytes).unwrap_err();
-        assert_eq!(fault, Fault::damaged(Table::Lock, KEY, "bytes are left over"));
+        assert_eq!(fault, Fault::damaged(Table::Lock, KEY, "trailing bytes after the value"));
     }
 }

@@ -57,7 +57,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let Some(answer) = stored.answer else {
             return Ok(Some(Err(Rejection::ReplayAnswerNotKept)));
         };
-        let damaged = |_| Fault::damaged(Table::Replay, &key, "its answer does not decode");
+        let damaged = |_| Fault::damaged(Table::Replay, &key, "cannot decode the stored response");
         postcard::from_bytes(&answer).map(Some).map_err(damaged)
     }
 

@@ -75,7 +75,10 @@ impl<T: Tables> Batch<'_, T> {
         if LEVEL < self.meta.level {
             return Err(Fault::LevelTooHigh { needed: self.meta.level.0, known: LEVEL.0 });
         }
-        assert!(self.meta.revision <= lineage.revision, "a history that begins below its backup");
+        assert!(
+            self.meta.revision <= lineage.revision,
+            "the restored revision is lower than the backup's revision"
+        );
         self.meta.cluster_id = Some(lineage.cluster_id.clone());
         self.meta.history_id = lineage.history_id;
         self.meta.revision = lineage.revision;

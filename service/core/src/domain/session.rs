@@ -94,7 +94,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         count: impl FnOnce(u64) -> u64,
     ) -> Result<(), Fault> {
         let missing =
-            || Fault::damaged(Table::Session, &key::session(id), "it is missing while it owns a key");
+            || Fault::damaged(Table::Session, &key::session(id), "the session is missing but owns a key");
         let mut session = self.session(id)?.ok_or_else(missing)?;
         session.owned = count(session.owned);
         self.put_session(id, &session);
@@ -178,7 +178,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         for claim_ref in session.claims.take(self.rows, id)? {
             let Some(claim) = self.claim(&claim_ref)? else {
                 let key = key::claim(&claim_ref);
-                return Err(Fault::damaged(Table::Claim, &key, "it is missing while its session owns it"));
+                return Err(Fault::damaged(Table::Claim, &key, "the claim is missing but a session owns it"));
             };
             if self.bugs().session_check_dropped && matches!(claim.standing, Standing::Queued { .. }) {
                 continue;
@@ -197,7 +197,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         for (namespace, key) in keys {
             let Some(head) = self.config_head(&namespace, &key)? else {
                 let row = key::config(&namespace, &key);
-                return Err(Fault::damaged(Table::ConfigHead, &row, "it is missing while a session owns it"));
+                return Err(Fault::damaged(
+                    Table::ConfigHead,
+                    &row,
+                    "the key is missing but a session owns it",
+                ));
             };
             self.rows.delete(Table::SessionKey, key::session_key(id, &namespace, &key));
             self.remove_value(&namespace, &key, &head, revision, true)?;

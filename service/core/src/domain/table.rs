@@ -152,7 +152,7 @@ pub trait Tables {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The store below failed.
-    #[error("read table {table:?}: {reason}")]
+    #[error("failed to read table {table:?}: {reason}")]
     Read {
         /// Which table.
         table: Table,
@@ -180,10 +180,13 @@ pub enum Fault {
         known: u8,
     },
     /// A proposal is damaged or written in a newer format.
-    #[error("the proposal cannot be read: {0}")]
+    #[error("cannot decode the proposal in a Raft log entry: {0}")]
     Proposal(#[from] crate::domain::ProposalError),
     /// The entry needs behaviour that this build does not have.
-    #[error("the entry needs level {needed}, which is newer than {known}, the newest this build applies")]
+    #[error(
+        "the log entry requires feature level {needed}, which is newer than {known}, the highest this \
+         build supports"
+    )]
     LevelTooHigh {
         /// What it needs.
         needed: u32,

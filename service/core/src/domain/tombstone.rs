@@ -183,7 +183,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         while self.meta.settings.session_tombstones_max < session.tombstones {
             if self.forget_claims_of(id, &mut session.tombstones_from, 1)? == 0 {
                 let key = key::session(id);
-                return Err(Fault::damaged(Table::Session, &key, "it counts tombstones that are missing"));
+                return Err(Fault::damaged(
+                    Table::Session,
+                    &key,
+                    "its tombstone count includes missing tombstones",
+                ));
             }
             session.tombstones -= 1;
         }
@@ -267,8 +271,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         let dropped = match &age.aged {
             Aged::SessionClaims(id) => {
                 let key = key::session(id);
-                let missing =
-                    || Fault::damaged(Table::SessionTombstone, &key, "it is missing before its claims' are");
+                let missing = || {
+                    Fault::damaged(
+                        Table::SessionTombstone,
+                        &key,
+                        "the session tombstone is missing but its claim tombstones remain",
+                    )
+                };
                 let mut session = self.session_tombstone(id)?.ok_or_else(missing)?;
                 let dropped = self.forget_claims_of(id, &mut session.claims_from, limit)?;
                 self.meta.counters.tombstones -= dropped as u64;
@@ -291,7 +300,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             Aged::Lock(lock) => {
                 let key = key::lock(lock);
-                return Err(Fault::damaged(Table::Lock, &key, "it is indexed as a tombstone"));
+                return Err(Fault::damaged(Table::Lock, &key, "the lock is indexed as a tombstone"));
             }
         };
         self.rows.delete(Table::Age, age.key());

@@ -139,7 +139,11 @@ pub struct QueuedWait {
 /// A wait, as its claim tells it.
 fn queued_wait(claim_ref: ClaimRef, claim: Claim, enqueued: Revision) -> Result<QueuedWait, Fault> {
     let Standing::Queued { wait_ms, keep_waiting, .. } = claim.standing else {
-        return Err(Fault::damaged(Table::Claim, &key::claim(&claim_ref), "it holds while it is queued"));
+        return Err(Fault::damaged(
+            Table::Claim,
+            &key::claim(&claim_ref),
+            "the claim is marked as held but is in the queue",
+        ));
     };
     let wait = WaitRef { claim: claim_ref, enqueued };
     Ok(QueuedWait { wait, session: claim.session, wait_ms, keep_waiting })
@@ -315,8 +319,9 @@ impl<'a, T: Tables> View<'a, T> {
     }
 
     fn claim_row(&self, claim: &ClaimRef) -> Result<Claim, Fault> {
-        let missing =
-            || Fault::damaged(Table::Claim, &key::claim(claim), "it is missing while an index has it");
+        let missing = || {
+            Fault::damaged(Table::Claim, &key::claim(claim), "the claim is missing but an index refers to it")
+        };
         claim::live(self.0, claim)?.ok_or_else(missing)
     }
 

@@ -49,19 +49,19 @@ impl ClusterTag {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Written by software that writes another version.
-    #[error("a gossip message has version {version}, this node reads {VERSION}")]
+    #[error("unsupported gossip message version {version}; this node supports version {VERSION}")]
     OtherVersion {
         /// The version found.
         version: u8,
     },
     /// Damaged on the way, or not from a Holdfast node.
-    #[error("the checksum of a gossip message does not hold")]
+    #[error("gossip message checksum mismatch")]
     Checksum,
     /// Sent by a node of another cluster.
-    #[error("a gossip message belongs to another cluster")]
+    #[error("gossip message from a different cluster")]
     OtherCluster,
     /// Intact, and not what its version prescribes.
-    #[error("a gossip message does not read")]
+    #[error("malformed gossip message")]
     Malformed,
 }
 

@@ -156,7 +156,7 @@ impl<T: Tables> View<'_, T> {
         mod_revision: Revision,
     ) -> Result<Option<ConfigItem>, Fault> {
         let row_key = key::config_version(namespace, key, mod_revision);
-        let missing = || Fault::damaged(Table::ConfigVersion, &row_key, "it is missing");
+        let missing = || Fault::damaged(Table::ConfigVersion, &row_key, "the config version is missing");
         match record::read(self.0, Table::ConfigVersion, &row_key)?.ok_or_else(missing)? {
             version @ ConfigVersion::Put { .. } => Ok(item_of(key, mod_revision, version)),
             ConfigVersion::Deleted { .. } => Ok(None),

@@ -218,7 +218,7 @@ impl<T: Tables> View<'_, T> {
             None => return Ok(None),
         };
         let Claim { session, own_ttl_ms: _, takes: Takes::Set(locks), label, standing } = set else {
-            return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "it is no set"));
+            return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
         };
         Ok(Some(match standing {
             Standing::Held { .. } => {
@@ -227,7 +227,11 @@ impl<T: Tables> View<'_, T> {
                     let part_ref = set_ref.of_lock(name);
                     let Standing::Held { token, since: _ } = self.claim_row(&part_ref)?.standing else {
                         let key = key::claim(&part_ref);
-                        return Err(Fault::damaged(Table::Claim, &key, "it waits while its set holds"));
+                        return Err(Fault::damaged(
+                            Table::Claim,
+                            &key,
+                            "the claim is queued but its lock set is held",
+                        ));
                     };
                     tokens.insert(name.clone(), token);
                 }
@@ -284,7 +288,7 @@ impl<T: Tables> View<'_, T> {
     /// The lock of a claim that exists.
     fn lock_row(&self, lock_ref: &LockRef) -> Result<Lock, Fault> {
         let key = key::lock(lock_ref);
-        let missing = || Fault::damaged(Table::Lock, &key, "it is missing while it is in use");
+        let missing = || Fault::damaged(Table::Lock, &key, "the lock is missing but is still in use");
         record::read(self.0, Table::Lock, &key)?.ok_or_else(missing)
     }
 
@@ -304,7 +308,11 @@ impl<T: Tables> View<'_, T> {
             let Claim { session, own_ttl_ms: _, takes, label, standing } = self.claim_row(&claim_ref)?;
             let Standing::Queued { enqueued, since, .. } = standing else {
                 let key = key::claim(&claim_ref);
-                return Err(Fault::damaged(Table::Claim, &key, "it holds while it is queued"));
+                return Err(Fault::damaged(
+                    Table::Claim,
+                    &key,
+                    "the claim is marked as held but is in the queue",
+                ));
             };
             let row: Option<Session> = record::read(self.0, Table::Session, &key::session(&session))?;
             queue.push(Waiter {

@@ -39,7 +39,8 @@ impl<T: Tables> View<'_, T> {
                 return Ok(None);
             }
             let version_row = key::config_version(namespace, &key, revision);
-            let missing = || Fault::damaged(Table::ConfigVersion, &version_row, "it is missing");
+            let missing =
+                || Fault::damaged(Table::ConfigVersion, &version_row, "the config version is missing");
             let version: ConfigVersion =
                 record::read(self.0, Table::ConfigVersion, &version_row)?.ok_or_else(missing)?;
             let expired = matches!(version, ConfigVersion::Deleted { expired: true, .. });
