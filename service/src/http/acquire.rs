@@ -212,9 +212,8 @@ async fn serve(app: &App, context: &Context, ask: &Ask) -> Result<Response, ApiE
             context.pass.leave();
             let wait = WaitRef { claim: ask.wanted.claim(), enqueued: queued.enqueued };
             let open = app.leases.open_wait(&app.raft, wait, applied.revision).await;
-            let wait = open.map_err(|_| {
-                error::outcome_unknown("another node leads now; the claim keeps its place", true)
-            })?;
+            let wait =
+                open.map_err(|_| error::outcome_unknown("the leader changed; the claim stays queued", true))?;
             wait_for_grant(app, ask, &queued, &waiter, &wait).await
         }
         (Stand::Ended { reason, token }, _) => Err(ended(reason, token)),
@@ -246,10 +245,10 @@ async fn wait_for_grant(
             _ = renewal.tick(), if own_ttl_ms.is_some() => wait.renew(&queued.session),
             // The guard of the status must not outlive the look: other arms wait.
             () = async { drop(status.wait_for(|now| now.leading != leadership).await) } => {
-                return Err(error::outcome_unknown("another node leads now; the claim keeps its place", true));
+                return Err(error::outcome_unknown("the leader changed; the claim stays queued", true));
             }
             () = app.drain.closing() => {
-                return Err(error::outcome_unknown("this node is shutting down; the claim keeps its place", true));
+                return Err(error::outcome_unknown("node is shutting down; the claim stays queued", true));
             }
         }
     }
@@ -286,7 +285,7 @@ fn ended(reason: EndReason, token: Option<FencingToken>) -> ApiError {
 fn wait_timeout() -> ApiError {
     ApiError::new(
         ErrorCode::WaitTimeout,
-        "the lock was not granted within wait_ms; the claim has ended, its id is used up",
+        "the lock was not acquired within wait_ms; the claim has ended and its id cannot be reused",
     )
 }
 
@@ -317,7 +316,9 @@ async fn time_is_over(app: &App, ask: &Ask, queued: &Queued) -> Result<Response,
                 Ok(held(app, ask, StatusCode::CREATED, &tokens, &session, applied.revision))
             }
             // The id is used once, so it cannot wait for the second time.
-            (Stand::Queued(_), _) => Err(error::outcome_unknown("the claim waits again", true)),
+            (Stand::Queued(_), _) => {
+                Err(error::outcome_unknown("the wait timed out, but the claim is queued again", true))
+            }
             (Stand::Ended { reason, token }, _) => Err(ended(reason, token)),
         },
         Err(Rejection::ClaimEnded { reason, token }) => Err(ended(reason, token)),

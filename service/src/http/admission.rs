@@ -100,22 +100,21 @@ impl From<Scarce> for ApiError {
     fn from(scarce: Scarce) -> Self {
         match scarce {
             Scarce::Places => {
-                error::overloaded("this node carries out as many requests as it may; nothing was changed")
+                error::overloaded("too many concurrent requests on this node; nothing was changed")
             }
-            Scarce::Waits => {
-                error::overloaded("as many requests wait on this node as may; nothing was changed")
-            }
+            Scarce::Waits => error::overloaded("too many waiting requests on this node; nothing was changed"),
             Scarce::Bodies => {
-                error::overloaded("this node holds as many bytes of requests as it may; nothing was changed")
+                error::overloaded("memory limit for request bodies reached on this node; nothing was changed")
             }
             Scarce::Answers => error::overloaded(
-                "this node holds as many bytes of answers as it may; ask for less at a time",
+                "memory limit for unsent responses reached on this node; request less data at a time",
             ),
             Scarce::Connections => error::overloaded(
-                "this node has as many connections as it may, and only keeps and frees on others; nothing was changed",
+                "connection limit reached: extra connections accept only keepalives, releases and \
+                 cluster requests; nothing was changed",
             ),
             Scarce::Backups => {
-                error::overloaded("this node makes as many backups as it may; ask another one, or later")
+                error::overloaded("too many concurrent backups on this node; retry later or on another node")
             }
         }
     }

@@ -83,7 +83,7 @@ fn claim_path(claim: &ClaimRef) -> String {
 pub(super) fn reserved(what: &str) -> ApiError {
     ApiError::new(
         ErrorCode::InvalidName,
-        format!("{what} ids that begin with {RESERVED_ID_PREFIX} are given out by the server only"),
+        format!("{what} ids that start with {RESERVED_ID_PREFIX} are reserved for the server"),
     )
 }
 
@@ -98,16 +98,19 @@ fn wanted(claim: ClaimRef, sent: &ClaimRequest) -> Result<Acquire, ApiError> {
         (None, None) => {
             return Err(invalid_field(
                 "/session",
-                "a claim names its session, or a ttl_ms for one of its own",
+                "either session or ttl_ms is required; ttl_ms creates a session for this claim",
             ));
         }
         (Some(_), Some(_)) => {
-            return Err(invalid_field("/ttl_ms", "a claim names a session or a ttl_ms, not both"));
+            return Err(invalid_field("/ttl_ms", "session and ttl_ms cannot be used together"));
         }
     };
     let mode = lock_mode(mode.unwrap_or_default(), permits, of, "")?;
     if mode != LockMode::Exclusive && claim.lock.lock.as_election().is_some() {
-        return Err(invalid_field("/mode", "one leads an election, so candidates are exclusive"));
+        return Err(invalid_field(
+            "/mode",
+            "an election has one leader, so a candidate's mode must be exclusive",
+        ));
     }
     let if_held = if_held(wait_ms, keep_waiting)?;
     let label = short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?;
@@ -126,7 +129,7 @@ pub(super) fn lock_mode(
         ClaimMode::Shared => LockMode::Shared,
         ClaimMode::Permits => {
             let missing =
-                || invalid_field(&format!("{at}/of"), "mode permits needs the number that there are");
+                || invalid_field(&format!("{at}/of"), "mode permits requires `of`, the semaphore size");
             let in_u32 = |field: &str, value: u32, max: u64| {
                 let value = in_range(&format!("{at}/{field}"), u64::from(value), 1, max)?;
                 Ok::<u32, ApiError>(u32::try_from(value).unwrap_or(u32::MAX))
@@ -139,7 +142,7 @@ pub(super) fn lock_mode(
     // One permit is what every claim takes unless it says otherwise.
     for (field, value) in [("permits", permits.filter(|permits| *permits != 1)), ("of", of)] {
         if value.is_some() {
-            let why = format!("a claim of mode {mode} has no permits; ask for mode permits");
+            let why = format!("{field} is not valid with mode {mode}; use mode permits for a semaphore");
             return Err(invalid_field(&format!("{at}/{field}"), why));
         }
     }

@@ -160,14 +160,14 @@ pub(crate) async fn bootstrap(State(app): State<Arc<App>>, request: Request) -> 
     app.authorize(&context, Verb::Administer, &[Resource::Cluster])?;
     let (BootstrapRequest { node_id: named, cluster_id }, _) = request::json(&context, body).await?;
     if app.raft.is_removed() {
-        let why = "this node was removed from its cluster, for ever; start it on an empty data directory first; \
-                   nothing was changed";
+        let why = "this node was permanently removed from its cluster; restart it with an empty data \
+                   directory first; nothing was changed";
         return Err(ApiError::new(ErrorCode::AlreadyBootstrapped, why));
     }
     if node_id(named, "/node_id")? != app.node_id {
         return Err(invalid_field(
             "/node_id",
-            format!("this node is {}; read it from GET /v1/cluster first", app.node_id),
+            format!("node_id does not match this node's id {}; get the id from GET /v1/cluster", app.node_id),
         ));
     }
     // Without a name the same request again would be for another cluster.
@@ -208,14 +208,16 @@ pub(crate) async fn bootstrap(State(app): State<Arc<App>>, request: Request) -> 
 fn already(cluster: &str) -> ApiError {
     ApiError::new(
         ErrorCode::AlreadyBootstrapped,
-        format!("this node belongs to cluster {cluster}; nothing was changed"),
+        format!("this node already belongs to cluster {cluster}; nothing was changed"),
     )
 }
 
 fn checked_cluster_id(id: String) -> Result<String, ApiError> {
     let fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if id.is_empty() || CLUSTER_ID_BYTES_MAX < id.len() || !id.chars().all(fine) {
-        let why = format!("a cluster id has 1 to {CLUSTER_ID_BYTES_MAX} letters, digits, '-', '_' and '.'");
+        let why = format!(
+            "a cluster id must be 1 to {CLUSTER_ID_BYTES_MAX} characters: letters, digits, '-', '_' or '.'"
+        );
         return Err(invalid_field("/cluster_id", why));
     }
     Ok(id)
@@ -225,9 +227,10 @@ fn checked_cluster_id(id: String) -> Result<String, ApiError> {
 async fn wait_founded(app: &App, replayable: bool) -> Result<(), ApiError> {
     match tokio::time::timeout(BOOTSTRAP_PATIENCE, app.raft.wait_revision(1)).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) | Err(_) => {
-            Err(error::outcome_unknown("the cluster was begun but does not serve yet", replayable))
-        }
+        Ok(Err(_)) | Err(_) => Err(error::outcome_unknown(
+            "bootstrap has started, but the cluster is not serving requests yet",
+            replayable,
+        )),
     }
 }
 
@@ -261,7 +264,7 @@ fn check_address(pointer: &str, address: &str) -> Result<(), ApiError> {
     if valid && graphic {
         Ok(())
     } else {
-        Err(invalid_field(pointer, format!("{address:?} is not a host:port")))
+        Err(invalid_field(pointer, format!("{address:?} is not a valid host:port address")))
     }
 }
 
@@ -278,11 +281,11 @@ pub(crate) async fn promote(
     change(&app, &context, sent, || async { app.raft.promote(id, &expected_membership_log_id).await }).await
 }
 
-/// The query of a removal.
+/// Query parameters for removing a member.
 #[derive(serde::Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveQuery {
-    /// The membership that the caller saw; another one in force is 412.
+    /// The `membership_log_id` that the caller last read. The request fails with 412 if it has changed.
     expected_membership_log_id: String,
 }
 
@@ -347,7 +350,7 @@ pub(crate) async fn transfer(State(app): State<Arc<App>>, request: Request) -> R
 fn membership_problem(failure: MembershipError, replayable: bool) -> ApiError {
     let detail = failure.to_string();
     match failure {
-        MembershipError::NotLeading => error::no_leader("this node does not lead; nothing was changed"),
+        MembershipError::NotLeading => error::no_leader("this node is not the leader; nothing was changed"),
         MembershipError::Changed { actual, .. } => {
             Problem::new(ErrorCode::MembershipChanged, detail).with_membership_log_id(actual).into()
         }

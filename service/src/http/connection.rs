@@ -75,7 +75,7 @@ pub(super) async fn serve<S>(
     };
     if let Err(error) = ended {
         // A client that goes away in the middle of a request is its own business.
-        tracing::debug!(%error, "a connection ended early");
+        tracing::debug!(%error, "connection closed with an error");
     }
 }
 
@@ -173,7 +173,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedStream<S> {
         let Some((_, until)) = begun else { return Poll::Pending };
         let late = this.late.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
         ready!(late.as_mut().poll(cx));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the head of the request came too slowly")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "timed out reading the request headers")))
     }
 }
 

@@ -110,7 +110,7 @@ where
         let attempt = if now.leading.is_some() {
             serve().await
         } else if call.context.forwarded {
-            return Err(error::no_leader("this node does not lead; nothing was changed"));
+            return Err(error::no_leader("this node is not the leader; nothing was changed"));
         } else {
             let leader = match app.heard_leader(&now) {
                 None => Box::pin(app.leader_by_hearsay(&now, &mut may_ask_around)).await,
@@ -122,7 +122,7 @@ where
                     Box::pin(forward(app, &call, &leader, &mut status, lost_answer.is_some())).await
                 }
                 None if now.membership.members.is_empty() => return Err(error::not_bootstrapped()),
-                None => Err(error::no_leader("the cluster has no leader at the moment; nothing was changed")),
+                None => Err(error::no_leader("the cluster currently has no leader; nothing was changed")),
             }
         };
         let failure = match attempt {
@@ -197,15 +197,20 @@ async fn forward(
         answer = app.send_to(leader, request) => answer,
         // A leader that was deposed while it holds the request may never answer. What replays need not wait for it.
         _ = status.wait_for(|now| term_before < now.term && now.leader.is_some()), if call.replays => {
-            return Err(error::outcome_unknown("the leader changed while it had the request", call.replays));
+            return Err(error::outcome_unknown("the leader changed during the request", call.replays));
         }
     };
     let answer = match answer {
         Ok(answer) => answer,
         Err(failure) if failure.is_connect() => {
-            return Err(error::no_leader("the leader cannot be reached; nothing was changed"));
+            return Err(error::no_leader("cannot connect to the leader; nothing was changed"));
         }
-        Err(_) => return Err(error::outcome_unknown("the leader's answer was lost", call.replays)),
+        Err(_) => {
+            return Err(error::outcome_unknown(
+                "the request was forwarded to the leader, but no response arrived",
+                call.replays,
+            ));
+        }
     };
     let (status_code, headers) = (answer.status(), answer.headers().clone());
     if call.method == Method::GET
@@ -214,7 +219,7 @@ async fn forward(
         call.context.pass.reserve_answer(bytes).await?;
     }
     let Ok(body) = answer.bytes().await else {
-        return Err(error::outcome_unknown("the leader's answer broke off", call.replays));
+        return Err(error::outcome_unknown("the response from the leader was interrupted", call.replays));
     };
     let undecided = status_code == StatusCode::SERVICE_UNAVAILABLE
         || status_code == StatusCode::GATEWAY_TIMEOUT
@@ -249,9 +254,9 @@ fn build(app: &App, call: &Call<'_>, leader: &Leader) -> Result<reqwest::Request
             request = request.header(name, value.clone());
         }
     }
-    request
-        .build()
-        .map_err(|failure| error::no_leader(format!("the leader's address {api} is not usable: {failure}")))
+    request.build().map_err(|failure| {
+        error::no_leader(format!("cannot forward the request to the leader at {api}: {failure}"))
+    })
 }
 
 fn id_header(node: NodeId) -> HeaderValue {

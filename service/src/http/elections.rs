@@ -56,11 +56,12 @@ pub(crate) async fn proclaim(
     let token = match context.guard()? {
         Some(Guard { lock, token }) if lock == election.lock => token,
         Some(_) => {
-            let why = "it names another lock or election than the one that gets the value";
+            let why = "must name the election in the request path";
             return Err(invalid_header(holdfast_api::header::GUARD, why));
         }
         None => {
-            let why = "only the leader publishes: send its token as `Holdfast-Guard: election=NAME; token=N`";
+            let why = "only the election's leader can publish a value: send its fencing token as \
+                       `Holdfast-Guard: election=NAME; token=N`";
             return Err(ApiError::new(ErrorCode::StaleToken, why));
         }
     };

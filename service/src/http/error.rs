@@ -75,9 +75,10 @@ const RETRY_AFTER_MS: u64 = 500;
 pub(crate) fn unauthenticated(denial: Denial) -> ApiError {
     let detail = match denial {
         Denial::NoToken => {
-            "this takes an admin token, sent as `Authorization: Bearer <token>`; nothing was changed"
+            "this operation requires an admin token: send `Authorization: Bearer <token>`; nothing was \
+             changed"
         }
-        Denial::WrongToken => "the admin token that was sent is not valid on this node; nothing was changed",
+        Denial::WrongToken => "the admin token is not valid on this node; nothing was changed",
     };
     ApiError::new(ErrorCode::Unauthenticated, detail)
 }
@@ -88,11 +89,11 @@ pub(crate) fn no_leader(detail: impl Into<String>) -> ApiError {
 }
 
 /// What a node says for ever once it was removed.
-pub(crate) const REMOVED: &str =
-    "this node was removed from its cluster and serves no more; nothing was changed; ask another one";
+pub(crate) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
+                                  nothing was changed; use another node";
 /// What a node says while its state is known to be wrong.
-const WITHDRAWN: &str = "this node is out of service, because its state differs from that of a majority; nothing was changed; \
-                         ask another one";
+const WITHDRAWN: &str = "this node is out of service because its state differs from the quorum's; \
+                         nothing was changed; use another node";
 
 /// The problem of a node that takes no requests. For whoever asks, one that is out of service is as gone as one that stops.
 pub(crate) fn closed(drain: &Drain) -> ApiError {
@@ -106,15 +107,18 @@ pub(crate) fn closed(drain: &Drain) -> ApiError {
 
 /// The problem of a node that is going down.
 pub(crate) fn shutting_down() -> ApiError {
-    ApiError::new(ErrorCode::ShuttingDown, "this node is shutting down; nothing was changed; ask another one")
-        .map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
+    ApiError::new(
+        ErrorCode::ShuttingDown,
+        "this node is shutting down; nothing was changed; retry on another node",
+    )
+    .map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
 }
 
 /// The problem of a node without a cluster.
 pub(crate) fn not_bootstrapped() -> ApiError {
     ApiError::new(
         ErrorCode::NotBootstrapped,
-        "this node belongs to no cluster yet; bootstrap it, or add it to a cluster; nothing was changed",
+        "this node does not belong to a cluster yet; bootstrap it or add it to one; nothing was changed",
     )
     .map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
 }
@@ -131,34 +135,34 @@ pub(crate) fn outcome_unknown(detail: impl Into<String>, replayable: bool) -> Ap
 
 /// The problem of an outcome that a command never has: a bug, told as one.
 pub(crate) fn unexpected_outcome(outcome: &Success) -> ApiError {
-    tracing::error!(?outcome, "an outcome of another command");
-    outcome_unknown("the node answered with the outcome of another command", false)
+    tracing::error!(?outcome, "internal error: command returned an unexpected result type");
+    outcome_unknown("internal error: the command returned an unexpected result type", false)
 }
 
 /// The problem of a proposal that has no outcome.
 pub(crate) fn from_propose(error: ProposeError, replayable: bool) -> ApiError {
     match error {
-        ProposeError::NotLeading => no_leader("this node does not lead; nothing was changed"),
-        ProposeError::NoQuorum => no_leader("the leader reaches no majority; nothing was changed"),
+        ProposeError::NotLeading => no_leader("this node is not the leader; nothing was changed"),
+        ProposeError::NoQuorum => no_leader("the leader cannot reach a quorum; nothing was changed"),
         ProposeError::Overloaded => {
-            overloaded("too many requests are in flight on the leader; nothing was changed")
+            overloaded("too many writes are in flight on the leader; nothing was changed")
         }
         ProposeError::DiskReserve => ApiError::new(
             ErrorCode::DiskReserve,
-            "too little disk space is left on the leader, or on a majority of the nodes; nothing was changed; reads, releases \
-             and deletes go on",
+            "disk reserve reached on the leader, or too few voters have free space to form a quorum; \
+             nothing was changed; reads, releases and deletes still work",
         ),
         ProposeError::TooLarge { bytes, bytes_max } => ApiError::new(
             ErrorCode::TooLarge,
-            format!("the request makes an entry of {bytes} bytes, at most {bytes_max} are allowed"),
+            format!("the request needs a Raft log entry of {bytes} bytes; the limit is {bytes_max}"),
         ),
         ProposeError::Unknown { reason } => {
             let next = if replayable {
-                "repeat the identical request to learn the outcome"
+                "retry the identical request to get the result"
             } else {
-                "read back before you decide"
+                "read the current state before retrying"
             };
-            outcome_unknown(format!("{reason}; the write may or may not happen: {next}"), replayable)
+            outcome_unknown(format!("{reason}; the write may or may not be applied: {next}"), replayable)
         }
     }
 }
@@ -166,15 +170,17 @@ pub(crate) fn from_propose(error: ProposeError, replayable: bool) -> ApiError {
 /// The problem of a read that could not be made.
 pub(crate) fn from_read(error: ReadError) -> ApiError {
     match error {
-        ReadError::NotLeading => no_leader("this node does not lead, so it cannot answer for the cluster"),
-        ReadError::NoQuorum => no_leader("no majority confirmed the leader in time"),
+        ReadError::NotLeading => {
+            no_leader("this node is not the leader and cannot serve a linearizable read")
+        }
+        ReadError::NoQuorum => no_leader("the leader cannot reach a quorum: timed out confirming leadership"),
         ReadError::NotReached { wanted, revision } => ApiError::new(
             ErrorCode::RevisionNotReached,
-            format!("revision {wanted} was not reached in time, this node is at {revision}"),
+            format!("timed out waiting for revision {wanted}; this node is at revision {revision}"),
         )
         .map(|p| p.with_revision(revision).with_retry_after_ms(RETRY_AFTER_MS)),
         ReadError::Failed { reason } => {
-            outcome_unknown(format!("the node cannot read its state: {reason}"), true)
+            outcome_unknown(format!("failed to read the node's state: {reason}"), true)
         }
     }
 }
@@ -231,7 +237,7 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
         ),
         Rejection::NamespaceNotEmpty => ApiError::new(
             Code::NamespaceNotEmpty,
-            "the namespace holds keys, claims or running lock delays, or is the default one",
+            "the namespace still has keys, claims or active lock delays, or is the default namespace",
         ),
         Rejection::TooManyNamespaces { max } => bound("namespaces", max),
         Rejection::SessionNotFound => {
@@ -239,15 +245,16 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
         }
         Rejection::SessionExpired { reason } => ApiError::new(
             Code::SessionExpired,
-            "the session is over and its id is used up; create one with another id",
+            "the session has ended and its id cannot be reused; create a session with a new id",
         )
         .map(|p| p.with_end(end_reason(reason), None)),
-        Rejection::SessionExists => {
-            ApiError::new(Code::SessionExists, "a live session with this id was created with another body")
-        }
+        Rejection::SessionExists => ApiError::new(
+            Code::SessionExists,
+            "a session with this id already exists with different settings",
+        ),
         Rejection::TooManySessions { max } => bound("sessions", max),
-        Rejection::SessionOwnsTooMuch { max } => bound("claims and keys of one session", max),
-        Rejection::TooManyTombstones { max } => bound("remembered ids", max),
+        Rejection::SessionOwnsTooMuch { max } => bound("claims and ephemeral keys per session", max),
+        Rejection::TooManyTombstones { max } => bound("retained ids of ended sessions and claims", max),
         Rejection::LockHeld { holders, queued, delay_remaining_ms } => {
             lock_held("the lock", &holders, queued, delay_remaining_ms)
         }
@@ -256,48 +263,53 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
         }
         Rejection::ImpossiblePermits { permits, of } => ApiError::new(
             Code::OutOfRange,
-            format!("permits is {permits}, it must be from 1 to {of}, as many as there are"),
+            format!("permits must be between 1 and the semaphore size {of}, got {permits}"),
         ),
         Rejection::LockSetSize { max } => {
-            ApiError::new(Code::OutOfRange, format!("a set has from 1 to {max} locks"))
+            ApiError::new(Code::OutOfRange, format!("a lock set must have between 1 and {max} locks"))
         }
         Rejection::LockModeConflict { lock, kind } => {
             let used = match kind {
-                LockKind::Exclusion => "by exclusive or shared claims".to_owned(),
-                LockKind::Permits { of } => format!("as a semaphore of {of} permits"),
+                LockKind::Exclusion => "with exclusive or shared claims".to_owned(),
+                LockKind::Permits { of } => format!("as a semaphore with {of} permits"),
             };
             let (_, name) = kind_and_name(&lock);
             ApiError::new(
                 Code::LockModeConflict,
-                format!("{name} is used {used} now; when nobody holds it or waits for it, it forgets that"),
+                format!(
+                    "{name} is in use {used}; its mode can change only when it has no holders or waiters"
+                ),
             )
         }
         Rejection::WouldDeadlock { stuck } => would_deadlock(stuck),
-        Rejection::ClaimConflict => {
-            ApiError::new(Code::ClaimConflict, "a live claim with this id was made with another body")
-        }
-        Rejection::ClaimEnded { reason, token } => {
-            ApiError::new(Code::ClaimEnded, "the claim is over and its id is used up; claim with another id")
-                .map(|p| p.with_end(end_reason(reason), token.map(|t| t.as_u64())))
-        }
-        Rejection::ClaimNotFound => ApiError::new(Code::ClaimNotFound, "the claim was never seen"),
-        Rejection::QueueFull { max } => {
-            ApiError::new(Code::QueueFull, format!("the lock has {max} claims, as many as it may"))
-                .map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
-        }
+        Rejection::ClaimConflict => ApiError::new(
+            Code::ClaimConflict,
+            "a claim with this id already exists with different parameters",
+        ),
+        Rejection::ClaimEnded { reason, token } => ApiError::new(
+            Code::ClaimEnded,
+            "the claim has ended and its id cannot be reused; retry with a new claim id",
+        )
+        .map(|p| p.with_end(end_reason(reason), token.map(|t| t.as_u64()))),
+        Rejection::ClaimNotFound => ApiError::new(Code::ClaimNotFound, "the claim does not exist"),
+        Rejection::QueueFull { max } => ApiError::new(
+            Code::QueueFull,
+            format!("the lock has reached its limit of {max} held and queued claims"),
+        )
+        .map(|p| p.with_retry_after_ms(RETRY_AFTER_MS)),
         Rejection::TokenMismatch { held } => {
             let held: Vec<String> = held.iter().map(ToString::to_string).collect();
             let detail = if held.is_empty() {
-                "nobody holds the lock".to_owned()
+                "the lock is not held".to_owned()
             } else {
-                format!("the lock is held with token {}", held.join(", "))
+                format!("the lock is held with fencing token {}", held.join(", "))
             };
             ApiError::new(Code::TokenMismatch, detail)
         }
         Rejection::StaleToken { held } => {
             let problem = ApiError::new(
                 Code::StaleToken,
-                "no claim of the guard's lock is held with the guard's token",
+                "the lock named in Holdfast-Guard is not held with that fencing token",
             );
             match held {
                 Some(token) => problem.map(|mut p| {
@@ -321,14 +333,18 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
         Rejection::FutureRevision { revision } => future_revision(revision),
         Rejection::TxnAnswerTooLarge { bytes_max } => ApiError::new(
             Code::TooLarge,
-            format!("the values to get have more than {bytes_max} bytes together; nothing was changed"),
+            format!(
+                "the values read by the transaction exceed {bytes_max} bytes in total; nothing was changed"
+            ),
         ),
         Rejection::ReplayKeyReused => ApiError::new(
             Code::IdempotencyKeyReused,
-            "this Idempotency-Key belongs to another request; use a new key for every logical write",
+            "this Idempotency-Key was already used for a different request; use a new key for each \
+             logical write",
         ),
         Rejection::ReplayAnswerNotKept => outcome_unknown(
-            "the first request with this Idempotency-Key was carried out, but its answer was too large to keep: read back",
+            "the original request with this Idempotency-Key was applied, but its response was too large \
+             to store; read the current state instead",
             false,
         ),
     }
@@ -336,18 +352,19 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
 
 /// The problem of a revision at which config is not complete any more.
 pub(crate) fn revision_compacted(oldest: Revision) -> ApiError {
-    let detail = format!("what config was then is dropped; the oldest revision to read is {oldest}");
+    let detail =
+        format!("the requested revision has been compacted; the oldest readable revision is {oldest}");
     ApiError::new(ErrorCode::RevisionCompacted, detail).map(|p| p.with_revision(oldest.as_u64()))
 }
 
 /// The problem of a revision that the store has not reached.
 pub(crate) fn future_revision(newest: Revision) -> ApiError {
-    let detail = format!("the revision does not exist yet, the store is at {newest}");
+    let detail = format!("the requested revision does not exist yet; the current revision is {newest}");
     ApiError::new(ErrorCode::FutureRevision, detail).map(|p| p.with_revision(newest.as_u64()))
 }
 
 fn bound(what: &str, max: u64) -> ApiError {
-    overloaded(format!("there are {max} {what}, as many as there may be; nothing was changed"))
+    overloaded(format!("limit of {max} {what} reached; nothing was changed"))
 }
 
 /// The problem of a wait that would never end, with the circle of those who wait.
@@ -359,19 +376,25 @@ fn would_deadlock(stuck: Vec<StuckWait>) -> ApiError {
         waits_for: contest_name(&lock),
     };
     let stuck: Vec<_> = stuck.into_iter().map(wait).collect();
-    let ways = stuck.iter().map(|wait| format!("{} for {}", wait.session, wait.waits_for.as_str()));
-    let detail = format!("these would wait for each other for ever: {}", ways.collect::<Vec<_>>().join(", "));
+    let ways =
+        stuck.iter().map(|wait| format!("session {} waits for {}", wait.session, wait.waits_for.as_str()));
+    let detail = format!("waiting would cause a deadlock: {}", ways.collect::<Vec<_>>().join(", "));
     ApiError::new(ErrorCode::WouldDeadlock, detail).map(|problem| problem.with_stuck(stuck))
 }
 
 fn lock_held(what: &str, holders: &[Holder], queued: u64, delay_remaining_ms: u64) -> ApiError {
     let detail = match holders.first() {
         Some(holder) if queued == 0 => format!("{what} is held by session {}", holder.session),
-        Some(holder) => format!("{what} is held by session {}, and {queued} wait for it", holder.session),
-        None if delay_remaining_ms != 0 => {
-            format!("{what} is closed for another {delay_remaining_ms} ms, because its holder was lost")
+        Some(holder) => {
+            format!("{what} is held by session {}, with {queued} waiting in the queue", holder.session)
         }
-        None => format!("{queued} others wait for {what}"),
+        None if delay_remaining_ms != 0 => {
+            format!(
+                "{what} is unavailable for another {delay_remaining_ms} ms: its lock delay is active \
+                 after the loss of a holder"
+            )
+        }
+        None => format!("{what} is reserved for the {queued} waiting in the queue"),
     };
     ApiError::new(ErrorCode::LockHeld, detail).map(|problem| {
         let problem = problem.with_holders(holders.iter().map(holder_view).collect());

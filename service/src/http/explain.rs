@@ -47,8 +47,10 @@ impl Service<Request<Incoming>> for Explaining {
 /// The router's own refusal of a method as a problem document.
 fn explain(method: &Method, response: &Response) -> Response {
     let allow = response.headers().get(http::header::ALLOW).and_then(|value| value.to_str().ok());
-    let detail =
-        format!("{method} is not allowed here; allowed: {}", allow.unwrap_or("nothing").replace(',', ", "));
+    let detail = format!(
+        "{method} is not allowed on this path; allowed: {}",
+        allow.unwrap_or("nothing").replace(',', ", ")
+    );
     let mut problem = ApiError::new(ErrorCode::MethodNotAllowed, detail).into_response();
     for (name, value) in response.headers() {
         if !problem.headers().contains_key(name) && name != http::header::CONTENT_LENGTH {

@@ -25,7 +25,7 @@ use crate::http::text_diff::{self, Side};
 use crate::http::{item, respond};
 
 fn key_not_found(key: &ConfigKey) -> ApiError {
-    ApiError::new(ErrorCode::KeyNotFound, format!("no version of the key {key} is kept"))
+    ApiError::new(ErrorCode::KeyNotFound, format!("the key {key} has no versions in the retained history"))
 }
 
 /// `GET …/history/{key…}`: the versions that are kept, the newest first.
@@ -104,7 +104,7 @@ pub(crate) async fn diff(
             (Err(refusal), _) | (_, Err(refusal)) => return Ok(Err(refusal)),
         };
         if from.value.is_none() && to.value.is_none() {
-            let detail = format!("the key {key} existed at neither revision");
+            let detail = format!("the key {key} did not exist at either revision");
             return Ok(Err(ApiError::new(ErrorCode::KeyNotFound, detail)));
         }
         Ok(Ok(Sides { from, to, revision: meta.revision }))
@@ -131,7 +131,9 @@ async fn compare(key: &ConfigKey, sides: Sides) -> Result<Response, ApiError> {
     let Sides { from, to, revision } = sides;
     let name = key.as_str().to_owned();
     let compared = tokio::task::spawn_blocking(move || text_diff::compare(name, &from, &to)).await;
-    let broke_off = |_| error::outcome_unknown("the comparison broke off; a read changes nothing", true);
+    let broke_off = |_| {
+        error::outcome_unknown("failed to compute the diff; the request is read-only and safe to retry", true)
+    };
     Ok(respond::json(StatusCode::OK, &compared.map_err(broke_off)?, revision))
 }
 

@@ -34,7 +34,10 @@ fn locks(sent: Vec<SetLock>) -> Result<BTreeMap<LockName, LockMode>, ApiError> {
         let mode = lock_mode(mode.unwrap_or_default(), permits, of, &at)?;
         let name = LockName::new(name)?;
         if locks.insert(name, mode).is_some() {
-            return Err(invalid_field(&format!("{at}/name"), "a set has each lock once"));
+            return Err(invalid_field(
+                &format!("{at}/name"),
+                "a lock must not appear more than once in a lock set",
+            ));
         }
     }
     Ok(locks)

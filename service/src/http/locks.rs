@@ -150,7 +150,7 @@ pub(crate) async fn force_release(
             .map_err(|failure| error::from_propose(failure, replays))?;
         match applied.outcome.map_err(error::from_rejection)? {
             Success::ForceReleased { claim, session, revision } => {
-                tracing::info!(token = fencing_token, reason, "a claim was ended by force");
+                tracing::info!(token = fencing_token, reason, "lock force-released");
                 let answer = ForceReleaseView {
                     claim: claim.claim.as_str().to_owned(),
                     session: session.as_str().to_owned(),

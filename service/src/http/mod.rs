@@ -253,7 +253,7 @@ pub(crate) fn router(app: Arc<App>) -> Explaining {
 }
 
 async fn no_route(request: Request) -> ApiError {
-    ApiError::new(ErrorCode::RouteNotFound, format!("there is nothing at {}", request.uri().path()))
+    ApiError::new(ErrorCode::RouteNotFound, format!("no route matches {}", request.uri().path()))
 }
 
 /// The request's id: the caller's if it is usable, else a new one.
@@ -282,7 +282,8 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
     let in_flight = app.metrics.request_began();
     let mut response = if is_for_another(&app, &request) {
         error::no_leader(
-            "this was passed on to another node, whose address this one has; nothing was changed",
+            "the request was forwarded to a different node that previously had this address; nothing was \
+             changed",
         )
         .into_response()
     } else if app.drain.is_closed() && !route.starts_with("/v1/cluster") {
@@ -292,8 +293,8 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
     };
     drop(in_flight);
     if is_plain_refusal(&response) {
-        response =
-            ApiError::new(ErrorCode::InvalidName, "the path is not UTF-8 once it is decoded").into_response();
+        response = ApiError::new(ErrorCode::InvalidName, "the percent-decoded path is not valid UTF-8")
+            .into_response();
     }
     let headers = response.headers_mut();
     headers.insert(header::REQUEST_ID, id_header);
@@ -307,7 +308,7 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
         headers.insert(header::REVISION, HeaderValue::from(app.raft.applied().revision.as_u64()));
     }
     let status = response.status().as_u16();
-    span.in_scope(|| tracing::debug!(status, elapsed_ms = began.elapsed().as_millis(), "answered"));
+    span.in_scope(|| tracing::debug!(status, elapsed_ms = began.elapsed().as_millis(), "request completed"));
     app.metrics.request_ended(RequestLabels::new(&method, route, status), began.elapsed());
     response
 }

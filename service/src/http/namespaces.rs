@@ -75,7 +75,7 @@ async fn change(
     .await
 }
 
-/// A body without fields: there is nothing to say beyond the path.
+/// An empty JSON object. The request has no parameters other than its path.
 #[derive(serde::Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NoFields {}

@@ -52,7 +52,7 @@ impl OpsPort {
         let (serving, ended) = oneshot::channel::<()>();
         std::thread::Builder::new().name("ops".to_owned()).spawn(move || {
             if let Err(error) = serve_here(listener, told, stop) {
-                tracing::error!(%error, "the ops port cannot be served");
+                tracing::error!(%error, "failed to serve the ops port");
             }
             // The thread has nothing of the node any more, whose databases can be closed.
             drop(serving);
@@ -98,7 +98,9 @@ async fn livez(State(told): State<Told>) -> Response {
     let question = told.threads.spawn(std::future::ready(()));
     match tokio::time::timeout(STUCK_AFTER, question).await {
         Ok(_) => (StatusCode::OK, "ok\n").into_response(),
-        Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, "all threads of the node are stuck\n").into_response(),
+        Err(_) => {
+            (StatusCode::INTERNAL_SERVER_ERROR, "all worker threads are unresponsive\n").into_response()
+        }
     }
 }
 
@@ -131,7 +133,7 @@ async fn metrics(State(told): State<Told>) -> Response {
 }
 
 fn starting() -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, "the node is starting: it opens its data\n").into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, "the node is starting: opening the data directory\n").into_response()
 }
 
 #[cfg(test)]

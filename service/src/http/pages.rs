@@ -86,7 +86,7 @@ pub(super) async fn show(Path(name): Path<String>, headers: HeaderMap) -> Result
     };
     let code: ErrorCode = name
         .parse()
-        .map_err(|_| ApiError::new(ErrorCode::RouteNotFound, format!("there is no error code {name:?}")))?;
+        .map_err(|_| ApiError::new(ErrorCode::RouteNotFound, format!("unknown error code {name:?}")))?;
     let text = page(code);
     Ok(if !is_file && prefers_html(&headers) {
         html(&format!("{code} · {}", code.title()), text)
@@ -108,8 +108,8 @@ pub(super) async fn to_index() -> Redirect {
 
 /// The list of all codes, in Markdown.
 fn list() -> String {
-    let mut text = "# Error codes\n\nEvery problem document names one of these. The status alone tells whether the request \
-        was applied: only a 504 leaves it open.\n"
+    let mut text = "# Error codes\n\nEvery error response has one of these codes. Status 504 means that \
+                    the request may have been applied. Any other error status means that it was not.\n"
         .to_owned();
     let mut status = 0;
     for code in ErrorCode::ALL {

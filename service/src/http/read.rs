@@ -32,7 +32,10 @@ impl ReadMode {
     pub(crate) fn of(context: &Context) -> Result<Self, ApiError> {
         let query: ReadQuery = query(context)?;
         if query.at_revision.is_some() {
-            return Err(ApiError::new(ErrorCode::InvalidField, "at_revision is for config reads only"));
+            return Err(ApiError::new(
+                ErrorCode::InvalidField,
+                "at_revision is supported only for config reads",
+            ));
         }
         Self::from_parameters(query.consistency, query.min_revision)
     }
@@ -76,11 +79,13 @@ pub(crate) async fn confirm(app: &App, context: &Context) -> Result<Revision, Ap
     .await?;
     if !answer.status().is_success() {
         // A refusal has a revision, too, but nobody confirmed it: perhaps another node leads by now.
-        return Err(error::overloaded("the leader has too much to do to say at which revision it is"));
+        return Err(error::overloaded("cannot get the current revision: the leader is overloaded"));
     }
     let revision = answer.headers().get(header::REVISION).and_then(|value| value.to_str().ok());
     let revision = revision.and_then(|text| text.parse().ok()).map(Revision::new);
-    revision.ok_or_else(|| error::no_leader("the leader did not say at which revision it is"))
+    revision.ok_or_else(|| {
+        error::no_leader("cannot get the current revision: the leader's response did not include it")
+    })
 }
 
 /// Waits until this node has a revision.
@@ -132,7 +137,10 @@ impl Page {
     pub(crate) fn of(context: &Context) -> Result<Self, ApiError> {
         let query: ListQuery = query(context)?;
         if query.at_revision.is_some() {
-            return Err(ApiError::new(ErrorCode::InvalidField, "at_revision is for config reads only"));
+            return Err(ApiError::new(
+                ErrorCode::InvalidField,
+                "at_revision is supported only for config reads",
+            ));
         }
         Self::from_parameters(query)
     }
@@ -147,7 +155,10 @@ impl Page {
         let limit = row_limit(limit)?;
         let prefix = prefix.unwrap_or_default();
         if holdfast_core::limits::KEY_BYTES_MAX < prefix.len() {
-            return Err(ApiError::new(ErrorCode::InvalidField, "prefix is longer than any name"));
+            return Err(ApiError::new(
+                ErrorCode::InvalidField,
+                "prefix is longer than the maximum key length",
+            ));
         }
         let after = cursor.map(|text| Cursor::parse(&text).ok_or_else(foreign_cursor)).transpose()?;
         let at = after.as_ref().map(|cursor| cursor.revision).or_else(|| at_revision.map(Revision::new));
@@ -162,7 +173,9 @@ pub(crate) fn row_limit(given: Option<u32>) -> Result<usize, ApiError> {
     match given.map(usize::try_from) {
         None => Ok(rows_max),
         Some(Ok(limit)) if 1 <= limit && limit <= rows_max => Ok(limit),
-        Some(_) => Err(ApiError::new(ErrorCode::OutOfRange, format!("limit must be from 1 to {rows_max}"))),
+        Some(_) => {
+            Err(ApiError::new(ErrorCode::OutOfRange, format!("limit must be between 1 and {rows_max}")))
+        }
     }
 }
 
@@ -173,7 +186,7 @@ pub(crate) fn revision_cursor(text: &str) -> Result<Revision, ApiError> {
 }
 
 fn foreign_cursor() -> ApiError {
-    ApiError::new(ErrorCode::InvalidField, "cursor is not one that this API gave out")
+    ApiError::new(ErrorCode::InvalidField, "invalid cursor; use next_cursor from the previous page unchanged")
 }
 
 /// Makes a read and answers it.

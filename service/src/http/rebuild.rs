@@ -39,7 +39,7 @@ pub(crate) async fn post(
 fn problem(failure: RebuildError) -> ApiError {
     let detail = failure.to_string();
     match failure {
-        RebuildError::NotLeading => error::no_leader("this node does not lead; nothing was changed"),
+        RebuildError::NotLeading => error::no_leader("this node is not the leader; nothing was changed"),
         RebuildError::NotMember(_) => ApiError::new(ErrorCode::MemberNotFound, detail),
         RebuildError::Failed { .. } => ApiError::new(ErrorCode::NotCaughtUp, detail),
         RebuildError::Unknown { .. } => error::outcome_unknown(detail, true),

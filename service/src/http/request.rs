@@ -72,7 +72,7 @@ impl Context {
         match context.uri.query() {
             None | Some("") => Ok((context, body)),
             Some(query) => {
-                let why = format!("this request takes no query parameters, it has {query:?}");
+                let why = format!("this request does not accept query parameters, got {query:?}");
                 Err(ApiError::new(ErrorCode::InvalidField, why))
             }
         }
@@ -83,9 +83,12 @@ impl Context {
         let mut values = self.headers.get_all(name).iter();
         let Some(value) = values.next() else { return Ok(None) };
         if values.next().is_some() {
-            return Err(invalid_header(name, "it is there more than once"));
+            return Err(invalid_header(name, "must not be sent more than once"));
         }
-        value.to_str().map(Some).map_err(|_| invalid_header(name, "it is not visible ASCII"))
+        value
+            .to_str()
+            .map(Some)
+            .map_err(|_| invalid_header(name, "must contain only visible ASCII characters"))
     }
 
     /// The `Idempotency-Key`, if one was sent.
@@ -95,7 +98,7 @@ impl Context {
         if key.is_empty() || IDEMPOTENCY_KEY_BYTES_MAX < key.len() {
             return Err(invalid_header(
                 header::IDEMPOTENCY_KEY,
-                &format!("it must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes"),
+                &format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
             ));
         }
         Ok(Some(key))
@@ -125,7 +128,7 @@ impl Context {
         let Some(text) = self.header(header::MANAGED_BY)? else { return Ok(String::new()) };
         let text = text.trim();
         if limits::MANAGED_BY_BYTES_MAX < text.len() {
-            let why = format!("it has at most {} bytes", limits::MANAGED_BY_BYTES_MAX);
+            let why = format!("must be at most {} bytes long", limits::MANAGED_BY_BYTES_MAX);
             return Err(invalid_header(header::MANAGED_BY, &why));
         }
         Ok(text.to_owned())
@@ -136,7 +139,7 @@ impl Context {
         match (self.header("if-match")?, self.header("if-none-match")?) {
             (None, None) => Ok(Precondition::None),
             (Some(_), Some(_)) => {
-                Err(invalid_header("If-None-Match", "a write takes If-Match or If-None-Match, not both"))
+                Err(invalid_header("If-None-Match", "cannot be combined with If-Match on a write"))
             }
             (Some("*"), None) => Ok(Precondition::Exists),
             (Some(tag), None) => match tag.trim().parse::<ETag>() {
@@ -145,7 +148,7 @@ impl Context {
             },
             (None, Some("*")) => Ok(Precondition::Absent),
             (None, Some(_)) => {
-                Err(invalid_header("If-None-Match", "a write takes only `*`: the key must not exist"))
+                Err(invalid_header("If-None-Match", "a write supports only `*` (the key must not exist)"))
             }
         }
     }
@@ -211,11 +214,12 @@ pub(crate) fn invalid_header(name: &str, why: &str) -> ApiError {
 
 /// The body, refused before more than `bytes_max` is buffered.
 pub(crate) async fn body(context: &Context, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
-    let too_large =
-        || ApiError::new(ErrorCode::TooLarge, format!("the body has more than {bytes_max} bytes"));
+    let too_large = || {
+        ApiError::new(ErrorCode::TooLarge, format!("the request body exceeds the limit of {bytes_max} bytes"))
+    };
     if let Some(length) = context.header("content-length")? {
         let length: usize =
-            length.parse().map_err(|_| invalid_header("Content-Length", "it is not a number of bytes"))?;
+            length.parse().map_err(|_| invalid_header("Content-Length", "must be a non-negative integer"))?;
         if bytes_max < length {
             return Err(too_large());
         }
@@ -227,14 +231,16 @@ pub(crate) async fn body(context: &Context, body: Body, bytes_max: usize) -> Res
         Ok(collected) => collected,
         Err(_) => {
             let rest = context.pass.outside(tokio::time::timeout_at(until, collecting)).await?;
-            let late = |_| error::overloaded("the body did not come in time; nothing was changed");
+            let late = |_| error::overloaded("timed out reading the request body; nothing was changed");
             rest.map_err(late)?
         }
     };
     match collected {
         Ok(collected) => Ok(collected.to_bytes()),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(too_large()),
-        Err(error) => Err(ApiError::new(ErrorCode::InvalidJson, format!("the body broke off: {error}"))),
+        Err(error) => {
+            Err(ApiError::new(ErrorCode::InvalidJson, format!("failed to read the request body: {error}")))
+        }
     }
 }
 
@@ -250,7 +256,7 @@ pub(crate) fn content_type(context: &Context) -> Result<String, ApiError> {
             Ok(OCTETS.to_owned())
         }
         Some(text) if limits::CONTENT_TYPE_BYTES_MAX < text.len() => {
-            Err(invalid_header("Content-Type", "it is longer than any media type"))
+            Err(invalid_header("Content-Type", "the media type is too long"))
         }
         Some(text) => Ok(text.to_owned()),
     }
@@ -318,7 +324,7 @@ fn require_json(context: &Context, body: &[u8]) -> Result<(), ApiError> {
         return Ok(());
     }
     let given = if media_type.is_empty() { "none" } else { essence };
-    let detail = format!("the body must be application/json, its Content-Type is {given}");
+    let detail = format!("Content-Type must be application/json, got {given}");
     let problem = Problem::new(ErrorCode::UnsupportedMediaType, detail);
     Err(match corrected_command(context, body) {
         Some(command) => problem.with_hint(command),
@@ -367,7 +373,7 @@ pub(crate) fn in_range(pointer: &str, number: u64, min: u64, max: u64) -> Result
     }
     Err(Problem::new(
         ErrorCode::OutOfRange,
-        format!("{} is {number}, it must be from {min} to {max}", &pointer[1..]),
+        format!("{} must be between {min} and {max}, got {number}", &pointer[1..]),
     )
     .with_pointer(pointer)
     .into())
@@ -380,7 +386,7 @@ pub(crate) fn short_text(pointer: &str, text: String, bytes_max: usize) -> Resul
     }
     Err(invalid_field(
         pointer,
-        format!("{} has at most {bytes_max} bytes and no control characters", &pointer[1..]),
+        format!("{} must be at most {bytes_max} bytes long and contain no control characters", &pointer[1..]),
     ))
 }
 

@@ -95,7 +95,10 @@ pub(crate) async fn serve(
     drop(listener);
     let all_ended = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(STOP_PATIENCE, all_ended).await.is_err() {
-        tracing::warn!(connections = connections.len(), "closing connections whose requests have not ended");
+        tracing::warn!(
+            connections = connections.len(),
+            "shutdown timeout reached; closing connections with requests in flight"
+        );
     }
 }
 

@@ -46,14 +46,14 @@ fn spec(request: SessionRequest) -> Result<SessionSpec, ApiError> {
 
 fn checked_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ApiError> {
     if limits::SESSION_LABELS_MAX < labels.len() {
-        let why = format!("a session has at most {} labels", limits::SESSION_LABELS_MAX);
+        let why = format!("a session can have at most {} labels", limits::SESSION_LABELS_MAX);
         return Err(invalid_field("/labels", why));
     }
     labels
         .into_iter()
         .map(|(name, value)| {
             if name.is_empty() {
-                return Err(invalid_field("/labels", "a label's name is not empty"));
+                return Err(invalid_field("/labels", "a label name must not be empty"));
             }
             let name = short_text("/labels", name, limits::LABEL_BYTES_MAX)?;
             Ok((name, short_text("/labels", value, limits::LABEL_BYTES_MAX)?))
@@ -72,7 +72,7 @@ pub(crate) async fn put(
     if id.is_reserved() {
         return Err(ApiError::new(
             ErrorCode::InvalidName,
-            format!("session ids that begin with {RESERVED_ID_PREFIX} are given out by the server only"),
+            format!("session ids that start with {RESERVED_ID_PREFIX} are reserved for the server"),
         ));
     }
     create(&app, &context, id, body).await
@@ -192,7 +192,7 @@ pub(crate) async fn keepalive(
     app.authorize(&context, Verb::Write, &[Resource::Session(Some(id.clone()))])?;
     request::body(&context, body, 0)
         .await
-        .map_err(|_| ApiError::new(ErrorCode::TooLarge, "a keepalive has no body"))?;
+        .map_err(|_| ApiError::new(ErrorCode::TooLarge, "a keepalive request must not have a body"))?;
     let no_body = |_| Bytes::new();
     dispatch(&app, Call::same(&context, &no_body, true), || async {
         // From its receipt at this leader: what lay in a queue before counts against the session, never for it.

@@ -90,14 +90,14 @@ fn pack(
             if app.drain.is_closed() { ControlFlow::Break(()) } else { next }
         })?;
         if gone {
-            tracing::info!(revision, "a backup was given up by its client");
+            tracing::info!(revision, "backup cancelled: the client disconnected");
             return Ok(());
         }
         if app.drain.is_closed() {
-            return Err(ReadError::Failed { reason: "the node ends".to_owned() });
+            return Err(ReadError::Failed { reason: "the node is shutting down".to_owned() });
         }
         if send(packer.finish()).is_continue() {
-            tracing::info!(revision, "made a backup");
+            tracing::info!(revision, "backup completed");
         }
         Ok(())
     })
@@ -119,7 +119,7 @@ fn respond_with(
             Ok(Err(failure)) => io::Error::other(failure),
             Err(failure) => io::Error::other(failure),
         };
-        tracing::warn!(error = %failure, "a backup broke off");
+        tracing::warn!(error = %failure, "backup failed before completion");
         Some((Err::<Bytes, _>(failure), None))
     });
     let mut response = Response::new(Body::from_stream(body));

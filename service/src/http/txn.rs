@@ -111,7 +111,7 @@ fn check_length(pointer: &str, length: usize) -> Result<(), ApiError> {
     if length <= limits::TXN_OPS_MAX {
         return Ok(());
     }
-    let why = format!("it has {length} elements, at most {} are allowed", limits::TXN_OPS_MAX);
+    let why = format!("the list has {length} elements; the limit is {}", limits::TXN_OPS_MAX);
     Err(Problem::new(ErrorCode::OutOfRange, why).with_pointer(pointer).into())
 }
 
@@ -175,7 +175,7 @@ fn ops(pointer: &str, sent: Vec<TxnOp>) -> Result<Vec<domain::TxnOp>, ApiError> 
             }
         };
         if !keys.insert(op.key().clone()) {
-            let why = format!("the key {} is named twice in this list", op.key());
+            let why = format!("the key {} appears more than once in this list", op.key());
             return Err(invalid_field(&format!("{pointer}/{at}/{name}/key"), why));
         }
         ops.push(op);
@@ -187,7 +187,7 @@ fn put(pointer: &str, sent: TxnPut) -> Result<domain::TxnOp, ApiError> {
     let TxnPut { key, value, content_type, session, managed_by } = sent;
     let of = |member: &str| format!("{pointer}/{member}");
     if limits::VALUE_BYTES_MAX < value.len() {
-        let why = format!("the value has more than {} bytes", limits::VALUE_BYTES_MAX);
+        let why = format!("the value exceeds the limit of {} bytes", limits::VALUE_BYTES_MAX);
         return Err(Problem::new(ErrorCode::TooLarge, why).with_pointer(of("value")).into());
     }
     Ok(domain::TxnOp::Put {
@@ -209,7 +209,7 @@ fn media_type(pointer: &str, text: String) -> Result<String, ApiError> {
     let is_header = HeaderValue::from_str(&text).is_ok_and(|value| value.to_str().is_ok());
     if text.trim().is_empty() || limits::CONTENT_TYPE_BYTES_MAX < text.len() || !is_header {
         let why = format!(
-            "a media type has 1 to {} visible ASCII characters and blanks",
+            "a media type must be 1 to {} visible ASCII characters or spaces",
             limits::CONTENT_TYPE_BYTES_MAX
         );
         return Err(invalid_field(pointer, why));

@@ -45,11 +45,11 @@ pub(crate) async fn config(
     let namespace = request::namespace(namespace)?;
     let WatchQuery { prefix, from_revision, initial, consistency } = read::query(&context)?;
     if PREFIXES_MAX < prefix.len() {
-        let why = format!("a watch has at most {PREFIXES_MAX} prefixes");
+        let why = format!("a watch can have at most {PREFIXES_MAX} prefixes");
         return Err(ApiError::new(ErrorCode::InvalidField, why));
     }
     if prefix.iter().any(|prefix| limits::KEY_BYTES_MAX < prefix.len()) {
-        return Err(ApiError::new(ErrorCode::InvalidField, "prefix is longer than any name"));
+        return Err(ApiError::new(ErrorCode::InvalidField, "prefix is longer than the maximum key length"));
     }
     let prefixes = Prefixes::new(prefix);
     let touched = prefixes.as_slice().iter().cloned();

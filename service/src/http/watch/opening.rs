@@ -45,7 +45,7 @@ impl Wanted {
         let EventsQuery { from_revision, initial, consistency: _ } = query;
         let last_seen = context.header(LAST_EVENT_ID)?;
         if from_revision.is_some() && initial.is_some() {
-            let why = "a stream begins from a revision or with the state, not both";
+            let why = "from_revision and initial cannot be used together";
             return Err(ApiError::new(ErrorCode::InvalidField, why));
         }
         if let Some(text) = last_seen {
@@ -88,7 +88,7 @@ pub(super) async fn open(
     let place = app
         .feed
         .admit(app.config.streams_max)
-        .ok_or_else(|| error::overloaded("this node serves as many streams as it may; ask another one"))?;
+        .ok_or_else(|| error::overloaded("too many watch streams on this node; retry on another node"))?;
     let is_stale = query.consistency == Some(Consistency::Stale);
     let local = app.raft.applied().revision;
     let must_confirm = match wanted {
@@ -180,7 +180,8 @@ fn start(
         Wanted::Now => confirmed.unwrap_or(revision),
         Wanted::State => revision,
         Wanted::After { history: Some(of), .. } if of != history => {
-            let why = "the store was restored from a backup since; begin again with initial=state";
+            let why =
+                "the store was restored from a backup after this event; restart the watch with initial=state";
             return Err(ApiError::new(ErrorCode::HistoryChanged, why));
         }
         Wanted::After { revision, history: _ } => revision,

@@ -220,7 +220,8 @@ fn names(claim: &ClaimRef) -> (String, ContestName, String) {
 /// The problem of changes that are not kept any more.
 pub(super) fn compacted(oldest: Revision) -> ApiError {
     let detail = format!(
-        "changes before revision {oldest} are not kept; watch from there on, or begin again with initial=state"
+        "events before revision {oldest} have been compacted; watch from that revision, or restart the \
+         watch with initial=state"
     );
     ApiError::new(ErrorCode::RevisionCompacted, detail).map(|p| p.with_revision(oldest.as_u64()))
 }
@@ -229,17 +230,18 @@ pub(super) fn compacted(oldest: Revision) -> ApiError {
 fn problem(ending: &Ending) -> Problem {
     let problem = match ending {
         Ending::SlowReader => error::overloaded(
-            "slow reader: more changes wait than this node keeps for one stream; nothing is lost, resume where it ends",
+            "slow reader: the event buffer of this watch is full; no events are lost, resume from the \
+             last event received",
         ),
         Ending::ShuttingDown => error::shutting_down(),
         Ending::NamespaceGone => error::from_rejection(Rejection::NamespaceNotFound),
         Ending::Compacted { oldest } => compacted(*oldest),
         Ending::HistoryChanged => ApiError::new(
             ErrorCode::HistoryChanged,
-            "the store was restored from a backup; begin again with initial=state",
+            "the store was restored from a backup; restart the watch with initial=state",
         ),
         Ending::Failed { reason } => {
-            error::outcome_unknown(format!("the node cannot read its state: {reason}"), true)
+            error::outcome_unknown(format!("failed to read the node's state: {reason}"), true)
         }
     };
     *problem.0
