@@ -1,7 +1,8 @@
-//! The closed list of error codes and the problem document (RFC 9457) that carries them.
+//! Error codes, and the problem document (RFC 9457) that carries them in an error response.
 //!
-//! The status of an answer decides what a caller may conclude, so the law is a function of the code and nothing else:
-//! a 4xx, 429, 503 or 507 changed nothing; a 504 may have changed something.
+//! Each code has a fixed HTTP status, and the status determines whether the request was applied. A request
+//! that fails with a 4xx (including 429), 503 or 507 changed nothing. A request that fails with 504 may have
+//! been applied.
 
 use std::{fmt, str::FromStr};
 
@@ -13,110 +14,110 @@ use crate::{
     watch::EventId,
 };
 
-/// Why a request was refused or could not be answered. No code is ever added without a place in the table of the REST
-/// reference, because clients match on it exhaustively.
+/// Identifies why a request was rejected or failed. Clients match on this list exhaustively, so every code is
+/// documented in the API reference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorCode {
-    /// The body is not JSON.
+    /// The request body is not valid JSON.
     InvalidJson,
-    /// A field of the body or a query parameter is unknown, missing or malformed; `pointer` names it.
+    /// A body field or query parameter is unknown, missing or malformed. `pointer` identifies a body field.
     InvalidField,
-    /// A name or id in the path breaks the naming rules.
+    /// A name or id violates the naming rules.
     InvalidName,
     /// A request header is malformed.
     InvalidHeader,
-    /// The revision asked for lies above the newest one.
+    /// The requested revision is higher than the current revision.
     FutureRevision,
-    /// The request carries no valid credentials.
+    /// The request has no valid credentials.
     Unauthenticated,
-    /// The identity may not do this.
+    /// The caller is not permitted to perform this operation.
     Forbidden,
-    /// No such namespace.
+    /// The namespace does not exist.
     NamespaceNotFound,
-    /// No such session, and none with this id is remembered.
+    /// The session does not exist, and there is no record of an ended session with this id.
     SessionNotFound,
-    /// No such claim, and none with this id is remembered.
+    /// The claim does not exist, and there is no record of an ended claim with this id.
     ClaimNotFound,
-    /// No such config key at that revision.
+    /// The config key does not exist at the requested revision.
     KeyNotFound,
-    /// No such cluster member.
+    /// The node is not a member of the cluster.
     MemberNotFound,
-    /// No such route.
+    /// No route matches the request path.
     RouteNotFound,
-    /// The route exists, but not with this method.
+    /// The route does not support this HTTP method.
     MethodNotAllowed,
-    /// The wait ended before the grant; the claim is gone.
+    /// The lock was not acquired within `wait_ms`, and the claim has ended.
     WaitTimeout,
-    /// A session with this id but another body exists.
+    /// A session with this id already exists with different settings.
     SessionExists,
-    /// A claim with this id but another body exists.
+    /// A claim with this id already exists with different parameters.
     ClaimConflict,
-    /// Another claim holds the lock; `holders` lists who.
+    /// The lock is not available. `holders` lists the current holders.
     LockHeld,
-    /// The lock is in use with another kind of claim.
+    /// The lock is in use in an incompatible mode, or as a semaphore of a different size.
     LockModeConflict,
-    /// The claim could wait for ever.
+    /// Queueing the claim would cause a deadlock.
     WouldDeadlock,
-    /// The namespace still holds something.
+    /// The namespace still has keys, claims or active lock delays, or is the default namespace.
     NamespaceNotEmpty,
-    /// The first request with this idempotency key is still being worked on.
+    /// An earlier request with this idempotency key is still in progress.
     IdempotencyInFlight,
-    /// This node belongs to a cluster already.
+    /// The node already belongs to a cluster.
     AlreadyBootstrapped,
-    /// Another membership change is under way.
+    /// Another membership change is in progress.
     ChangeInFlight,
-    /// The learner lags too far behind to become a voter.
+    /// The member is too far behind or unreachable, so it cannot become a voter or the leader yet.
     NotCaughtUp,
-    /// The step could cost the cluster its quorum.
+    /// The membership change would leave the cluster without a quorum.
     WouldLoseQuorum,
     /// The last voter cannot be removed.
     LastVoter,
-    /// The claim with this id has ended; ids are used once.
+    /// The claim has ended. Claim ids cannot be reused.
     ClaimEnded,
-    /// The session with this id has ended; ids are used once.
+    /// The session has ended. Session ids cannot be reused.
     SessionExpired,
-    /// The revision asked for has been compacted away.
+    /// The requested revision has been compacted.
     RevisionCompacted,
-    /// The store was restored from a backup since.
+    /// The watch cannot resume because the store was restored from a backup.
     HistoryChanged,
-    /// The body is larger than the limit.
+    /// The request body, or the result of a transaction, exceeds its size limit.
     TooLarge,
-    /// An `If-Match` or `If-None-Match` does not hold; `revision` is the item's.
+    /// An `If-Match` or `If-None-Match` precondition failed. `revision` is the key's `mod_revision`.
     RevisionMismatch,
-    /// The guard's token is not that of a claim held at this moment.
+    /// The fencing token in `Holdfast-Guard` does not belong to a current holder of the lock.
     StaleToken,
-    /// The token named is not the current holder's.
+    /// The fencing token in a force-release request does not belong to a current holder.
     TokenMismatch,
-    /// The membership differs from the expected one.
+    /// The current membership differs from the one the request expects.
     MembershipChanged,
-    /// The media type is not the one this route reads.
+    /// The route does not accept the request's `Content-Type`.
     UnsupportedMediaType,
-    /// A number lies outside its bounds.
+    /// A number is outside its allowed range.
     OutOfRange,
-    /// The idempotency key was used with another request.
+    /// The idempotency key was already used for a different request.
     IdempotencyKeyReused,
     /// The lock's queue is full.
     QueueFull,
-    /// The node has more work than it accepts.
+    /// An admission limit of the node, or a limit of the store, has been reached.
     Overloaded,
-    /// No leader is known at the moment.
+    /// The cluster has no leader, or this node cannot reach it.
     NoLeader,
-    /// The node is going down.
+    /// The node is shutting down or out of service.
     ShuttingDown,
-    /// The node belongs to no cluster yet.
+    /// The node has not been bootstrapped or added to a cluster yet.
     NotBootstrapped,
     /// The node did not reach `min_revision` in time.
     RevisionNotReached,
     /// The request may or may not have been applied.
     OutcomeUnknown,
-    /// Too little disk space is left for writes.
+    /// Free disk space has dropped to the disk reserve, so writes that add data are rejected.
     DiskReserve,
 }
 
 impl ErrorCode {
-    /// Every code, in the order of status.
+    /// All codes, sorted by HTTP status.
     pub const ALL: [Self; 47] = [
         Self::InvalidJson,
         Self::InvalidField,
@@ -167,7 +168,7 @@ impl ErrorCode {
         Self::DiskReserve,
     ];
 
-    /// The code as it is written on the wire.
+    /// Returns the code as it appears in JSON, such as `lock-held`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -221,7 +222,7 @@ impl ErrorCode {
         }
     }
 
-    /// The HTTP status that this code is always sent with.
+    /// Returns the HTTP status that is always sent with this code.
     #[must_use]
     pub const fn status(self) -> u16 {
         match self {
@@ -264,63 +265,63 @@ impl ErrorCode {
         }
     }
 
-    /// One short line for people, the same for every occurrence of the code.
+    /// Returns a short human-readable summary, which is the same for every occurrence of the code.
     #[must_use]
     pub const fn title(self) -> &'static str {
         match self {
-            Self::InvalidJson => "The body is not valid JSON",
-            Self::InvalidField => "A field is not valid",
-            Self::InvalidName => "A name is not valid",
-            Self::InvalidHeader => "A header is not valid",
-            Self::FutureRevision => "The revision does not exist yet",
-            Self::Unauthenticated => "Credentials are missing or not valid",
-            Self::Forbidden => "Not allowed",
-            Self::NamespaceNotFound => "No such namespace",
-            Self::SessionNotFound => "No such session",
-            Self::ClaimNotFound => "No such claim",
-            Self::KeyNotFound => "No such key",
-            Self::MemberNotFound => "No such member",
-            Self::RouteNotFound => "No such route",
-            Self::MethodNotAllowed => "The route does not take this method",
-            Self::WaitTimeout => "The lock was not granted in time",
-            Self::SessionExists => "The session id is in use",
-            Self::ClaimConflict => "The claim id is in use",
-            Self::LockHeld => "The lock is held",
-            Self::LockModeConflict => "The lock is in use in another mode",
-            Self::WouldDeadlock => "The claim would never be granted",
-            Self::NamespaceNotEmpty => "The namespace is not empty",
-            Self::IdempotencyInFlight => "The first request with this key is still running",
-            Self::AlreadyBootstrapped => "The node already belongs to a cluster",
-            Self::ChangeInFlight => "A membership change is under way",
-            Self::NotCaughtUp => "The learner has not caught up",
-            Self::WouldLoseQuorum => "The change could lose the quorum",
-            Self::LastVoter => "The last voter cannot go",
-            Self::ClaimEnded => "The claim has ended",
-            Self::SessionExpired => "The session has ended",
-            Self::RevisionCompacted => "The revision was compacted",
-            Self::HistoryChanged => "The history was replaced by a restore",
-            Self::TooLarge => "The body is too large",
-            Self::RevisionMismatch => "The item has another revision",
-            Self::StaleToken => "The fencing token is stale",
-            Self::TokenMismatch => "The lock is held with another token",
-            Self::MembershipChanged => "The membership has changed",
-            Self::UnsupportedMediaType => "The media type is not supported here",
-            Self::OutOfRange => "A number is out of range",
-            Self::IdempotencyKeyReused => "The idempotency key belongs to another request",
-            Self::QueueFull => "The queue of the lock is full",
-            Self::Overloaded => "The node is overloaded",
-            Self::NoLeader => "No leader at the moment",
-            Self::ShuttingDown => "The node is shutting down",
-            Self::NotBootstrapped => "The node belongs to no cluster yet",
-            Self::RevisionNotReached => "The revision was not reached in time",
-            Self::OutcomeUnknown => "The outcome is unknown",
-            Self::DiskReserve => "Too little disk space is left",
+            Self::InvalidJson => "Invalid JSON body",
+            Self::InvalidField => "Invalid field",
+            Self::InvalidName => "Invalid name",
+            Self::InvalidHeader => "Invalid header",
+            Self::FutureRevision => "Revision does not exist yet",
+            Self::Unauthenticated => "Missing or invalid credentials",
+            Self::Forbidden => "Permission denied",
+            Self::NamespaceNotFound => "Namespace not found",
+            Self::SessionNotFound => "Session not found",
+            Self::ClaimNotFound => "Claim not found",
+            Self::KeyNotFound => "Key not found",
+            Self::MemberNotFound => "Member not found",
+            Self::RouteNotFound => "Route not found",
+            Self::MethodNotAllowed => "Method not allowed",
+            Self::WaitTimeout => "Timed out waiting for the lock",
+            Self::SessionExists => "Session id already in use",
+            Self::ClaimConflict => "Claim id already in use",
+            Self::LockHeld => "Lock is held",
+            Self::LockModeConflict => "Lock is in use in a different mode",
+            Self::WouldDeadlock => "Claim would deadlock",
+            Self::NamespaceNotEmpty => "Namespace is not empty",
+            Self::IdempotencyInFlight => "Request with this idempotency key still in progress",
+            Self::AlreadyBootstrapped => "Node already belongs to a cluster",
+            Self::ChangeInFlight => "Membership change in progress",
+            Self::NotCaughtUp => "Member has not caught up",
+            Self::WouldLoseQuorum => "Change would lose quorum",
+            Self::LastVoter => "Cannot remove the last voter",
+            Self::ClaimEnded => "Claim has ended",
+            Self::SessionExpired => "Session has ended",
+            Self::RevisionCompacted => "Revision has been compacted",
+            Self::HistoryChanged => "History replaced by a restore",
+            Self::TooLarge => "Request too large",
+            Self::RevisionMismatch => "Revision mismatch",
+            Self::StaleToken => "Stale fencing token",
+            Self::TokenMismatch => "Fencing token mismatch",
+            Self::MembershipChanged => "Membership has changed",
+            Self::UnsupportedMediaType => "Unsupported media type",
+            Self::OutOfRange => "Value out of range",
+            Self::IdempotencyKeyReused => "Idempotency key used for a different request",
+            Self::QueueFull => "Lock queue is full",
+            Self::Overloaded => "Node is overloaded",
+            Self::NoLeader => "No leader",
+            Self::ShuttingDown => "Node is shutting down",
+            Self::NotBootstrapped => "Node is not in a cluster yet",
+            Self::RevisionNotReached => "Timed out waiting for the revision",
+            Self::OutcomeUnknown => "Outcome unknown",
+            Self::DiskReserve => "Insufficient disk space",
         }
     }
 
-    /// Whether a request that was answered with this code may have changed anything.
+    /// Returns whether a request that failed with this code was applied.
     ///
-    /// Only a 504 leaves it open.
+    /// The result is [`Applied::Unknown`] for status 504 and [`Applied::No`] for all others.
     #[must_use]
     pub const fn applied(self) -> Applied {
         match self.status() {
@@ -329,9 +330,9 @@ impl ErrorCode {
         }
     }
 
-    /// Whether the identical request, sent again later, may succeed without anybody changing it.
+    /// Returns whether retrying the identical request later may succeed.
     ///
-    /// `outcome-unknown` is retryable only when the request replays; [`Problem::with_replayable`] says so.
+    /// `outcome-unknown` is retryable only if the request is idempotent; see [`Problem::with_replayable`].
     #[must_use]
     pub const fn default_retryable(self) -> bool {
         match self {
@@ -398,7 +399,7 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// The text is not one of the closed list of codes.
+/// Error returned when parsing a string that is not a known [`ErrorCode`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown error code {0:?}")]
 pub struct UnknownErrorCode(pub String);
@@ -414,23 +415,23 @@ impl FromStr for ErrorCode {
     }
 }
 
-/// Whether the request took effect.
+/// Whether the request was applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Applied {
-    /// Certainly not.
+    /// The request was definitely not applied.
     No,
-    /// Certainly.
+    /// The request was definitely applied.
     Yes,
-    /// Nobody who is allowed to answer knows.
+    /// The request may or may not have been applied.
     Unknown,
 }
 
-/// A problem document (RFC 9457, media type `application/problem+json`).
+/// The body of an error response: a problem document (RFC 9457, media type `application/problem+json`).
 ///
-/// `type`, `title` and `status` follow from the code. The optional members belong to single codes, as their docs say,
-/// and are left out of the JSON where they do not apply.
+/// `type`, `title` and `status` are determined by `code`. Most optional fields are specific to the codes
+/// named in their descriptions, and are omitted from the JSON otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[must_use]
@@ -439,72 +440,76 @@ pub struct Problem {
     type_uri: String,
     title: String,
     status: u16,
-    /// What happened this time, for people.
+    /// Human-readable explanation of this occurrence. The wording may change; match on `code` instead.
     pub detail: String,
     code: ErrorCode,
-    /// Whether the request took effect.
+    /// Whether the request was applied.
     pub applied: Applied,
-    /// Whether the identical request, sent again, may succeed.
+    /// Whether retrying the identical request may succeed.
     pub retryable: bool,
-    /// `invalid-field`: where in the body (RFC 6901).
+    /// For `invalid-field` and other validation errors: JSON pointer (RFC 6901) to the invalid body field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pointer: Option<String>,
-    /// 429 and 503: how long to wait before the next try, in milliseconds; as precise as `Retry-After` is coarse.
+    /// For status 429 and 503: time to wait before retrying, in milliseconds. `Retry-After` has the same
+    /// value rounded up to seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
-    /// `outcome-unknown`: whether repeating the identical request is safe and gives the true outcome.
+    /// For `outcome-unknown`: whether retrying the identical request is safe and returns the actual result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replayable: Option<bool>,
-    /// `lock-held`: who holds the lock.
+    /// For `lock-held`: the current holders of the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holders: Option<Vec<HolderView>>,
-    /// `lock-held` without holders: how long the lock delay still runs, in milliseconds.
+    /// For `lock-held` without holders: the remaining lock delay, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_remaining_ms: Option<u64>,
-    /// `would-deadlock`: the waits that would hold each other up, that of the refused claim first.
+    /// For `would-deadlock`: the waits that would form the cycle, starting with the rejected claim's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stuck: Option<Vec<StuckView>>,
-    /// `claim-ended`: how the claim ended.
+    /// For `claim-ended` and `session-expired`: why the claim or session ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<EndReason>,
-    /// `claim-ended`: the token that the claim had, if it was ever granted.
+    /// For `claim-ended`: the claim's fencing token, if it was ever granted. For `stale-token`: the fencing
+    /// token of a current holder, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,
-    /// `revision-mismatch`: the item's `mod_revision`, 0 when it does not exist. `revision-compacted`: the oldest revision
-    /// that can be read, or watched from.
+    /// For `revision-mismatch`: the key's `mod_revision`, or 0 if the key does not exist. For
+    /// `revision-compacted`: the oldest revision that can be read or watched from. For `future-revision` and
+    /// `revision-not-reached`: the current revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// In a stream of events: the id of the last event that was delivered, where a new request goes on.
+    /// For an error that ends a watch: the id of the last delivered event. Send it as `Last-Event-ID` to
+    /// resume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resume: Option<EventId>,
-    /// `membership-changed`: the id of the membership in force.
+    /// For `membership-changed`: the log id of the current membership.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub membership_log_id: Option<String>,
-    /// `unsupported-media-type`: the command line that would have worked.
+    /// For `unsupported-media-type`: a corrected `curl` command for the same request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Finds the request in the nodes' logs.
+    /// The request id, for finding the request in the node logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
 }
 
-/// A wait that would never end.
+/// One wait in a deadlock cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct StuckView {
-    /// The session that waits.
+    /// Id of the waiting session.
     pub session: String,
-    /// That session's name.
+    /// Name of the waiting session, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session_name: Option<String>,
     /// Namespace of the lock or election.
     pub namespace: String,
-    /// The lock or election that it waits for.
+    /// The lock or election that the session is waiting for.
     pub waits_for: ContestName,
 }
 
 impl Problem {
-    /// A problem with what the code implies and no optional member.
+    /// Creates a problem with the code's title, status and defaults, and no optional fields.
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
         Self {
             type_uri: format!("/errors/{code}"),
@@ -530,99 +535,100 @@ impl Problem {
         }
     }
 
-    /// What went wrong, from the closed list.
+    /// Returns the error code.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         self.code
     }
 
-    /// The HTTP status.
+    /// Returns the HTTP status.
     #[must_use]
     pub const fn status(&self) -> u16 {
         self.status
     }
 
-    /// The `type` member: the page that explains the code.
+    /// Returns the `type` field: the path of the page that documents the code.
     #[must_use]
     pub fn type_uri(&self) -> &str {
         &self.type_uri
     }
 
-    /// The `title` member.
+    /// Returns the `title` field.
     #[must_use]
     pub fn title(&self) -> &str {
         &self.title
     }
 
-    /// Names the faulty place of the body (RFC 6901).
+    /// Sets the JSON pointer (RFC 6901) to the invalid body field.
     pub fn with_pointer(mut self, pointer: impl Into<String>) -> Self {
         self.pointer = Some(pointer.into());
         self
     }
 
-    /// Says how long to wait before the next try.
+    /// Sets the time to wait before retrying.
     pub const fn with_retry_after_ms(mut self, retry_after_ms: u64) -> Self {
         self.retry_after_ms = Some(retry_after_ms);
         self
     }
 
-    /// Says whether the request replays; only what replays is retryable after an unknown outcome.
+    /// Sets both `replayable` and `retryable`: after an unknown outcome, only an idempotent request is safe
+    /// to retry.
     pub const fn with_replayable(mut self, replayable: bool) -> Self {
         self.replayable = Some(replayable);
         self.retryable = replayable;
         self
     }
 
-    /// Lists the waits that would hold each other up.
+    /// Sets the waits that form the deadlock cycle.
     pub fn with_stuck(mut self, stuck: Vec<StuckView>) -> Self {
         self.stuck = Some(stuck);
         self
     }
 
-    /// Lists who holds the lock.
+    /// Sets the current holders of the lock.
     pub fn with_holders(mut self, holders: Vec<HolderView>) -> Self {
         self.holders = Some(holders);
         self
     }
 
-    /// Says how long the lock delay still runs.
+    /// Sets the remaining lock delay.
     pub const fn with_delay_remaining_ms(mut self, delay_remaining_ms: u64) -> Self {
         self.delay_remaining_ms = Some(delay_remaining_ms);
         self
     }
 
-    /// Says how the claim ended and which token it had.
+    /// Sets why the claim or session ended, and the claim's fencing token.
     pub const fn with_end(mut self, reason: EndReason, fencing_token: Option<u64>) -> Self {
         self.reason = Some(reason);
         self.fencing_token = fencing_token;
         self
     }
 
-    /// Says where a stream of events goes on.
+    /// Sets the event id from which a watch can resume.
     pub const fn with_resume(mut self, resume: EventId) -> Self {
         self.resume = Some(resume);
         self
     }
 
-    /// Names the revision that the item has, or the oldest one that is left.
+    /// Sets `revision`, whose meaning depends on the code.
     pub const fn with_revision(mut self, revision: u64) -> Self {
         self.revision = Some(revision);
         self
     }
 
-    /// Names the membership in force.
+    /// Sets the log id of the current membership.
     pub fn with_membership_log_id(mut self, membership_log_id: impl Into<String>) -> Self {
         self.membership_log_id = Some(membership_log_id.into());
         self
     }
 
-    /// Gives the command line that would have worked.
+    /// Sets the corrected `curl` command.
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Names the request.
+    /// Sets the request id.
     pub fn with_request_id(mut self, request_id: impl Into<String>) -> Self {
         self.request_id = Some(request_id.into());
         self
