@@ -1,4 +1,6 @@
-//! A file that is there whole, or not at all: how command lines write backups. What they refuse speaks of their `--force`.
+//! Atomic file writes: the target is either complete or unchanged.
+//!
+//! The command-line tools use this to write backups, so the error messages refer to their `--force` flag.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -10,9 +12,10 @@ use rustix::fs::{Advice, CWD, FlockOperation, OFlags, RenameFlags};
 use rustix::io::Errno;
 
 /// Why a file is not replaced.
-const TAKEN: &str = "it exists; --force replaces it";
+const TAKEN: &str = "the file already exists; use --force to replace it";
 
-/// A file that is being written beside the name that it is to have. Dropped before it is kept, it goes.
+/// A temporary file, `<target>.partial`, that [`keep`](Self::keep) renames to its target. It is deleted if it
+/// is dropped before then.
 #[derive(Debug)]
 pub struct Draft {
     file: File,
@@ -23,10 +26,12 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Begins a file for its owner alone. What a process left that was killed is written over.
+    /// Creates the temporary file, accessible only to its owner. Overwrites a temporary file left by a killed
+    /// process.
     ///
     /// # Errors
-    /// [`ErrorKind::AlreadyExists`] when there is such a file and it is not to be replaced, or something else than a file.
+    /// [`ErrorKind::AlreadyExists`] if the target exists and `replace` is false, if the target is not a
+    /// regular file or symbolic link, or if another process is writing the temporary file.
     pub fn begin(target: &Path, replace: bool) -> io::Result<Self> {
         check_free(target, replace)?;
         let mut path = OsString::from(target);
@@ -36,18 +41,18 @@ impl Draft {
         Ok(Self { file, path, target: target.to_owned(), replace, kept: false })
     }
 
-    /// Appends.
+    /// Appends bytes to the file.
     ///
     /// # Errors
-    /// When the disk does not take it.
+    /// Any I/O error from the write.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)
     }
 
-    /// The file as the disk has it, from its beginning.
+    /// Syncs the file and rewinds it, so that its content can be read back from disk.
     ///
     /// # Errors
-    /// When the disk does not have it.
+    /// Any I/O error from the sync or the seek.
     pub fn read_back(&mut self) -> io::Result<&File> {
         self.file.sync_all()?;
         // A kernel that keeps its own copy all the same is no reason to fail.
@@ -56,10 +61,10 @@ impl Draft {
         Ok(&self.file)
     }
 
-    /// Gives the file its name, durably.
+    /// Syncs the file and durably renames it to its target.
     ///
     /// # Errors
-    /// As [`Draft::begin`].
+    /// [`ErrorKind::AlreadyExists`] if the target now exists and may not be replaced, or any I/O error.
     pub fn keep(mut self) -> io::Result<()> {
         self.file.sync_all()?;
         if self.replace {
@@ -93,7 +98,9 @@ impl Drop for Draft {
 fn check_free(target: &Path, replace: bool) -> io::Result<()> {
     match fs::symlink_metadata(target) {
         Ok(_) if !replace => Err(refused(TAKEN)),
-        Ok(there) if !there.is_file() && !there.is_symlink() => Err(refused("it exists and is no file")),
+        Ok(there) if !there.is_file() && !there.is_symlink() => {
+            Err(refused("the path exists and is not a regular file"))
+        }
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         Ok(_) | Err(_) => Ok(()),
     }
@@ -112,7 +119,7 @@ fn open_alone(path: &Path) -> io::Result<File> {
         let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => return Err(refused("another backup is being written there")),
+            Err(Errno::WOULDBLOCK) => return Err(refused("another backup is being written to this path")),
             Err(error) => return Err(error.into()),
         }
         // Whoever had it before may have given it its name meanwhile.

@@ -1,28 +1,28 @@
-//! Spans of time as command lines read and show them.
+//! Parsing and formatting of durations for command-line tools.
 
 use std::time::Duration;
 
 /// The units of an argument, each with its milliseconds.
 const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
 
-/// The text is no span of time.
+/// The error returned when a duration cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// A number alone could mean seconds or milliseconds.
-    #[error("{0} of what? Add a unit, such as {0}s or {0}ms")]
+    /// The number has no unit, so it could mean seconds or milliseconds.
+    #[error("missing unit: add one, such as {0}s or {0}ms")]
     UnitMissing(String),
-    /// It is no whole number with a unit.
-    #[error("a time is a whole number and a unit, ms, s, m or h, such as 15s, 500ms, 2m or 1h")]
+    /// The text is not an integer followed by a known unit.
+    #[error("expected an integer and a unit (ms, s, m or h), such as 15s, 500ms, 2m or 1h")]
     Malformed,
-    /// It is longer than anything that is counted here.
-    #[error("that is too long")]
+    /// The duration in milliseconds does not fit in a `u64`.
+    #[error("the duration is too long")]
     TooLong,
 }
 
-/// Reads an argument such as `15s`, `500ms`, `2m` or `1h`.
+/// Parses a duration such as `15s`, `500ms`, `2m` or `1h`.
 ///
 /// # Errors
-/// [`DurationError`] says how to write it.
+/// [`DurationError`] if the text is not a valid duration.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
@@ -37,7 +37,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     number.checked_mul(unit_ms).map(Duration::from_millis).ok_or(DurationError::TooLong)
 }
 
-/// How long something has lasted, in two units at most: `850ms`, `41s`, `2m5s`, `3h0m`, `2d4h`.
+/// Formats milliseconds with at most two units: `850ms`, `41s`, `2m5s`, `3h0m`, `2d4h`.
 #[must_use]
 pub fn brief(millis: u64) -> String {
     let seconds = millis / 1_000;
@@ -67,7 +67,7 @@ mod tests {
     fn a_bare_number_is_refused_with_a_hint() {
         let error = parse("15").unwrap_err();
         assert_eq!(error, DurationError::UnitMissing("15".to_owned()));
-        assert_eq!(error.to_string(), "15 of what? Add a unit, such as 15s or 15ms");
+        assert_eq!(error.to_string(), "missing unit: add one, such as 15s or 15ms");
     }
 
     #[test]

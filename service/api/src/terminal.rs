@@ -1,6 +1,6 @@
-//! Text for people at a terminal: tables, and what somebody else chose.
+//! Text formatting for terminals: tables, and escaping of untrusted text.
 
-/// Rows under their headings, each column as wide as its widest cell.
+/// Formats rows as a table with headings. Each column is as wide as its widest cell.
 #[must_use]
 pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let headings = headings.iter().map(|heading| (*heading).to_owned()).collect();
@@ -9,7 +9,7 @@ pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     columns(&rows)
 }
 
-/// Facts below each other, each after its name.
+/// Formats name-value pairs in two aligned columns, one pair per line.
 #[must_use]
 pub fn facts(facts: &[(&str, String)]) -> String {
     let rows: Vec<Vec<String>> =
@@ -32,7 +32,7 @@ fn columns(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Text that somebody else chose, safe for a terminal: control characters are written out.
+/// Escapes control characters, so that untrusted text is safe to print to a terminal.
 #[must_use]
 pub fn printable(text: &str) -> String {
     if !text.contains(char::is_control) {

@@ -1,7 +1,7 @@
-//! Backups: all that a cluster keeps, as a stream of bytes.
+//! Backup downloads.
 //!
-//! The stream breaks off where the service cannot go on, and only a whole one ends. It is not taken up again: another one
-//! would be a backup of another moment.
+//! If the server cannot continue, it aborts the stream, so only a complete backup ends normally. A download
+//! is never resumed, because a new request would return a backup of a different revision.
 
 use std::time::Duration;
 
@@ -23,17 +23,17 @@ use crate::{
 /// How long nothing may come: the service reads from its disk, and that may have much else to do.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// A backup as it comes in.
+/// A backup that is being downloaded.
 #[derive(Debug)]
 pub struct Backup {
     response: reqwest::Response,
 }
 
 impl Backup {
-    /// The next bytes; none when all of it has come.
+    /// Returns the next chunk, or `None` once the backup is complete.
     ///
     /// # Errors
-    /// [`AttemptError`] when the stream breaks off. What has come is no backup then.
+    /// [`AttemptError`] if the download is interrupted. The bytes received so far are not a valid backup.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, AttemptError> {
         match tokio::time::timeout(SILENCE_MAX, self.response.chunk()).await {
             Ok(chunk) => chunk.map_err(AttemptError::NoAnswer),
@@ -43,10 +43,10 @@ impl Backup {
 }
 
 impl Client {
-    /// Asks for a backup. The deadline of the client is for its beginning.
+    /// Starts downloading a backup. The client's deadline applies only to the start of the download.
     ///
     /// # Errors
-    /// [`ClientError`] when no endpoint begins with one.
+    /// [`ClientError`] if no endpoint starts sending a backup.
     pub async fn back_up(&self, query: &SnapshotQuery) -> Result<Answer<Backup>, ClientError> {
         let request = WireRequest {
             method: Method::GET,

@@ -1,4 +1,4 @@
-//! Calls on claims of locks and on candidates of elections, which are the same calls at different places.
+//! Calls for lock claims and election candidates, which differ only in their paths.
 
 use std::time::Duration;
 
@@ -72,13 +72,14 @@ impl Client {
         self.empty(Call::by_id(Method::DELETE, contest.claim_path(claim))).await
     }
 
-    /// Makes a claim under an id that the caller chose, or replays that, and waits for the grant as the request says.
+    /// Creates a claim with the given id and waits up to the request's `wait_ms` for the grant. Idempotent by
+    /// id.
     ///
     /// # Errors
     /// `lock-held`, `wait-timeout`, `claim-conflict`, `claim-ended`, `session-not-found`, `session-expired`,
-    /// `would-deadlock`, `queue-full`; else as every call. After a lost answer even a refusal leaves open whether an
-    /// attempt that is still under way takes the lock: [`ClientError::applied`] is then unknown, and deleting the claim
-    /// settles it.
+    /// `would-deadlock`, `queue-full`, or any other [`ClientError`]. If a response was lost, an earlier
+    /// attempt may still acquire the lock even though a retry was rejected. [`ClientError::applied`] is then
+    /// unknown; delete the claim to make sure that it is not held.
     pub async fn put_claim(
         &self,
         namespace: &str,
@@ -89,10 +90,10 @@ impl Client {
         read_json(&self.send_claim(&Contest::lock(namespace, lock), claim, request).await?)
     }
 
-    /// Makes a claim under an id that the service chooses.
+    /// Creates a claim with an id that the server chooses.
     ///
     /// # Errors
-    /// As [`put_claim`](Self::put_claim).
+    /// See [`put_claim`](Self::put_claim).
     pub async fn post_claim(
         &self,
         namespace: &str,
@@ -102,10 +103,11 @@ impl Client {
         self.new_claim(&Contest::lock(namespace, lock), request).await
     }
 
-    /// Takes all locks of a set under an id that the caller chose, or replays that, and waits for them as the request says.
+    /// Acquires all locks of a set atomically under the given claim id, waiting up to the request's
+    /// `wait_ms`. Idempotent by id.
     ///
     /// # Errors
-    /// As [`put_claim`](Self::put_claim).
+    /// See [`put_claim`](Self::put_claim).
     pub async fn put_lock_set(
         &self,
         namespace: &str,
@@ -116,10 +118,10 @@ impl Client {
         self.json(call.with_wait(Duration::from_millis(request.wait_ms))).await
     }
 
-    /// The truth about a lock set.
+    /// Returns the state of a lock set.
     ///
     /// # Errors
-    /// `claim-not-found` when the service has never seen it; else as every call.
+    /// `claim-not-found` if the server does not know the id, or any other [`ClientError`].
     pub async fn get_lock_set(
         &self,
         namespace: &str,
@@ -129,18 +131,18 @@ impl Client {
         self.json(Call::get(path::lock_set(namespace, claim) + &query.to_query_string())).await
     }
 
-    /// Releases all locks of a set, or takes it out of all queues.
+    /// Releases all locks of a set, or removes the set from all queues.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn release_lock_set(&self, namespace: &str, claim: &str) -> Result<Answer<()>, ClientError> {
         self.empty(Call::by_id(Method::DELETE, path::lock_set(namespace, claim))).await
     }
 
-    /// The truth about a claim.
+    /// Returns the state of a claim.
     ///
     /// # Errors
-    /// `claim-not-found` when the service has never seen it; else as every call.
+    /// `claim-not-found` if the server does not know the id, or any other [`ClientError`].
     pub async fn get_claim(
         &self,
         namespace: &str,
@@ -151,11 +153,13 @@ impl Client {
         self.look_at_claim(&Contest::lock(namespace, lock), claim, query).await
     }
 
-    /// Releases a claim or takes it out of the queue. Doing it twice, or before the service saw the claim, is a success,
-    /// and no delayed request can make the claim any more.
+    /// Releases a claim or removes it from the queue.
+    ///
+    /// Succeeds even if the claim has already ended or has not reached the server yet. Afterwards, a delayed
+    /// request cannot create the claim.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn delete_claim(
         &self,
         namespace: &str,
@@ -165,10 +169,11 @@ impl Client {
         self.end_claim(&Contest::lock(namespace, lock), claim).await
     }
 
-    /// Campaigns under an id that the caller chose, or replays that, and waits for the leadership as the request says.
+    /// Campaigns in an election with the given candidate id and waits up to the request's `wait_ms` for
+    /// leadership. Idempotent by id.
     ///
     /// # Errors
-    /// As [`put_claim`](Self::put_claim).
+    /// See [`put_claim`](Self::put_claim).
     pub async fn put_candidate(
         &self,
         namespace: &str,
@@ -179,10 +184,10 @@ impl Client {
         read_json(&self.send_claim(&Contest::election(namespace, election), candidate, request).await?)
     }
 
-    /// Campaigns under an id that the service chooses.
+    /// Campaigns in an election with a candidate id that the server chooses.
     ///
     /// # Errors
-    /// As [`put_claim`](Self::put_claim).
+    /// See [`put_claim`](Self::put_claim).
     pub async fn post_candidate(
         &self,
         namespace: &str,
@@ -192,10 +197,10 @@ impl Client {
         self.new_claim(&Contest::election(namespace, election), request).await
     }
 
-    /// The truth about a candidate.
+    /// Returns the state of a candidate.
     ///
     /// # Errors
-    /// As [`get_claim`](Self::get_claim).
+    /// See [`get_claim`](Self::get_claim).
     pub async fn get_candidate(
         &self,
         namespace: &str,
@@ -206,10 +211,11 @@ impl Client {
         self.look_at_claim(&Contest::election(namespace, election), candidate, query).await
     }
 
-    /// Resigns, or stops campaigning; with the certainty of [`delete_claim`](Self::delete_claim).
+    /// Resigns leadership or stops campaigning, with the same guarantees as
+    /// [`delete_claim`](Self::delete_claim).
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn delete_candidate(
         &self,
         namespace: &str,
@@ -219,10 +225,10 @@ impl Client {
         self.end_claim(&Contest::election(namespace, election), candidate).await
     }
 
-    /// Looks at an election.
+    /// Returns the state of an election.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn get_election(
         &self,
         namespace: &str,

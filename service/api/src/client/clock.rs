@@ -1,7 +1,7 @@
-//! The clock of leases.
+//! Clocks for measuring leases.
 //!
-//! A lease is counted on a clock that goes on during a system suspend: on one that stops, a laptop or a paused virtual
-//! machine would wake up and believe that it still holds its locks.
+//! A lease must be measured on a clock that keeps running during a system suspend. Otherwise a laptop would
+//! resume and believe that it still holds its locks.
 
 use std::{
     fmt::Debug,
@@ -14,12 +14,12 @@ use std::{
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 
-/// A point in time on a [`LeaseClock`], counted from an arbitrary zero.
+/// A point in time on a [`LeaseClock`], measured from an arbitrary origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseTime(Duration);
 
 impl LeaseTime {
-    /// How much later this is than `earlier`, zero if it is not.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn saturating_since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
@@ -34,19 +34,20 @@ impl Add<Duration> for LeaseTime {
     }
 }
 
-/// What a wait for a [`LeaseTime`] is.
+/// The future returned by [`LeaseClock::sleep_until`].
 pub type Sleep<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// Tells the time for leases. It never goes back.
+/// A monotonic clock on which leases are measured.
 pub trait LeaseClock: Debug + Send + Sync + 'static {
-    /// The time.
+    /// Returns the current time.
     fn now(&self) -> LeaseTime;
 
-    /// Ends when `deadline` is reached.
+    /// Returns a future that resolves when `deadline` is reached.
     fn sleep_until(&self, deadline: LeaseTime) -> Sleep<'_>;
 }
 
-/// `CLOCK_BOOTTIME`: monotonic, and it includes the time for which the system was suspended.
+/// The default [`LeaseClock`]: `CLOCK_BOOTTIME`, which is monotonic and keeps running during a system
+/// suspend.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BootClock;
 
@@ -74,7 +75,7 @@ impl LeaseClock for BootClock {
     }
 }
 
-/// A clock that moves only when it is told to, for tests of programs that hold leases.
+/// A clock that moves only through [`advance`](Self::advance), for testing programs that hold leases.
 #[derive(Debug)]
 pub struct ManualClock {
     now: watch::Sender<LeaseTime>,
@@ -87,7 +88,7 @@ impl Default for ManualClock {
 }
 
 impl ManualClock {
-    /// Moves the clock and wakes whoever waited for a time that is reached.
+    /// Advances the clock and wakes the sleeps whose deadlines have been reached.
     pub fn advance(&self, by: Duration) {
         self.now.send_modify(|now| *now = *now + by);
     }

@@ -15,35 +15,38 @@ use crate::{
 };
 
 impl Client {
-    /// The cluster as the endpoint that answers sees it. To ask one certain node, use a client of its address only.
+    /// Returns the cluster status as seen by the endpoint that responds. To query a specific node, use a
+    /// client with only that endpoint.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn cluster(&self) -> Result<Answer<ClusterView>, ClientError> {
         self.json(Call::get(path::CLUSTER.to_owned())).await
     }
 
-    /// How all nodes do, as far as the endpoint that answers has heard.
+    /// Returns the gossip view of the endpoint that responds: the status of every node that it knows.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn gossip(&self) -> Result<Answer<GossipView>, ClientError> {
         self.json(Call::get(path::CLUSTER_GOSSIP.to_owned())).await
     }
 
-    /// Makes the waiting node that the request names form a cluster of one. The same pair of ids again is a success.
+    /// Bootstraps a one-node cluster on the waiting node named in the request. Repeating the call with the
+    /// same node id and cluster id succeeds.
     ///
     /// # Errors
-    /// `already-bootstrapped` when the node belongs to another cluster; else as every call.
+    /// `already-bootstrapped` if the node belongs to another cluster, or any other [`ClientError`].
     pub async fn bootstrap(&self, request: &BootstrapRequest) -> Result<Answer<BootstrapView>, ClientError> {
         self.json(membership_call(Method::POST, path::CLUSTER_BOOTSTRAP.to_owned()).with_json(request)).await
     }
 
-    /// Adds a waiting node, as a learner if it is to vote.
+    /// Adds a waiting node to the cluster. A node that will become a voter joins as a learner.
     ///
     /// # Errors
-    /// `membership-changed`, `change-in-flight`; else as every call. After a lost answer `membership-changed` may be the
-    /// echo of the first attempt: [`ClientError::applied`] is then unknown.
+    /// `membership-changed`, `change-in-flight`, or any other [`ClientError`]. If a response was lost,
+    /// `membership-changed` may have been caused by this call's own earlier attempt; [`ClientError::applied`]
+    /// is then unknown.
     pub async fn add_member(
         &self,
         request: &AddMemberRequest,
@@ -51,10 +54,10 @@ impl Client {
         self.json(membership_call(Method::POST, path::CLUSTER_MEMBERS.to_owned()).with_json(request)).await
     }
 
-    /// Makes a learner a voter.
+    /// Promotes a learner to a voter.
     ///
     /// # Errors
-    /// `not-caught-up`, `member-not-found`; else as [`add_member`](Self::add_member).
+    /// `not-caught-up`, `member-not-found`, or the errors of [`add_member`](Self::add_member).
     pub async fn promote_member(
         &self,
         id: NodeId,
@@ -63,10 +66,11 @@ impl Client {
         self.json(membership_call(Method::POST, path::promote(id)).with_json(request)).await
     }
 
-    /// Removes a member for ever.
+    /// Removes a member permanently.
     ///
     /// # Errors
-    /// `would-lose-quorum`, `last-voter`, `member-not-found`; else as [`add_member`](Self::add_member).
+    /// `would-lose-quorum`, `last-voter`, `member-not-found`, or the errors of
+    /// [`add_member`](Self::add_member).
     pub async fn remove_member(
         &self,
         id: NodeId,
@@ -76,19 +80,22 @@ impl Client {
         self.json(membership_call(Method::DELETE, path::member(id) + &query)).await
     }
 
-    /// Gives a member the state of the leader, because its own is wrong. Returns after a few seconds: while the answer says
-    /// that it is not done, another call waits on.
+    /// Replaces a member's corrupt or diverged state with the leader's.
+    ///
+    /// Returns within a few seconds. If the response reports that the rebuild has not finished, call again to
+    /// keep waiting.
     ///
     /// # Errors
-    /// `member-not-found`; `not-caught-up` when the member has the state that it had; else as every call.
+    /// `member-not-found`, `not-caught-up` if the member still has its old state, or any other
+    /// [`ClientError`].
     pub async fn rebuild_member(&self, id: NodeId) -> Result<Answer<RebuildView>, ClientError> {
         self.json(membership_call(Method::POST, path::rebuild(id))).await
     }
 
-    /// Hands the leadership to another voter.
+    /// Transfers leadership to another voter.
     ///
     /// # Errors
-    /// `member-not-found`; else as every call.
+    /// `member-not-found`, or any other [`ClientError`].
     pub async fn transfer_leader(
         &self,
         request: &TransferRequest,
@@ -97,18 +104,18 @@ impl Client {
         self.json(call.with_json(request)).await
     }
 
-    /// Creates a namespace; 200 instead of 201 when it exists.
+    /// Creates a namespace. The status is 201, or 200 if the namespace already exists.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn put_namespace(&self, name: &str) -> Result<Answer<NamespaceView>, ClientError> {
         self.json(Call::keyed(Method::PUT, path::namespace(name))).await
     }
 
-    /// Looks at a namespace.
+    /// Returns a namespace.
     ///
     /// # Errors
-    /// `namespace-not-found`; else as every call.
+    /// `namespace-not-found`, or any other [`ClientError`].
     pub async fn get_namespace(
         &self,
         name: &str,
@@ -120,15 +127,15 @@ impl Client {
     /// Deletes an empty namespace.
     ///
     /// # Errors
-    /// `namespace-not-empty`, `namespace-not-found`; else as every call.
+    /// `namespace-not-empty`, `namespace-not-found`, or any other [`ClientError`].
     pub async fn delete_namespace(&self, name: &str) -> Result<Answer<()>, ClientError> {
         self.empty(Call::keyed(Method::DELETE, path::namespace(name))).await
     }
 
-    /// A page of namespaces.
+    /// Returns one page of namespaces.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn list_namespaces(&self, query: &ListQuery) -> Result<Answer<NamespaceList>, ClientError> {
         self.json(Call::get(path::NAMESPACES.to_owned() + &query.to_query_string())).await
     }

@@ -20,81 +20,84 @@ use crate::{
     query::{DiffQuery, HistoryQuery, ListQuery, PutQuery, ReadQuery},
 };
 
-/// A config item's value as it was written.
+/// The value of a config item, with its metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigValue {
-    /// Its bytes.
+    /// The value, exactly as it was written.
     pub bytes: Bytes,
-    /// Its media type.
+    /// The media type of the value.
     pub content_type: Option<String>,
-    /// The revision that wrote it.
+    /// The revision at which this version was written.
     pub mod_revision: u64,
 }
 
-/// What a write did.
+/// The result of [`Client::put_config`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConfigWritten {
-    /// The revision that wrote the item.
+    /// The revision of the write.
     pub mod_revision: u64,
-    /// Whether the item did not exist before.
+    /// Whether the write created the item.
     pub created: bool,
 }
 
-/// What must hold of the item for a write to happen.
+/// A precondition on the item, for compare-and-set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WriteCondition {
-    /// Nothing.
+    /// Write unconditionally.
     #[default]
     None,
-    /// It does not exist.
+    /// Write only if the item does not exist.
     Absent,
-    /// It exists.
+    /// Write only if the item exists.
     Present,
-    /// It exists and this is its revision.
+    /// Write only if the item exists and has this `mod_revision`.
     Revision(ETag),
 }
 
-/// How a write is made safe to repeat.
+/// The idempotency key of a write, which makes it safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum IdempotencyKey {
-    /// The client draws a key for this call.
+    /// The client generates a random key for this call.
     #[default]
     Random,
-    /// The caller keeps a key of its own, to repeat the call even after a crash.
+    /// The caller supplies the key, and can use it to repeat the call even after a crash.
     Given(String),
-    /// No key: after a lost answer the call ends with an unknown outcome and is never repeated.
+    /// No key. If a response is lost, the call is not retried and fails with [`ClientError::OutcomeUnknown`].
     Without,
 }
 
-/// Everything about a write but what it writes.
+/// Options for a config write, delete or rollback.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WriteOptions {
-    /// What must hold of the item.
+    /// The precondition on the item.
     pub condition: WriteCondition,
-    /// The lock that must be held, or the election that must be led.
+    /// Write only while this lock or election is held with this fencing token.
     pub guard: Option<WriteGuard>,
-    /// Who manages the item; nobody when absent.
+    /// The manager of the item, such as a controller. `None` leaves the item unmanaged.
     pub managed_by: Option<String>,
-    /// [`put_config`](Client::put_config) only: the session whose end deletes the item; it is permanent when absent.
+    /// Makes the item ephemeral: it is deleted when this session ends. Only valid for
+    /// [`put_config`](Client::put_config).
     pub session: Option<String>,
-    /// How the call is made safe to repeat.
+    /// The idempotency key, which makes the call safe to retry.
     pub idempotency_key: IdempotencyKey,
 }
 
-/// Everything about a transaction but what it compares and does.
+/// Options for a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TxnOptions {
-    /// The lock that must be held, or the election that must be led; else nothing is done at all.
+    /// Run the transaction only while this lock or election is held with this fencing token. Otherwise
+    /// neither branch runs.
     pub guard: Option<WriteGuard>,
-    /// How the call is made safe to repeat.
+    /// The idempotency key, which makes the call safe to retry.
     pub idempotency_key: IdempotencyKey,
 }
 
 impl Client {
-    /// Publishes what others are to know of the leader of an election, for as long as it leads.
+    /// Publishes a value, such as an address, as the leader of an election. The value is removed when that
+    /// leadership ends.
     ///
     /// # Errors
-    /// `stale-token` when the token is not the leader's, `too-large`; else as every call.
+    /// `stale-token` if the token is not the current leader's, `too-large`, or any other [`ClientError`].
     pub async fn publish(
         &self,
         namespace: &str,
@@ -115,7 +118,7 @@ impl Client {
     /// Reads a config item.
     ///
     /// # Errors
-    /// `key-not-found`, `revision-compacted`, `future-revision`; else as every call.
+    /// `key-not-found`, `revision-compacted`, `future-revision`, or any other [`ClientError`].
     pub async fn get_config(
         &self,
         namespace: &str,
@@ -126,10 +129,10 @@ impl Client {
         read_value(&self.send(call).await?)
     }
 
-    /// Reads a config item unless it still has the revision that the caller knows: then the value is `None`.
+    /// Reads a config item if it has changed. The value is `None` if its revision is still `known`.
     ///
     /// # Errors
-    /// As [`get_config`](Self::get_config).
+    /// See [`get_config`](Self::get_config).
     pub async fn get_config_if_changed(
         &self,
         namespace: &str,
@@ -149,8 +152,8 @@ impl Client {
     /// Writes a config item.
     ///
     /// # Errors
-    /// `revision-mismatch`, `stale-token`, `too-large`; `session-not-found`, `session-expired`, `overloaded` when the
-    /// session cannot own the item; else as every call.
+    /// `revision-mismatch`, `stale-token`, `too-large`, or any other [`ClientError`]. For an ephemeral item
+    /// also `session-not-found`, `session-expired`, and `overloaded` if the session cannot own more items.
     pub async fn put_config(
         &self,
         namespace: &str,
@@ -169,10 +172,11 @@ impl Client {
         Ok(read_headers(&reply).map(|()| ConfigWritten { mod_revision, created }))
     }
 
-    /// Deletes a config item; one that does not exist is a success, unless a condition asks for it.
+    /// Deletes a config item. Deleting an item that does not exist succeeds, unless the condition requires it
+    /// to exist.
     ///
     /// # Errors
-    /// `revision-mismatch`, `stale-token`; else as every call.
+    /// `revision-mismatch`, `stale-token`, or any other [`ClientError`].
     pub async fn delete_config(
         &self,
         namespace: &str,
@@ -183,10 +187,10 @@ impl Client {
         self.empty(write_call(Method::DELETE, path::config_key(namespace, key), options)?).await
     }
 
-    /// A page of the versions of a key, newest first.
+    /// Returns one page of a key's versions, newest first.
     ///
     /// # Errors
-    /// `key-not-found` when no version is left; else as every call.
+    /// `key-not-found` if no version is retained, or any other [`ClientError`].
     pub async fn config_history(
         &self,
         namespace: &str,
@@ -196,10 +200,11 @@ impl Client {
         self.json(Call::get(path::history(namespace, key) + &query.to_query_string())).await
     }
 
-    /// What differs between two versions of a key.
+    /// Returns the difference between two versions of a key.
     ///
     /// # Errors
-    /// `key-not-found` when it existed at neither revision, `revision-compacted`, `future-revision`; else as every call.
+    /// `key-not-found` if the key existed at neither revision, `revision-compacted`, `future-revision`, or
+    /// any other [`ClientError`].
     pub async fn diff_config(
         &self,
         namespace: &str,
@@ -209,11 +214,11 @@ impl Client {
         self.json(Call::get(path::diff(namespace, key) + &query.to_query_string())).await
     }
 
-    /// Writes the value and the content type that a key had at an earlier revision, as a new version.
+    /// Restores the value and content type that a key had at an earlier revision, as a new version.
     ///
     /// # Errors
-    /// `key-not-found` when it did not exist then, `revision-compacted`, `future-revision`, `revision-mismatch`,
-    /// `stale-token`; else as every call.
+    /// `key-not-found` if the key did not exist at that revision, `revision-compacted`, `future-revision`,
+    /// `revision-mismatch`, `stale-token`, or any other [`ClientError`].
     pub async fn rollback_config(
         &self,
         namespace: &str,
@@ -226,11 +231,13 @@ impl Client {
         self.json(call.with_json(request)).await
     }
 
-    /// Compares and carries out one of two lists of operations, in one step.
+    /// Runs a transaction: atomically evaluates the compares and executes one of the two branches.
+    ///
+    /// A failed compare is not an error; check [`TxnAnswer::succeeded`].
     ///
     /// # Errors
-    /// `invalid-field` with the place in the request, `stale-token`, `too-large`, `session-not-found`, `session-expired`;
-    /// else as every call. Conditions that do not hold are no error: [`TxnAnswer::succeeded`] tells them.
+    /// `invalid-field` with a pointer to the field, `stale-token`, `too-large`, `session-not-found`,
+    /// `session-expired`, or any other [`ClientError`].
     pub async fn txn(
         &self,
         namespace: &str,
@@ -243,10 +250,10 @@ impl Client {
         self.json(call.with_json(request)).await
     }
 
-    /// A page of config items.
+    /// Returns one page of config items.
     ///
     /// # Errors
-    /// `revision-compacted` when the list's revision is gone; else as every call.
+    /// `revision-compacted` if the list's revision has been compacted, or any other [`ClientError`].
     pub async fn list_config(
         &self,
         namespace: &str,

@@ -1,4 +1,4 @@
-//! What a call of the client can end with.
+//! The error types of the client.
 
 use std::{fmt, time::Duration};
 
@@ -7,119 +7,120 @@ use crate::{
     error::{Applied, Problem},
 };
 
-/// Why a call failed, and by that what the caller may conclude.
+/// The error of a client call. [`applied`](Self::applied) reports whether the call took effect.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The service refused, or said until the deadline that it cannot answer at the moment.
+    /// The server rejected the request, or kept returning a retryable error until the deadline.
     #[error("{0}")]
     Problem(Box<Problem>),
-    /// At least one attempt may have taken effect and no definite answer came before the deadline.
+    /// At least one attempt may have been applied, and no retry gave a definite result.
     #[error("outcome unknown after {attempts} attempts: {last}")]
     OutcomeUnknown {
-        /// How many attempts were made.
+        /// The number of attempts made.
         attempts: u32,
-        /// What the last one ended with.
+        /// The error of the last attempt.
         last: AttemptError,
     },
-    /// No attempt took effect, and no endpoint answered before the deadline.
-    #[error("no endpoint answered after {attempts} attempts: {last}")]
+    /// No endpoint responded before the deadline, and no attempt was applied.
+    #[error("no endpoint responded after {attempts} attempts: {last}")]
     Unreachable {
-        /// How many attempts were made.
+        /// The number of attempts made.
         attempts: u32,
-        /// What the last one ended with.
+        /// The error of the last attempt.
         last: AttemptError,
     },
-    /// Something answered, but not as this API does: a proxy, another service, or another version.
-    #[error("unexpected answer with status {status}: {detail}")]
+    /// The response is not valid for this API. It may come from a proxy, another service or an incompatible
+    /// version.
+    #[error("unexpected response with status {status}: {detail}")]
     Protocol {
         /// The HTTP status.
         status: u16,
-        /// What is wrong with it.
+        /// The reason why the response is invalid.
         detail: ProtocolError,
     },
-    /// The request cannot be sent as it is; nothing was sent.
+    /// The request is invalid and was not sent.
     #[error("cannot send the request: {0}")]
     InvalidRequest(InvalidRequest),
 }
 
-/// What is wrong with an answer.
+/// The reason why a response is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ProtocolError {
-    /// The body is not what this call is answered with.
-    #[error("the body does not fit: {0}")]
+    /// The body cannot be parsed as the response to this call.
+    #[error("cannot parse the body: {0}")]
     Body(#[from] serde_json::Error),
-    /// A header that the answer must have is missing or malformed.
+    /// A required header is missing or malformed.
     #[error("header {0} is missing or malformed")]
     Header(&'static str),
-    /// An error without a problem document of this API.
-    #[error("not a problem document of this API")]
+    /// The response has an error status, but its body is not a Holdfast problem document.
+    #[error("the body is not a Holdfast problem document")]
     NotAProblem,
-    /// A status that no answer to this call has.
-    #[error("not a status of this call")]
+    /// The status is not valid for this call.
+    #[error("the status is not valid for this request")]
     Status,
-    /// A claim in a state that this call does not ask for.
-    #[error("not a state that was asked for")]
+    /// The claim is in a state that this call does not expect.
+    #[error("the reported state is not valid for this request")]
     State,
-    /// A stream of events is not as this API sends it.
-    #[error("not a stream of events of this API: {0}")]
+    /// The event stream is malformed.
+    #[error("invalid event stream: {0}")]
     Stream(#[from] StreamFault),
 }
 
-/// Why a request cannot be sent.
+/// The reason why a request cannot be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InvalidRequest {
-    /// A name in the path would make it another path, as `.` and `..` do.
+    /// A name would change the URL path, because it is empty or has an empty, `.` or `..` segment.
     Path,
-    /// A header value has bytes that headers cannot have.
+    /// The value of this header contains bytes that are not allowed in HTTP headers.
     Header(&'static str),
-    /// A write other than a put names a session that is to own the item.
+    /// [`WriteOptions::session`](crate::client::WriteOptions::session) is set for a write other than a put.
     Session,
 }
 
 impl fmt::Display for InvalidRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Path => f.write_str("a name makes it another path"),
-            Self::Header(name) => write!(f, "the value of header {name} has bytes that headers cannot have"),
-            Self::Session => f.write_str("only a put gives an item to a session"),
+            Self::Path => f.write_str("a name is empty, or has an empty, `.` or `..` path segment"),
+            Self::Header(name) => write!(f, "the value of header {name} contains invalid characters"),
+            Self::Session => f.write_str("a session can be set only for a put"),
         }
     }
 }
 
-/// How one attempt to get an answer failed.
+/// The error of a single attempt.
 #[derive(Debug, thiserror::Error)]
 pub enum AttemptError {
-    /// No connection: the request was never sent.
-    #[error("connect: {0}")]
+    /// The connection failed, so the request was not sent.
+    #[error("cannot connect: {0}")]
     Connect(#[source] reqwest::Error),
-    /// The connection broke, or the time was over, after the request may have been sent.
-    #[error("no answer: {0}")]
+    /// The connection broke or timed out. The request may have been sent.
+    #[error("no response: {0}")]
     NoAnswer(#[source] reqwest::Error),
-    /// The service refused for the moment, or does not know the outcome.
+    /// The server returned a retryable error, or reported that the outcome is unknown.
     #[error("{0}")]
     Problem(Box<Problem>),
-    /// An error status from something that is not this service, such as a proxy.
+    /// An error status without a Holdfast problem document, for example from a proxy.
     #[error("status {0} without a problem document")]
     Status(u16),
-    /// The answer is larger than any that this API gives.
-    #[error("the answer is larger than {limit} bytes")]
+    /// The response exceeds the client's size limit.
+    #[error("the response is larger than {limit} bytes")]
     TooLarge {
-        /// The largest that is read.
+        /// The size limit, in bytes.
         limit: usize,
     },
-    /// The deadline left no time for an attempt.
-    #[error("no time was left")]
+    /// The deadline passed before an attempt could be made.
+    #[error("the deadline passed before a request could be sent")]
     NoTime,
-    /// A stream of events ended without saying why.
-    #[error("the stream of events ended")]
+    /// The event stream ended without an error event.
+    #[error("the event stream ended unexpectedly")]
     StreamEnded,
-    /// A stream was silent for longer than the service ever is.
-    #[error("the stream was silent for {0:?}")]
+    /// A stream delivered no data for this long.
+    #[error("no data received for {0:?}")]
     Silent(Duration),
 }
 
 impl ClientError {
-    /// Whether the call took effect.
+    /// Returns whether the call took effect.
     #[must_use]
     pub fn applied(&self) -> Applied {
         match self {
@@ -131,9 +132,10 @@ impl ClientError {
         }
     }
 
-    /// Whether the same call may succeed later without anybody changing it.
+    /// Returns whether the call was not applied and may succeed later unchanged.
     ///
-    /// After [`OutcomeUnknown`](Self::OutcomeUnknown) a new call is a second one: it is for the caller to find out first.
+    /// This is `false` for [`OutcomeUnknown`](Self::OutcomeUnknown): a new call could be applied a second
+    /// time, so check the outcome first.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
@@ -143,7 +145,7 @@ impl ClientError {
         }
     }
 
-    /// The code of the service's refusal, if it was one.
+    /// Returns the server's error code, if this is a [`Problem`](Self::Problem).
     #[must_use]
     pub fn code(&self) -> Option<crate::ErrorCode> {
         match self {
@@ -162,19 +164,19 @@ impl From<Problem> for ClientError {
     }
 }
 
-/// The client cannot be built from this.
+/// The error returned when a client cannot be built.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// There is none.
-    #[error("at least one endpoint is needed")]
+    /// The list of endpoints is empty.
+    #[error("at least one endpoint is required")]
     NoEndpoint,
-    /// One is not `http://host:port` or `host:port`.
-    #[error("endpoint {0:?} is not http://host:port")]
+    /// An endpoint is not of the form `http://host:port` or `host:port`.
+    #[error("invalid endpoint {0:?}: expected http://host:port or host:port")]
     Endpoint(String),
-    /// The admin token has characters that none has.
-    #[error("the admin token has other than visible ASCII characters")]
+    /// The admin token contains characters that are not allowed.
+    #[error("the admin token must contain only visible ASCII characters")]
     Token,
-    /// The HTTP client could not be set up.
-    #[error("set up the HTTP client: {0}")]
+    /// The HTTP client could not be created.
+    #[error("cannot create the HTTP client: {0}")]
     Http(#[from] reqwest::Error),
 }

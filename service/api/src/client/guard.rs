@@ -1,4 +1,4 @@
-//! Taking a lock and holding it; campaigning and leading, which is the same on an election.
+//! Lock guards: acquiring and holding a lock, or the leadership of an election.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -21,7 +21,8 @@ const TTL_DEFAULT: Duration = Duration::from_secs(15);
 /// How long the clean-up after a failed or unclear acquisition may take.
 const CLEAN_UP_MAX: Duration = Duration::from_secs(5);
 
-/// Describes how a lock is to be taken, or the leadership of an election.
+/// A builder for acquiring a lock or campaigning in an election. Created by [`Client::lock`] and
+/// [`Client::campaign`].
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct LockRequest {
@@ -35,12 +36,14 @@ pub struct LockRequest {
     share: (Option<ClaimMode>, Option<u32>, Option<u32>),
 }
 
-/// A lock that this process holds, or an election that it leads.
+/// A held lock, or the leadership of an election.
 ///
-/// Look at [`is_held`](Self::is_held) right before each side effect and send [`fencing_token`](Self::fencing_token) with
-/// it. Dropping the guard without [`release`](Self::release) gives the lock up without waiting for it: with a session of
-/// its own the guard stops its keepalives and the service frees the lock when the TTL has passed; with a given session
-/// that session's keepalive task releases the claim.
+/// Check [`is_held`](Self::is_held) immediately before each side effect, and send the
+/// [`fencing_token`](Self::fencing_token) with it.
+///
+/// Dropping the guard without calling [`release`](Self::release) gives up the lock without waiting. If the
+/// guard has its own session, its keepalives stop and the server frees the lock when the TTL expires. If it
+/// uses the caller's session, that session's keepalive task releases the lock.
 #[derive(Debug)]
 pub struct LockGuard {
     client: Client,
@@ -60,12 +63,14 @@ enum Owner {
 }
 
 impl Client {
-    /// Describes how to take a lock: exclusively, in one try, with a session of its own, until told otherwise.
+    /// Starts building a lock request. By default the request is exclusive, does not wait, and creates its
+    /// own session.
     pub fn lock(&self, namespace: impl Into<String>, lock: impl Into<String>) -> LockRequest {
         self.contend(Contest::lock(namespace, lock))
     }
 
-    /// Describes how to campaign in an election; the guard is the leadership. As [`lock`](Self::lock) otherwise.
+    /// Starts building a campaign in an election. The resulting guard represents the leadership; otherwise
+    /// this works like [`lock`](Self::lock).
     pub fn campaign(&self, namespace: impl Into<String>, election: impl Into<String>) -> LockRequest {
         self.contend(Contest::election(namespace, election))
     }
@@ -84,56 +89,58 @@ impl Client {
 }
 
 impl LockRequest {
-    /// The id of the claim instead of a random one. An id is used once.
+    /// Sets the claim id, which is random by default. An id can be used only once.
     pub fn claim(mut self, claim: impl Into<String>) -> Self {
         self.path.claim = claim.into();
         self
     }
 
-    /// Take it by this session; the TTL is then that session's.
+    /// Acquires the lock with an existing session, whose TTL then applies.
     pub fn session(mut self, session: &Session) -> Self {
         self.session = Some(session.clone());
         self
     }
 
-    /// The TTL of the guard's own session.
+    /// Sets the TTL of the guard's own session. The default is 15 s.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// Wait so long for the grant.
+    /// Sets how long to wait for the lock. The default is not to wait.
     pub const fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
 
-    /// Share the lock with others that share it.
+    /// Requests the lock in shared mode.
     pub const fn shared(mut self) -> Self {
         self.share = (Some(ClaimMode::Shared), None, None);
         self
     }
 
-    /// Take the lock as a semaphore that has `of` permits in all: so many of them.
+    /// Uses the lock as a semaphore of size `of`, and requests `permits` of its permits.
     pub const fn permits(mut self, permits: u32, of: u32) -> Self {
         self.share = (Some(ClaimMode::Permits), Some(permits), Some(of));
         self
     }
 
-    /// What people see beside the claim.
+    /// Sets a human-readable label for the claim.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into());
         self
     }
 
-    /// Takes the lock.
+    /// Acquires the lock.
     ///
-    /// When it cannot be said whether an attempt still takes the lock, the claim is deleted before the error is returned,
-    /// so that no lock is held by nobody. Dropping the future before its end stops the wait; by a given session the claim
-    /// is then released by that session's keepalive task, by a session of its own it runs out.
+    /// If the call fails and an attempt may still acquire the lock, the client tries to delete the claim
+    /// before it returns the error, so that the lock is not held without a guard.
+    ///
+    /// Dropping the future cancels the wait. With the caller's session, that session's keepalive task then
+    /// releases the claim; otherwise the claim expires with its own session.
     ///
     /// # Errors
-    /// `lock-held` from a try, `wait-timeout` from a wait; else as [`Client::put_claim`].
+    /// `lock-held` without a wait, `wait-timeout` with one, or the errors of [`Client::put_claim`].
     pub async fn acquire(self) -> Result<LockGuard, ClientError> {
         let Self { client, path, session, ttl, wait, label, share: (mode, permits, of) } = self;
         let request = ClaimRequest {
@@ -221,7 +228,7 @@ fn held_still(claim: &WatchedClaim, claims: &[crate::sessions::ClaimRef]) -> Res
     if claim.is_held_in(claims) {
         return Ok(());
     }
-    let detail = "the claim ended between its grant and the keepalive that followed";
+    let detail = "the claim was granted, but ended before the next keepalive";
     Err(Problem::new(ErrorCode::ClaimEnded, detail).into())
 }
 
@@ -252,20 +259,20 @@ impl Drop for PendingClaim {
 }
 
 impl LockGuard {
-    /// The token of this grant: larger than that of every earlier one. Whatever the lock protects should refuse a smaller
-    /// one than it has seen.
+    /// Returns the fencing token of this grant, which is larger than that of every earlier grant. The
+    /// protected resource should reject tokens smaller than the largest that it has seen.
     #[must_use]
     pub fn fencing_token(&self) -> u64 {
         self.claim.fencing_token
     }
 
-    /// The id of the claim.
+    /// Returns the claim id.
     #[must_use]
     pub fn claim(&self) -> &str {
         &self.claim.path.claim
     }
 
-    /// The id of the session that owns the claim.
+    /// Returns the id of the session that owns the claim.
     #[must_use]
     pub fn session(&self) -> &str {
         match &self.owner {
@@ -274,35 +281,37 @@ impl LockGuard {
         }
     }
 
-    /// Whether the lock is certainly held at this moment, as far as clocks run at the speed that the lease allows for.
+    /// Returns whether the lock is still held according to the local lease, assuming that clock rates differ
+    /// by at most 1 %. Sends no request, so a forced release is detected only at the next keepalive.
     #[must_use]
     pub fn is_held(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// For how long it is certainly held on, if no further keepalive is answered.
+    /// Returns the time left on the lease if no further keepalive succeeds, or zero if the lock is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.lease().remaining_of(&self.claim)
     }
 
-    /// Ends when a keepalive was answered after this call, so that [`remaining`](Self::remaining) has grown, or when the
-    /// lease is over.
+    /// Returns a future that resolves when the next keepalive succeeds and extends
+    /// [`remaining`](Self::remaining), or when the lease ends.
     pub fn renewed(&self) -> impl Future<Output = ()> + Send + use<> {
         self.lease().renewed()
     }
 
-    /// Ends when the lock is lost.
+    /// Returns a future that resolves with the reason when the lock is lost.
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + use<> {
         self.lease().lost_claim(Arc::clone(&self.claim))
     }
 
-    /// Releases the lock and waits until that is certain. From the call on it counts as given up here, whatever the
-    /// service answers.
+    /// Releases the lock and waits for the server to confirm it. Treat the lock as released from the start of
+    /// this call, whatever the result.
     ///
     /// # Errors
-    /// As [`Client::delete_claim`]; the lock is then freed one TTL after the last keepalive at the latest, by a given
-    /// session as soon as that session's keepalive task reaches the service.
+    /// See [`Client::delete_claim`]. After an error, a guard's own session expires one TTL after its last
+    /// keepalive, which frees the lock. With the caller's session, the keepalive task releases the lock as
+    /// soon as it reaches the server.
     pub async fn release(mut self) -> Result<(), ClientError> {
         if let Owner::Own { keeper, .. } = &self.owner {
             keeper.stop().await;

@@ -22,16 +22,17 @@ use crate::{
 /// Taken off every lease besides 1 % of its TTL: the step between looking at the clock and acting on it.
 const MARGIN: Duration = Duration::from_millis(10);
 
-/// Why a lease or a lock is no longer held.
+/// The reason why a session or lock was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lost {
-    /// No keepalive was answered in time. The service may keep the session a little longer.
+    /// No keepalive succeeded before the local lease expired. The server may keep the session slightly
+    /// longer.
     LeaseRanOut,
-    /// The service says that the session has ended.
+    /// The server reported that the session has ended.
     SessionEnded,
-    /// The session lives, but the claim is gone: somebody released it by force.
+    /// The session is alive, but the claim has ended, for example by a forced release.
     ClaimEnded,
-    /// This process ended or released it.
+    /// This process ended the session or released the lock.
     GivenUp,
 }
 

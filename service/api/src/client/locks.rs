@@ -1,5 +1,5 @@
-//! Calls on sessions and locks. Most programs want [`Session`](crate::client::Session) and
-//! [`LockGuard`](crate::client::LockGuard) instead, which count leases.
+//! Low-level calls for sessions and locks. Most programs should use [`Session`](crate::client::Session) and
+//! [`LockGuard`](crate::client::LockGuard) instead, which track leases.
 
 use reqwest::Method;
 
@@ -12,10 +12,11 @@ use crate::{
 };
 
 impl Client {
-    /// Creates a session under an id that the caller chose, or replays that.
+    /// Creates a session with the given id. Idempotent by id.
     ///
     /// # Errors
-    /// `session-exists` when the id is in use with another body, `session-expired` when it was used; else as every call.
+    /// `session-exists` if the id is in use with different parameters, `session-expired` if it belongs to an
+    /// ended session, or any other [`ClientError`].
     pub async fn put_session(
         &self,
         id: &str,
@@ -32,34 +33,34 @@ impl Client {
         self.send(Call::by_id(Method::PUT, path::session(id)).with_json(request)).await
     }
 
-    /// Creates a session under an id that the service chooses.
+    /// Creates a session with an id that the server chooses.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn post_session(&self, request: &SessionRequest) -> Result<Answer<SessionView>, ClientError> {
         self.json(Call::keyed(Method::POST, path::SESSIONS.to_owned()).with_json(request)).await
     }
 
-    /// Looks at a session.
+    /// Returns a session.
     ///
     /// # Errors
-    /// `session-not-found`, `session-expired`; else as every call.
+    /// `session-not-found`, `session-expired`, or any other [`ClientError`].
     pub async fn get_session(&self, id: &str, query: &ReadQuery) -> Result<Answer<SessionView>, ClientError> {
         self.json(Call::get(path::session(id) + &query.to_query_string())).await
     }
 
-    /// A page of live sessions.
+    /// Returns one page of live sessions.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn list_sessions(&self, query: &ListQuery) -> Result<Answer<SessionList>, ClientError> {
         self.json(Call::get(path::SESSIONS.to_owned() + &query.to_query_string())).await
     }
 
-    /// Renews a session.
+    /// Sends one keepalive, which renews the session.
     ///
     /// # Errors
-    /// `session-not-found`, `session-expired`; else as every call.
+    /// `session-not-found`, `session-expired`, or any other [`ClientError`].
     pub async fn keepalive(&self, id: &str) -> Result<Answer<KeepaliveView>, ClientError> {
         read_json(&self.send_keepalive(id).await?)
     }
@@ -69,18 +70,19 @@ impl Client {
         self.send(Call::by_id(Method::POST, path::keepalive(id))).await
     }
 
-    /// Ends a session and releases all that it owns. Ending it twice is a success.
+    /// Ends a session, releasing its claims and deleting its ephemeral keys. Succeeds if the session has
+    /// already ended.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn delete_session(&self, id: &str) -> Result<Answer<()>, ClientError> {
         self.empty(Call::by_id(Method::DELETE, path::session(id))).await
     }
 
-    /// Looks at a lock.
+    /// Returns the state of a lock.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn get_lock(
         &self,
         namespace: &str,
@@ -90,10 +92,10 @@ impl Client {
         self.json(Call::get(path::lock(namespace, lock) + &query.to_query_string())).await
     }
 
-    /// A page of the locks in use.
+    /// Returns one page of the locks that are in use.
     ///
     /// # Errors
-    /// As every call: [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn list_locks(
         &self,
         namespace: &str,
@@ -102,10 +104,10 @@ impl Client {
         self.json(Call::get(path::locks(namespace) + &query.to_query_string())).await
     }
 
-    /// Takes a lock away from the holder with that token.
+    /// Force-releases the claim that holds the lock with the given fencing token.
     ///
     /// # Errors
-    /// `token-mismatch`; else as every call.
+    /// `token-mismatch`, or any other [`ClientError`].
     pub async fn force_release(
         &self,
         namespace: &str,

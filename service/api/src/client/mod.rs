@@ -1,19 +1,40 @@
-//! The typed client: fail-over, replay, sessions that keep themselves alive, lock guards, watches.
+//! An async client for Holdfast, with failover, safe retries, automatic keepalives and resumable watches.
 //!
-//! ```text
-//!   Client ── typed calls ──▶ transport ── one attempt at a time ──▶ endpoint
-//!     ├── lock(..).acquire() ──▶ LockGuard   token · is_held · remaining · lost · release
-//!     ├── session(..).start() ──▶ Session    one keepalive task; counts its lease on a clock that includes suspend
-//!     ├── watch_config(..) ──▶ Watch         a stream of events that goes on where it was, at any endpoint
-//!     └── back_up(..) ──▶ Backup             all that the cluster keeps, as a stream of bytes
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use holdfast_api::client::{Client, WriteOptions};
+//! use holdfast_api::config::WriteGuard;
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let client = Client::new(["127.0.0.1:7700"])?;
+//!     let lock = client.lock("default", "nightly").wait(Duration::from_secs(60)).acquire().await?;
+//!
+//!     // The write is applied only if the lock is still held with this fencing token.
+//!     let guard = Some(WriteGuard::lock("nightly", lock.fencing_token()));
+//!     let options = WriteOptions { guard, ..WriteOptions::default() };
+//!     client.put_config("default", "report/status", "ready", "text/plain", &options).await?;
+//!
+//!     lock.release().await?;
+//!     Ok(())
+//! }
 //! ```
 //!
-//! The client repeats a request by itself only when the repetition cannot be a second effect, so a call ends with a
-//! definite answer, with [`ClientError::OutcomeUnknown`], or with the certainty that nothing happened. Every write that
-//! has no id of its own carries an `Idempotency-Key`, one for each call.
+//! - [`Client::lock`] acquires a [`LockGuard`], which provides the fencing token and reports a lost lock.
+//! - [`Client::session`] starts a [`Session`], which a background task keeps alive. Its lease is measured on
+//!   a clock that keeps running during a system suspend.
+//! - [`Client::watch_config`] returns a [`Watch`], an event stream that resumes on any endpoint.
+//! - [`Client::back_up`] downloads a [`Backup`] of the whole store.
 //!
-//! A lock guard says what the holder may *believe*; only the fencing token, checked by whatever the lock protects, makes
-//! a side effect safe.
+//! The client retries a request only if the retry cannot apply it twice. Every write that is not idempotent
+//! by id carries an `Idempotency-Key`, by default a new one per call. If a call fails,
+//! [`ClientError::applied`] reports whether it took effect, did not, or has an unknown outcome.
+//!
+//! A lock guard reflects only what the holder knows locally. To make a side effect safe, the protected
+//! resource must check the fencing token.
+//!
+//! See `docs/client.md` in the repository for a guide with more examples.
 
 mod attempt;
 mod backup;
@@ -76,16 +97,16 @@ const POOL_IDLE: Duration = Duration::from_secs(30);
 /// How long sent bytes may stay unacknowledged before a connection, such as one that waits for a lock, counts as dead.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a call answered.
+/// A successful response: the result of a call, with its metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer<T> {
-    /// The answer itself.
+    /// The result of the call.
     pub value: T,
-    /// The store's revision that it reflects.
+    /// The store revision that the response reflects.
     pub revision: Option<u64>,
-    /// The node that carried the request out.
+    /// The node that executed the request.
     pub served_by: Option<String>,
-    /// The cluster that answered.
+    /// The id of the cluster that responded.
     pub cluster_id: Option<String>,
     /// The HTTP status.
     pub status: u16,
@@ -98,7 +119,7 @@ impl<T> Answer<T> {
     }
 }
 
-/// Calls a Holdfast cluster through any of its endpoints. Clones share connections.
+/// A client for a Holdfast cluster that fails over between endpoints. Clones share one connection pool.
 #[derive(Debug, Clone)]
 pub struct Client {
     transport: Arc<Transport>,
@@ -106,7 +127,7 @@ pub struct Client {
     limits: Limits,
 }
 
-/// Builds a [`Client`].
+/// A builder for a [`Client`].
 #[derive(Debug)]
 #[must_use]
 pub struct ClientBuilder {
@@ -117,28 +138,29 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// The longest that one attempt may take before the next one begins. A request that waits for a lock gets its waiting
-    /// time on top.
+    /// Sets the timeout of one attempt, after which the call is retried. The default is 5 s. A request that
+    /// waits for a lock gets its wait time in addition.
     pub const fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.limits.attempt = timeout;
         self
     }
 
-    /// The longest that a call with all its attempts may take. A request that waits for a lock gets its waiting time on
-    /// top.
+    /// Sets the timeout of a whole call, including retries. The default is 30 s. A request that waits for a
+    /// lock gets its wait time in addition.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.limits.overall = deadline;
         self
     }
 
-    /// The longest that a stream of events may be silent before it counts as broken.
+    /// Sets how long a watch may receive no events before it reconnects. The default is 5 s; the server sends
+    /// a progress event every second.
     pub const fn silence_limit(mut self, silence: Duration) -> Self {
         self.limits.silence = silence;
         self
     }
 
-    /// An admin token, for calls that change the cluster, back it up or take a lock from its holder. It is sent with every
-    /// call, in the clear, to whichever endpoint is asked.
+    /// Sets the admin token for membership changes, backups and forced releases. The token is sent in
+    /// cleartext with every request, to every endpoint that is used.
     pub fn admin_token(mut self, token: &str) -> Self {
         let value = HeaderValue::from_str(&format!("Bearer {token}")).map(|mut value| {
             value.set_sensitive(true);
@@ -148,16 +170,16 @@ impl ClientBuilder {
         self
     }
 
-    /// The clock that leases are counted on.
+    /// Sets the clock on which leases are measured. The default is [`BootClock`].
     pub fn clock(mut self, clock: Arc<dyn LeaseClock>) -> Self {
         self.clock = clock;
         self
     }
 
-    /// The client. Nothing is sent yet.
+    /// Builds the client without sending any request.
     ///
     /// # Errors
-    /// [`BuildError`] when an endpoint is malformed or there is none, or when the token can be none.
+    /// [`BuildError`] if there is no endpoint, an endpoint is malformed, or the admin token is invalid.
     pub fn build(self) -> Result<Client, BuildError> {
         let endpoints =
             self.endpoints.iter().map(|text| parse_endpoint(text)).collect::<Result<Vec<_>, _>>()?;
@@ -200,7 +222,8 @@ fn parse_endpoint(text: &str) -> Result<Url, BuildError> {
 }
 
 impl Client {
-    /// A builder of a client of these endpoints, each `http://host:port` or `host:port`; the first is tried first.
+    /// Returns a builder for a client of these endpoints, each `http://host:port` or `host:port`. The client
+    /// starts with the first endpoint.
     pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
         ClientBuilder {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -214,21 +237,23 @@ impl Client {
         }
     }
 
-    /// A client of these endpoints with the default time limits.
+    /// Creates a client for these endpoints with the default timeouts.
     ///
     /// # Errors
-    /// As [`ClientBuilder::build`].
+    /// See [`ClientBuilder::build`].
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, BuildError> {
         Self::builder(endpoints).build()
     }
 
-    /// The same client, over the same connections, with another deadline for its calls.
+    /// Returns a client with a different [deadline](ClientBuilder::deadline) that shares this client's
+    /// connections.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { limits: Limits { overall: deadline, ..self.limits }, ..self.clone() }
     }
 
-    /// The same client, over the same connections, with another time limit for one attempt.
+    /// Returns a client with a different [attempt timeout](ClientBuilder::attempt_timeout) that shares this
+    /// client's connections.
     #[must_use]
     pub fn with_attempt_timeout(&self, timeout: Duration) -> Self {
         Self { limits: Limits { attempt: timeout, ..self.limits }, ..self.clone() }

@@ -28,7 +28,7 @@ use crate::{
 /// The shortest time that one keepalive attempt gets.
 const KEEPALIVE_ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
-/// Describes a session before it is started.
+/// A builder for a [`Session`]. Created by [`Client::session`].
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct SessionBuilder {
@@ -40,8 +40,10 @@ pub struct SessionBuilder {
     lock_delay: Duration,
 }
 
-/// A live session. Clones share it; when the last one is dropped the keepalives stop and the service ends the session one
-/// TTL later. [`end`](Self::end) ends it at once.
+/// A session that a background task keeps alive.
+///
+/// Clones refer to the same session. When the last clone is dropped, keepalives stop and the server expires
+/// the session after its TTL. Call [`end`](Self::end) to end it immediately.
 #[derive(Debug, Clone)]
 pub struct Session {
     shared: Arc<Shared>,
@@ -55,7 +57,7 @@ struct Shared {
 }
 
 impl Client {
-    /// Describes a session with that TTL.
+    /// Starts building a session with this TTL.
     pub fn session(&self, ttl: Duration) -> SessionBuilder {
         SessionBuilder {
             client: self.clone(),
@@ -69,34 +71,35 @@ impl Client {
 }
 
 impl SessionBuilder {
-    /// An id of the caller's choice instead of a random one. An id is used once.
+    /// Sets the session id, which is random by default. An id can be used only once.
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = id.into();
         self
     }
 
-    /// What people see beside a lock that the session holds.
+    /// Sets a human-readable name, which is shown with the locks that the session holds.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// A free label.
+    /// Adds a key-value label.
     pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.labels.insert(key.into(), value.into());
         self
     }
 
-    /// How long a lock stays free after the session lost it.
+    /// Sets the lock delay: how long a lock cannot be granted again after this session loses it through
+    /// expiry or a forced release.
     pub const fn lock_delay(mut self, lock_delay: Duration) -> Self {
         self.lock_delay = lock_delay;
         self
     }
 
-    /// Creates the session and begins to keep it alive.
+    /// Creates the session and starts sending keepalives.
     ///
     /// # Errors
-    /// As [`Client::put_session`].
+    /// See [`Client::put_session`].
     pub async fn start(self) -> Result<Session, ClientError> {
         let Self { client, id, ttl, name, labels, lock_delay } = self;
         let lock_delay_ms = (!lock_delay.is_zero()).then(|| millis(lock_delay));
@@ -115,43 +118,44 @@ impl SessionBuilder {
 }
 
 impl Session {
-    /// Its id.
+    /// Returns the session id.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.shared.id
     }
 
-    /// Whether the session certainly lives at this moment.
+    /// Returns whether the session is still alive according to the local lease. Sends no request.
     #[must_use]
     pub fn is_live(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// For how long it certainly lives on, if no further keepalive is answered.
+    /// Returns the time left on the lease if no further keepalive succeeds, or zero if the session is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.shared.keeper.lease.remaining()
     }
 
-    /// Ends when the session is lost: its lease ran out here, the service says that it is gone, or it was ended.
+    /// Returns a future that resolves when the session is lost: its local lease expired, the server reported
+    /// that it has ended, or this process ended it.
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + use<> {
         self.shared.keeper.lease.lost()
     }
 
-    /// Sends a keepalive at once instead of at the next third of the TTL.
+    /// Sends a keepalive immediately, in addition to those sent every third of the TTL.
     ///
     /// # Errors
-    /// As [`Client::keepalive`].
+    /// See [`Client::keepalive`].
     pub async fn renew(&self) -> Result<KeepaliveView, ClientError> {
         let Shared { client, id, keeper } = self.shared.as_ref();
         keep_alive_once(client, id, &keeper.lease).await
     }
 
-    /// Ends the session and releases everything that it owns, for all clones. From the call on it counts as lost here,
-    /// whatever the service answers.
+    /// Ends the session for all clones, releasing its claims and deleting its ephemeral keys. The session
+    /// counts as lost from the start of this call, whatever the result.
     ///
     /// # Errors
-    /// As [`Client::delete_session`]; the session then ends one TTL after its last keepalive.
+    /// See [`Client::delete_session`]. After an error, the session expires one TTL after its last keepalive.
     pub async fn end(self) -> Result<(), ClientError> {
         let Shared { client, id, keeper } = self.shared.as_ref();
         keeper.stop().await;
@@ -350,5 +354,5 @@ async fn keep_alive_once(client: &Client, id: &str, lease: &Lease) -> Result<Kee
 
 /// What a caller gets whose session turned out to be over on this side.
 pub(crate) fn lease_ran_out() -> ClientError {
-    Problem::new(ErrorCode::SessionExpired, "no keepalive of the session was answered in time").into()
+    Problem::new(ErrorCode::SessionExpired, "no keepalive succeeded before the local lease expired").into()
 }

@@ -19,26 +19,26 @@ pub(crate) struct Frame {
     pub(crate) data: String,
 }
 
-/// Why bytes are not a stream of events.
+/// The reason why an event stream is malformed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StreamFault {
-    /// A line is not UTF-8.
-    #[error("a line that is not UTF-8")]
+    /// A line is not valid UTF-8.
+    #[error("a line is not valid UTF-8")]
     NotText,
-    /// A line has a field that the format does not know.
-    #[error("an unknown field")]
+    /// A line has a field that the server-sent events format does not define.
+    #[error("unknown field")]
     UnknownField,
-    /// A frame is larger than any that this API sends.
-    #[error("a frame of more than {FRAME_BYTES_MAX} bytes")]
+    /// An event exceeds the client's size limit.
+    #[error("an event is larger than {FRAME_BYTES_MAX} bytes")]
     TooLarge,
-    /// A frame has an event that this API does not send here.
-    #[error("an unknown event")]
+    /// An event has an unknown type.
+    #[error("unknown event type")]
     UnknownEvent,
-    /// A frame has no id, or one that is not of this API or not that of its data.
-    #[error("an event whose id is missing or does not fit")]
+    /// An event's id is missing, is malformed, or does not match the revision in its data.
+    #[error("an event id is missing, malformed or does not match the event's revision")]
     Id,
-    /// A part of a state does not continue the part before.
-    #[error("a state whose parts do not fit together")]
+    /// The initial state is missing, was not requested, or has parts with different revisions.
+    #[error("the initial state is missing, unexpected or inconsistent")]
     State,
 }
 

@@ -40,21 +40,21 @@ use crate::{
 /// How much longer than an attempt the head of a stream may take: a node that lags waits for the revision to begin with.
 pub(super) const HEAD_EXTRA: Duration = Duration::from_secs(5);
 
-/// The changes that a stream can be about.
+/// A type of change that a [`Watch`] can deliver. This trait is sealed.
 pub trait Watched: DeserializeOwned + Debug + Send + sealed::Sealed {
-    /// What `initial=state` begins a stream with.
+    /// The initial state, which a watch with `initial=state` delivers first.
     type State: DeserializeOwned + Debug + Send;
 
-    /// The revision of a state.
+    /// Returns the revision of a state.
     fn revision(state: &Self::State) -> u64;
 
-    /// Whether another part of this state follows.
+    /// Returns whether more parts of this state follow.
     fn is_partial(state: &Self::State) -> bool;
 
-    /// Appends the next part of a state of the same revision.
+    /// Appends the next part of a state with the same revision.
     fn append(state: &mut Self::State, part: Self::State);
 
-    /// Whether nothing can come after this change.
+    /// Returns whether this change ends the stream.
     fn is_last(&self) -> bool;
 }
 
@@ -127,40 +127,42 @@ impl Watched for SessionChange {
     }
 }
 
-/// What a watch gives out.
+/// An item delivered by a [`Watch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchItem<C: Watched> {
-    /// What was there when the watch began, whole; first and once, where it was asked for.
+    /// The complete initial state. Delivered once, as the first item, if the query requested it.
     State(C::State),
-    /// All that one revision changed. Revisions come in order, each once, none left out.
+    /// All matching changes of one revision. Revisions are delivered in order, without gaps or duplicates.
     Change(ChangeEvent<C>),
-    /// Everything up to this revision has been given out.
+    /// All changes up to this revision have been delivered.
     Progress(Progress),
 }
 
-/// Why a watch cannot go on by itself.
+/// An error from which a watch cannot recover automatically.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// The revisions after the position are gone; [`Problem::revision`] is the oldest one to watch from. Read the state
-    /// again and watch from there.
+    /// The revisions after the watch's position have been compacted. [`Problem::revision`] is the oldest
+    /// revision that can be watched. Read the state again and watch from there.
     #[error("{0}")]
     Compacted(Box<Problem>),
-    /// The store was restored from a backup: revisions mean something else. Read the state again.
+    /// The store was restored from a backup, so the watch's position belongs to a different history. Read the
+    /// state again.
     #[error("{0}")]
     HistoryChanged(Box<Problem>),
-    /// The namespace or the session does not exist, or does not any more.
+    /// The namespace or session does not exist, or no longer exists.
     #[error("{0}")]
     Gone(Box<Problem>),
-    /// The session that was watched has ended, as the last change said.
+    /// The watched session has ended, as reported by the last change.
     #[error("the session has ended")]
     Ended,
-    /// The request was refused, something else than this API answers, or no endpoint could be reached in the beginning.
+    /// The request was rejected, the response was not valid for this API, or no endpoint was reachable when
+    /// the watch started.
     #[error(transparent)]
     Failed(#[from] ClientError),
 }
 
 impl WatchError {
-    /// The code of the service's refusal, if it was one.
+    /// Returns the server's error code, if there is one.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -173,10 +175,10 @@ impl WatchError {
     }
 }
 
-/// A stream of events that goes on through changes of leader, restarts of nodes and broken connections.
+/// An event stream that resumes automatically after leader changes, node restarts and broken connections.
 ///
-/// Without a starting point in its query a watch begins where the store is when the first connection is made; until its
-/// first item the beginning is not fixed, and a reconnect moves it.
+/// If the query has no starting point, the watch starts at the store's revision when it connects. That
+/// starting point is fixed only once the first item is delivered; a reconnect before then moves it.
 #[derive(Debug)]
 pub struct Watch<C: Watched> {
     client: Client,
@@ -215,25 +217,26 @@ struct Retry {
 }
 
 impl Client {
-    /// Watches config items. Nothing is sent before [`Watch::next`].
+    /// Watches config items. No request is sent until [`Watch::next`] is called.
     #[must_use]
     pub fn watch_config(&self, namespace: &str, query: &WatchQuery) -> Watch<Change> {
         Watch::new(self, path::watch(namespace), query.clone())
     }
 
-    /// Watches a lock. Nothing is sent before [`Watch::next`].
+    /// Watches a lock. No request is sent until [`Watch::next`] is called.
     #[must_use]
     pub fn watch_lock(&self, namespace: &str, lock: &str, query: &EventsQuery) -> Watch<LockChange> {
         Watch::new(self, path::lock_events(namespace, lock), without_prefix(query))
     }
 
-    /// Watches an election. Nothing is sent before [`Watch::next`].
+    /// Watches an election. No request is sent until [`Watch::next`] is called.
     #[must_use]
     pub fn watch_election(&self, namespace: &str, election: &str, query: &EventsQuery) -> Watch<LockChange> {
         Watch::new(self, path::election_events(namespace, election), without_prefix(query))
     }
 
-    /// Watches a session and its claims, until its end. Nothing is sent before [`Watch::next`].
+    /// Watches a session and its claims until the session ends. No request is sent until [`Watch::next`] is
+    /// called.
     #[must_use]
     pub fn watch_session(&self, id: &str, query: &EventsQuery) -> Watch<SessionChange> {
         Watch::new(self, path::session_events(id), without_prefix(query))
@@ -262,32 +265,35 @@ impl<C: Watched> Watch<C> {
         }
     }
 
-    /// Goes on after an item that an earlier watch gave out, instead of where the query says.
+    /// Resumes after the [`position`](Self::position) of an earlier watch, overriding the query's starting
+    /// point.
     #[must_use]
     pub const fn after(mut self, position: EventId) -> Self {
         self.position = Some(position);
         self
     }
 
-    /// The id of the last item that was given out, to go on [`after`](Self::after) it.
+    /// Returns the id of the last delivered item. Pass it to [`after`](Self::after) to resume from there.
     #[must_use]
     pub const fn position(&self) -> Option<EventId> {
         self.position
     }
 
-    /// What the last attempt to keep the stream failed with; none while it runs.
+    /// Returns the last connection error while the watch is reconnecting, or `None` while the stream is
+    /// healthy.
     #[must_use]
     pub const fn trouble(&self) -> Option<&AttemptError> {
         self.retry.last.as_ref()
     }
 
-    /// The next item. Waits for as long as it takes, through any number of broken connections; only before the first item
-    /// of all the client's deadline ends it.
+    /// Waits for the next item, reconnecting as often as necessary. The client's deadline applies only until
+    /// the first item arrives.
     ///
-    /// A future that is dropped before its end loses nothing: the next call goes on.
+    /// This method is cancel-safe: dropping the future loses no items.
     ///
     /// # Errors
-    /// [`WatchError`] for what the caller has to decide. Another call then tries to go on from the same position.
+    /// [`WatchError`] if the watch cannot recover automatically. Calling this method again retries from the
+    /// same position.
     pub async fn next(&mut self) -> Result<WatchItem<C>, WatchError> {
         loop {
             if self.ended {
@@ -465,7 +471,7 @@ impl<C: Watched> Watch<C> {
         let id = read_id(frame, revision)?;
         match self.position {
             Some(position) if position.history_id != id.history_id => {
-                let detail = format!("the stream goes on with event {id} after {position}");
+                let detail = format!("event {id} is from a different history than event {position}");
                 Err(WatchError::HistoryChanged(Box::new(Problem::new(ErrorCode::HistoryChanged, detail))))
             }
             Some(_) | None => Ok(id),
