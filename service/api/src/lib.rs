@@ -1,18 +1,22 @@
-//! The REST API of Holdfast as types: what goes over the wire, and nothing about how it is served.
+//! Request and response types of the Holdfast REST API, and an optional client.
 //!
-//! ```text
-//!   error       the closed list of codes; the problem document; what a status says about the effect
-//!   header      header names            path   request paths           query   parameters of reads and lists
-//!   namespaces  sessions  claims  locks  lock_sets  elections  config  cluster    bodies, one module per resource
-//!   watch       what event streams carry            gossip  how the nodes do, as they tell each other
-//!   schema      (feature `schema`) the bodies as JSON schemas
-//!   client      (feature `client`) the typed client: fail-over, replay, sessions and lock guards
-//!   draft       (feature `client`) a file that is there whole, or not at all
-//!   duration    terminal            what the command lines of clients share: spans of time, and text for people
-//! ```
+//! | module | contents |
+//! |---|---|
+//! | `error` | error codes, the problem document, and whether a failed request was applied |
+//! | `header`, `path`, `query` | header names, request paths and query parameters |
+//! | `namespaces`, `sessions`, `config`, `cluster` | request and response bodies, one module per resource |
+//! | `claims`, `locks`, `lock_sets`, `elections` | request and response bodies for locks and elections |
+//! | `watch` | the events of watches |
+//! | `gossip` | node status as reported by gossip |
+//! | `client` (feature `client`) | an async client with failover, retries, lock guards and watches |
+//! | `draft` (feature `client`) | atomic file writes, used for backups |
+//! | `duration`, `terminal` | duration parsing and text formatting for command-line tools |
 //!
-//! Request bodies refuse unknown fields; answers may gain fields, so clients ignore what they do not know. Revisions and
-//! fencing tokens stay below 2⁵³ and are JSON numbers. Durations are milliseconds and end in `_ms`.
+//! The feature `schema` adds JSON schemas for the types, from which the OpenAPI document is generated.
+//!
+//! The server rejects unknown fields in request bodies. Responses may gain new fields, so clients must ignore
+//! fields that they do not know. Revisions and fencing tokens are JSON numbers below 2⁵³. Durations are in
+//! milliseconds, and their field names end in `_ms`.
 
 pub mod error;
 pub mod header;
@@ -46,3 +50,8 @@ pub mod client;
 pub mod draft;
 
 pub use error::{Applied, ErrorCode, Problem};
+
+// Makes rustdoc compile the examples of the client guide.
+#[cfg(all(doctest, feature = "client"))]
+#[doc = include_str!("../../../docs/client.md")]
+struct ClientGuide;
