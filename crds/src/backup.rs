@@ -1,11 +1,11 @@
-//! `HoldfastBackup`: a verified backup in a volume.
+//! `HoldfastBackup`: a verified backup in a PVC.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A backup of a Holdfast cluster in a volume, verified after it was written. It happens once.
+/// A one-time backup of a Holdfast cluster, written to a PVC and then verified.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[kube(
     group = "holdfast.dev",
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
     category = "holdfast",
     namespaced,
     cel,
-    doc = "A backup of a Holdfast cluster in a volume, verified after it was written. It happens once.",
+    doc = "A one-time backup of a Holdfast cluster, written to a PVC and then verified.",
     status = "HoldfastBackupStatus",
     derive = "PartialEq",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef"),
@@ -27,15 +27,15 @@ use serde::{Deserialize, Serialize};
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "self == oldSelf", "message": "a backup happens once: make another resource"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "self == oldSelf", "message": "spec is immutable; create a new HoldfastBackup"}]))]
 pub struct HoldfastBackupSpec {
-    /// The `HoldfastCluster` in this namespace.
+    /// Name of the HoldfastCluster to back up, in the same namespace. Immutable.
     #[schemars(length(min = 1, max = 40))]
     pub cluster_ref: String,
-    /// The claim of the volume that the file is written to, in this namespace.
+    /// Name of the PVC to write the backup file to, in the same namespace. Immutable.
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
-    /// How long it may take.
+    /// Time limit of the backup Job, in seconds. Immutable.
     #[serde(default = "default_deadline")]
     #[schemars(range(min = 10, max = 86400))]
     pub deadline_seconds: i32,
@@ -45,48 +45,66 @@ const fn default_deadline() -> i32 {
     3600
 }
 
-/// Where a backup stands.
+/// Phase of a backup.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupPhase {
-    /// It waits for its cluster, or for another backup to the same claim.
+    /// Waiting for the cluster, the PVC or another backup to the same PVC.
     #[default]
     Pending,
-    /// It is being written.
+    /// The backup is being written.
     Running,
-    /// It is there, and was read back.
+    /// The backup was written and verified.
     Completed,
-    /// There is none, and the condition says why.
+    /// The backup failed. The conditions give the cause.
     Failed,
 }
 
-/// What the operator tells of a backup.
+/// Observed state of the backup.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HoldfastBackupStatus {
-    /// The generation of the resource that all below is about.
+    /// The `metadata.generation` that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Where it stands.
+    /// `Pending` (waiting for the cluster, the PVC or another backup to the same
+    /// PVC), `Running`, `Completed` (written and verified) or `Failed` (see
+    /// `conditions`).
     pub phase: BackupPhase,
-    /// The file in the volume, `<cluster id>-<revision>`.
+    /// Name of the backup file in the volume, `<cluster id>-<revision>`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
-    /// The cluster that it is of.
+    /// ID of the cluster that was backed up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// The revision of the store that it has.
+    /// Store revision that the backup contains.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
-    /// Its size.
+    /// Size of the backup file, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<i64>,
-    /// When it was begun.
+    /// Time at which the backup started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started: Option<Time>,
-    /// When it was done, or given up.
+    /// Time at which the backup completed or failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended: Option<Time>,
-    /// `Ready`, and `Stalled` when it failed.
+    /// Conditions of the backup. `Ready` is True once it has completed. If it
+    /// fails, `Stalled` is added with the status True and the same reason.
+    ///
+    /// Reasons, with the phase that goes with each:
+    /// - `ClusterNotFound` (Pending): The HoldfastCluster does not exist or is
+    ///   being deleted.
+    /// - `ClusterHibernating` (Pending): The cluster is hibernating. Unset its
+    ///   `spec.hibernate`.
+    /// - `ImageUnknown` (Pending): The operator was started without
+    ///   `HOLDFAST_IMAGE_REPOSITORY`.
+    /// - `ClaimNotFound` (Pending): The PVC does not exist.
+    /// - `ClaimBusy` (Pending): Another backup is being written to the same PVC.
+    /// - `Running` (Running): A Job is writing the backup.
+    /// - `Completed` (Completed): The backup was written and verified.
+    /// - `JobFailed` (Failed): The Job failed. The message gives the cause.
+    /// - `JobGone` (Failed): The Job disappeared without a result, and the deadline
+    ///   has passed.
     #[schemars(length(max = 8))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]

@@ -1,4 +1,4 @@
-//! `HoldfastConfig`: a value in the store, kept as the resource says.
+//! `HoldfastConfig`: a configuration key that the operator keeps in sync.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::CustomResource;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Deletion;
 
-/// A configuration value in a Holdfast cluster, kept as this resource says.
+/// A configuration key in a Holdfast cluster whose value the operator keeps in sync with this resource.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "holdfast.dev",
@@ -19,7 +19,7 @@ use crate::cluster::Deletion;
     category = "holdfast",
     namespaced,
     cel,
-    doc = "A configuration value in a Holdfast cluster, kept as this resource says.",
+    doc = "A configuration key in a Holdfast cluster whose value the operator keeps in sync with this resource.",
     status = "HoldfastConfigStatus",
     derive = "PartialEq",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef"),
@@ -38,37 +38,42 @@ use crate::cluster::Deletion;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.value) != has(self.valueFrom)", "message": "give either value or valueFrom"}, {"rule": "self.clusterRef == oldSelf.clusterRef && self.__namespace__ == oldSelf.__namespace__ && self.key == oldSelf.key", "message": "the cluster, namespace and key cannot change: make another resource"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.value) != has(self.valueFrom)", "message": "exactly one of value and valueFrom must be set"}, {"rule": "self.clusterRef == oldSelf.clusterRef && self.__namespace__ == oldSelf.__namespace__ && self.key == oldSelf.key", "message": "clusterRef, namespace and key are immutable; create a new HoldfastConfig"}]))]
 pub struct HoldfastConfigSpec {
-    /// The `HoldfastCluster` in this namespace whose store it is.
+    /// Name of the HoldfastCluster, in the same Kubernetes namespace. Immutable.
     #[schemars(length(min = 1, max = 40))]
     pub cluster_ref: String,
-    /// The Holdfast namespace. It has to exist.
+    /// Holdfast namespace of the key. It must already exist. Immutable.
     #[serde(default = "default_namespace")]
     #[schemars(regex(pattern = "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$"))]
     pub namespace: String,
-    /// The key, as in `app/color`.
+    /// Key to write, such as `app/color`. Immutable.
     #[schemars(length(min = 1, max = 1024))]
-    #[schemars(extend("x-kubernetes-validations" = [{"rule": "!self.startsWith('/') && !self.endsWith('/') && !self.contains('//')", "message": "a key consists of segments that are not empty"}]))]
+    #[schemars(extend("x-kubernetes-validations" = [{"rule": "!self.startsWith('/') && !self.endsWith('/') && !self.contains('//')", "message": "key must not start or end with '/' or contain '//'"}]))]
     pub key: String,
-    /// The value as text.
+    /// The value, as text. Set exactly one of `value` and `valueFrom`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1048576))]
     pub value: Option<String>,
-    /// Where the value is.
+    /// ConfigMap or Secret key to read the value from. Set exactly one of `value` and `valueFrom`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_from: Option<ValueSource>,
-    /// What kind of value it is.
+    /// Media type of the value.
     #[serde(default = "default_content_type")]
     #[schemars(length(min = 1, max = 256))]
     pub content_type: String,
-    /// What happens when the key exists already and nobody wrote it for this resource.
+    /// Policy for a key that already has a different value that was not written for
+    /// this resource. `Fail` leaves it unchanged and reports `Conflict`;
+    /// `Overwrite` replaces the value.
     #[serde(default)]
     pub conflict_policy: ConflictPolicy,
-    /// What happens when somebody else changes the value.
+    /// Policy for a key that another client changes or deletes. `Correct` writes
+    /// the value again; `Report` leaves it unchanged and reports `Drifted`.
     #[serde(default)]
     pub drift_policy: DriftPolicy,
-    /// What becomes of the value when this resource is deleted.
+    /// Policy for the key when this resource is deleted. `Delete` deletes it,
+    /// unless another client has changed it or the cluster was restored since;
+    /// `Retain` keeps it.
     #[serde(default = "default_deletion")]
     pub deletion_policy: Deletion,
 }
@@ -85,88 +90,115 @@ const fn default_deletion() -> Deletion {
     Deletion::Delete
 }
 
-/// Where a value is: in one key of one object of this namespace.
+/// Source of a value: one key of a ConfigMap or Secret in the same namespace.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.configMapKeyRef) != has(self.secretKeyRef)", "message": "give either configMapKeyRef or secretKeyRef"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.configMapKeyRef) != has(self.secretKeyRef)", "message": "exactly one of configMapKeyRef and secretKeyRef must be set"}]))]
 pub struct ValueSource {
-    /// In a ConfigMap.
+    /// Key of a ConfigMap in the same namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_map_key_ref: Option<KeyRef>,
-    /// In a Secret. Everybody who can reach the cluster can read it there.
+    /// Key of a Secret in the same namespace. Once written, the value is readable
+    /// by every client that can reach the Holdfast cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_key_ref: Option<KeyRef>,
 }
 
-/// One key of an object.
+/// Reference to one key of a ConfigMap or Secret.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyRef {
-    /// The name of the object.
+    /// Name of the object.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// The key in it.
+    /// Key in the object's data.
     #[schemars(length(min = 1, max = 253))]
     pub key: String,
 }
 
-/// What happens when the key exists already.
+/// Policy for a key that already exists with a different value.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConflictPolicy {
-    /// It stays as it is, and the resource says so.
+    /// Leave the key unchanged and report `Conflict`.
     #[default]
     Fail,
-    /// The resource takes the key over and writes its own value.
+    /// Replace the value and manage the key from then on.
     Overwrite,
 }
 
-/// What happens when somebody else changes the value.
+/// Policy for a key that another client changes or deletes.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DriftPolicy {
-    /// It is written again.
+    /// Write the value again.
     #[default]
     Correct,
-    /// The resource says so.
+    /// Leave the key unchanged and report `Drifted`.
     Report,
 }
 
-/// What the operator tells of a value.
+/// Observed state of the key.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HoldfastConfigStatus {
-    /// The generation of the resource that all below is about.
+    /// The `metadata.generation` that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Where the value was written. It is kept there, and deleted there.
+    /// Location where the value was written. Later updates and the deletion apply to this location.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<ValueTarget>,
-    /// The past of the store in which the value was written: a restored cluster has another one.
+    /// ID of the revision history that `revision` belongs to. A restored cluster has a new history ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_id: Option<String>,
-    /// The revision at which the value was written last.
+    /// Revision at which the value was last written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
-    /// The SHA-256 of the value, in hex.
+    /// SHA-256 of the value, in hex. Omitted for values from a Secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_sha256: Option<String>,
-    /// When it was last found or made as it should be.
+    /// Time at which the value was last written or confirmed to be in sync.
+    /// Refreshed at most hourly while nothing changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_synced_time: Option<Time>,
-    /// `Synced`, and `Ready`, which is the same for those who wait for it.
+    /// Conditions of the key. `Synced` is True when the key has the desired value.
+    /// `Ready` is identical, for tools that wait for it.
+    ///
+    /// Reasons, with the status that goes with each:
+    /// - `Synced` (True): The key has the desired value.
+    /// - `Conflict` (False): The key already existed with another value, and
+    ///   `conflictPolicy` is `Fail`.
+    /// - `Drifted` (False): The key was changed or deleted outside this resource.
+    ///   Either `driftPolicy` is `Report`, or the key changes so often that
+    ///   corrections are delayed.
+    /// - `Duplicate` (False): An older HoldfastConfig manages the same key. Delete
+    ///   one of the two.
+    /// - `InvalidSpec` (False): The spec is invalid.
+    /// - `SourceMissing` (False): The ConfigMap or Secret in `valueFrom`, or the
+    ///   key in it, does not exist or cannot be read.
+    /// - `ClusterNotFound` (False): The HoldfastCluster does not exist or is being
+    ///   deleted.
+    /// - `NamespaceNotFound` (False): The Holdfast namespace does not exist. Create
+    ///   it with `holdfast namespace create`.
+    /// - `Refused` (False): The cluster rejected the request. The message gives the
+    ///   cause.
+    /// - `ClusterUnavailable` (Unknown): The cluster does not respond.
+    ///
+    /// Each write emits an event with the reason `Created` (the key did not exist),
+    /// `Updated` (the desired value changed), `Corrected` (drift was reverted) or
+    /// `TakenOver` (another writer's value was overwritten).
     #[schemars(length(max = 8))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }
 
-/// Where a value is written.
+/// Location of a value.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ValueTarget {
-    /// The `HoldfastCluster`.
+    /// Name of the HoldfastCluster.
     pub cluster_ref: String,
-    /// The Holdfast namespace.
+    /// Holdfast namespace of the key.
     pub namespace: String,
-    /// The key.
+    /// Key that was written.
     pub key: String,
 }

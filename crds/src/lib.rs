@@ -1,16 +1,20 @@
 //! The custom resources of Holdfast, group `holdfast.dev`, version `v1alpha1`.
 //!
 //! ```text
-//!   cluster   HoldfastCluster: one resource that becomes a cluster, and what the operator tells of it
-//!   config    HoldfastConfig: a value in the store, kept as the resource says
-//!   backup    HoldfastBackup: a verified backup in a volume
-//!   names     labels, annotations and names of objects, which operator, chart and tests share
-//!   yaml      the definitions as YAML, which `crdgen` prints and `crds/yaml` keeps
+//!   cluster   HoldfastCluster: the desired and observed state of one cluster
+//!   config    HoldfastConfig: a configuration key that the operator keeps in sync
+//!   backup    HoldfastBackup: a verified backup in a PVC
+//!   names     labels, annotations and object names shared by the operator, the chart and the tests
+//!   yaml      the CRDs as YAML, printed by `crdgen` and checked in under `crds/yaml`
 //! ```
 //!
-//! Types only. The rules on fields are CEL in the definitions. For API servers that evaluate none, the operator judges clusters by
-//! them too, but for the rules on changes: those need what was there before. A `HoldfastConfig` remembers where its value
-//! was written, and is held to it.
+//! This crate contains only types. Validation rules are CEL expressions in the CRDs. For API servers without
+//! CEL support, the operator evaluates the `HoldfastCluster` rules itself, except for transition rules, which
+//! need the previous object. A `HoldfastConfig` records in its status where its value was written, and the
+//! operator rejects a spec that points elsewhere.
+//!
+//! Doc comments on fields become the descriptions that `kubectl explain` prints. Those of enum variants do
+//! not, so a field's comment explains its values.
 
 #![expect(clippy::duplicated_attributes, reason = "each column that is printed has a type of its own")]
 

@@ -1,82 +1,83 @@
-//! Labels, annotations and names of what the operator makes.
+//! Labels, annotations and names of the objects that the operator creates.
 
-/// Label of every object of a cluster: the cluster's name.
+/// Label on every object of a cluster: the cluster's name.
 pub const LABEL_CLUSTER: &str = "holdfast.dev/cluster";
-/// Label of pods: `voter`, `learner` or `none`, as the members' own cluster says. The disruption budget counts voters.
+/// Label on pods: the member's role in the Raft membership, such as `voter`, `learner` or `none`. The
+/// PodDisruptionBudget selects voters.
 pub const LABEL_ROLE: &str = "holdfast.dev/role";
-/// Annotation of data claims and the StatefulSet: the id of the Holdfast cluster whose data is in them.
+/// Annotation on data PVCs and the StatefulSet: the ID of the Holdfast cluster whose data they hold.
 pub const ANNOTATION_CLUSTER_ID: &str = "holdfast.dev/cluster-id";
-/// Annotation of data claims and the StatefulSet: the uid of the `HoldfastCluster` that made them.
+/// Annotation on data PVCs and the StatefulSet: the UID of the `HoldfastCluster` that created them.
 pub const ANNOTATION_CLUSTER_UID: &str = "holdfast.dev/cluster-uid";
-/// Annotation of the pod template, and so of each pod: a hash of all else in the template.
+/// Annotation on the pod template, and so on each pod: a hash of the rest of the template.
 pub const ANNOTATION_SPEC_HASH: &str = "holdfast.dev/spec-hash";
-/// Annotation of the StatefulSet: the installation of the operator that owns it.
+/// Annotation on the StatefulSet: the operator installation that owns it.
 pub const ANNOTATION_OPERATOR: &str = "holdfast.dev/operator";
 
-/// The container of a pod that runs the node.
+/// Name of the container that runs the member.
 pub const CONTAINER: &str = "holdfast";
-/// The name of the volume, and of the claim template, with a node's data.
+/// Name of a member's data volume and of its PVC template.
 pub const DATA_VOLUME: &str = "data";
 
-/// Keys of the Secret with what guards a cluster.
+/// Entry of the cluster's Secret that holds the peer key.
 pub const SECRET_PEER_KEY: &str = "peer-key";
-/// As [`SECRET_PEER_KEY`], for gossip.
+/// Entry of the cluster's Secret that holds the gossip key.
 pub const SECRET_GOSSIP_KEY: &str = "gossip-key";
-/// As [`SECRET_PEER_KEY`], for those who administer.
+/// Entry of the cluster's Secret that holds the admin token.
 pub const SECRET_ADMIN_TOKEN: &str = "admin-token";
 
-/// The StatefulSet, the client Service and the disruption budget have the cluster's own name.
+/// Name of the StatefulSet. Like the client Service and the PodDisruptionBudget, it has the cluster's name.
 #[must_use]
 pub fn stateful_set(cluster: &str) -> String {
     cluster.to_owned()
 }
 
-/// The Service through which clients reach ready members.
+/// Name of the Service through which clients reach Ready members.
 #[must_use]
 pub fn client_service(cluster: &str) -> String {
     cluster.to_owned()
 }
 
-/// The headless Service that names each node, ready or not.
+/// Name of the headless Service that gives each member a DNS name, whether it is Ready or not.
 #[must_use]
 pub fn nodes_service(cluster: &str) -> String {
     format!("{cluster}-nodes")
 }
 
-/// The Secret with the keys and the admin token.
+/// Name of the Secret with the keys and the admin token.
 #[must_use]
 pub fn keys_secret(cluster: &str) -> String {
     format!("{cluster}-keys")
 }
 
-/// The Job that makes the first node's data from a backup.
+/// Name of the Job that restores a backup into the first member's volume.
 #[must_use]
 pub fn restore_job(cluster: &str) -> String {
     format!("{cluster}-restore")
 }
 
-/// The pod in a slot, which is also its node's name.
+/// Name of the pod in a slot (StatefulSet ordinal), which is also the member's name.
 #[must_use]
 pub fn pod(cluster: &str, slot: u32) -> String {
     format!("{cluster}-{slot}")
 }
 
-/// The claim of a slot's data.
+/// Name of a slot's data PVC.
 #[must_use]
 pub fn claim(cluster: &str, slot: u32) -> String {
     format!("{DATA_VOLUME}-{cluster}-{slot}")
 }
 
-/// The slot of a pod, if it is one of this cluster.
+/// Returns the slot of a pod, if the pod belongs to this cluster.
 #[must_use]
 pub fn slot_of_pod(cluster: &str, pod: &str) -> Option<u32> {
     let ordinal = pod.strip_prefix(cluster)?.strip_prefix('-')?;
     let slot = ordinal.parse().ok()?;
-    // `prod-01` is nobody's name.
+    // Reject non-canonical ordinals such as `prod-01`.
     (self::pod(cluster, slot) == pod).then_some(slot)
 }
 
-/// The slot of a data claim, if it is one of this cluster.
+/// Returns the slot of a data PVC, if the PVC belongs to this cluster.
 #[must_use]
 pub fn slot_of_claim(cluster: &str, claim: &str) -> Option<u32> {
     slot_of_pod(cluster, claim.strip_prefix(DATA_VOLUME)?.strip_prefix('-')?)

@@ -1,4 +1,4 @@
-//! `crdgen [FOLDER]`: prints the definitions of the custom resources, or writes each to a file of its own in a folder.
+//! `crdgen [FOLDER]`: prints the CRDs, or writes one file per CRD into `FOLDER`.
 
 use std::io::Write;
 use std::path::PathBuf;

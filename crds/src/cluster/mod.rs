@@ -1,4 +1,4 @@
-//! `HoldfastCluster`: one resource that becomes a cluster, and stays one.
+//! `HoldfastCluster`: the desired and observed state of one Holdfast cluster.
 
 mod spec;
 mod status;

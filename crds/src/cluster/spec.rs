@@ -1,4 +1,4 @@
-//! What one wants.
+//! Desired state of a `HoldfastCluster`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::HoldfastClusterStatus;
 
-/// A cluster of Holdfast nodes: locks, elections and configuration over REST.
+/// A Holdfast cluster, which serves locks, leader elections and configuration over REST.
 #[derive(CustomResource, JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "holdfast.dev",
@@ -22,7 +22,7 @@ use crate::cluster::HoldfastClusterStatus;
     category = "holdfast",
     namespaced,
     cel,
-    doc = "A cluster of Holdfast nodes: locks, elections and configuration over REST.",
+    doc = "A Holdfast cluster, which serves locks, leader elections and configuration over REST.",
     status = "HoldfastClusterStatus",
     derive = "PartialEq",
     scale(
@@ -39,43 +39,46 @@ use crate::cluster::HoldfastClusterStatus;
     printcolumn(name = "Margin", type_ = "integer", json_path = ".status.quorum.margin", priority = "1"),
     printcolumn(name = "Next", type_ = "string", json_path = ".status.plan.nextStep", priority = "1"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    validation = Rule::new("size(self.metadata.name) <= 40").message("the name may have 40 characters, so that those of pods and labels fit"),
-    validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("the name is also that of a Service: it begins with a letter and has no dots")
+    validation = Rule::new("size(self.metadata.name) <= 40").message("name must be at most 40 characters, so that derived pod names and labels fit"),
+    validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("name must be a valid Service name: it must start with a letter and contain no dots")
 )]
 #[serde(rename_all = "camelCase", default)]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "a cluster begins once: bootstrap cannot change afterwards"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}]))]
 pub struct HoldfastClusterSpec {
-    /// How many nodes vote: 1, 3, 5 or 7. Three survive the loss of one, five of two.
+    /// Number of voting members: 1, 3, 5 or 7. Three members tolerate one failure,
+    /// five tolerate two and seven tolerate three.
     #[schemars(extend("enum" = [1, 3, 5, 7]))]
     pub replicas: i32,
-    /// The image of the nodes. What is left out comes from the operator's own image, and stays as it was when the cluster was made.
+    /// Container image of the members. Omitted fields default to the operator's
+    /// image at the time the cluster was created (see `status.image`), so an
+    /// operator upgrade restarts no pod.
     pub image: ImageSpec,
-    /// Let the operator change nothing. It still tells how the cluster does.
+    /// Stops the operator from changing the cluster. It still updates the status.
     pub paused: bool,
-    /// Stop all nodes and keep their data.
+    /// Stops all members and keeps their data.
     pub hibernate: bool,
-    /// The volume of each node.
+    /// Persistent volume of each member.
     pub storage: StorageSpec,
-    /// What each node may use.
+    /// Compute resources of each member.
     pub resources: ResourcesSpec,
-    /// Timing of the consensus, for slow disks and networks.
+    /// Raft timing. Increase the values for slow disks or networks.
     pub raft: RaftSpec,
-    /// Megabytes per second at which a node sends its state to nodes that join, to all of them together.
+    /// Rate limit in MB/s at which a member sends snapshots, shared by all receiving members.
     #[schemars(range(min = 1, max = 10000))]
     pub snapshot_megabytes_per_second: i32,
-    /// What the nodes log.
+    /// Logging of the members.
     pub log: LogSpec,
-    /// What the operator does about members that are lost.
+    /// Replacement of members that lost their data.
     pub repair: RepairSpec,
-    /// Where the pods run.
+    /// Scheduling constraints of the pods.
     pub scheduling: SchedulingSpec,
-    /// The Service for clients.
+    /// The Service that clients connect to.
     pub service: ServiceSpec,
-    /// Labels and annotations of the pods.
+    /// Additional labels and annotations of the pods.
     pub pod_template: PodTemplateSpec,
-    /// What Prometheus is told.
+    /// Prometheus integration.
     pub monitoring: MonitoringSpec,
-    /// What the cluster begins with, if not empty. It cannot change afterwards.
+    /// Initial data of the cluster. If omitted, the cluster starts empty. Immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapSpec>,
 }
@@ -102,69 +105,74 @@ impl Default for HoldfastClusterSpec {
     }
 }
 
-/// An image. What is left out comes from the operator's own.
+/// A container image. Omitted fields default to the operator's image.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImageSpec {
-    /// The repository, without a tag.
+    /// Image repository, without a tag or digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    #[schemars(extend("x-kubernetes-validations" = [{"rule": "!self.contains('@') && !self.matches(':[^/]*$')", "message": "the repository has neither tag nor digest: those are fields of their own"}]))]
+    #[schemars(extend("x-kubernetes-validations" = [{"rule": "!self.contains('@') && !self.matches(':[^/]*$')", "message": "repository must not include a tag or digest; use the tag and digest fields"}]))]
     pub repository: Option<String>,
-    /// The tag.
+    /// Image tag.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$"))]
     pub tag: Option<String>,
-    /// The digest. It wins over the tag.
+    /// Image digest. Takes precedence over the tag.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^sha256:[a-f0-9]{64}$"))]
     pub digest: Option<String>,
-    /// When nodes fetch it.
+    /// Image pull policy: `Always`, `IfNotPresent` or `Never`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_policy: Option<PullPolicy>,
-    /// Secrets to fetch it with.
+    /// Image pull Secrets in the cluster's namespace.
     #[schemars(length(max = 8))]
     pub pull_secrets: Vec<PullSecret>,
 }
 
-/// A Secret by which an image is fetched.
+/// Reference to an image pull Secret.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PullSecret {
-    /// Its name.
+    /// Name of the Secret.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
 
-/// When a node fetches an image.
+/// Image pull policy.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PullPolicy {
-    /// Each time.
+    /// Pull the image at every container start.
     Always,
-    /// Where it is missing.
+    /// Pull the image if the Kubernetes node does not have it.
     IfNotPresent,
-    /// Never: it has to be there.
+    /// Never pull the image. It must be present on the Kubernetes node.
     Never,
 }
 
-/// The volume of each node.
+/// Persistent volume of each member.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className == oldSelf.className)", "message": "the storage class cannot change"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className == oldSelf.className)", "message": "className is immutable"}]))]
 pub struct StorageSpec {
-    /// How large it is. Volumes grow to it if their class allows that, and never shrink: less is for those that are made later.
+    /// Size of each volume, at least `1Gi`. Increasing it expands the existing
+    /// volumes if their storage class allows expansion. Volumes never shrink: a
+    /// smaller size applies only to new ones.
     #[schemars(with = "String", length(min = 1, max = 32))]
-    #[schemars(extend("x-kubernetes-validations" = [{"rule": "isQuantity(self) && quantity(self).compareTo(quantity('1Gi')) >= 0", "message": "a node needs a volume of at least 1Gi"}]))]
+    #[schemars(extend("x-kubernetes-validations" = [{"rule": "isQuantity(self) && quantity(self).compareTo(quantity('1Gi')) >= 0", "message": "must be a quantity of at least 1Gi"}]))]
     pub size: Quantity,
-    /// The storage class; the default one of the Kubernetes cluster when left out.
+    /// Storage class of the volumes. Defaults to the Kubernetes cluster's default class. Immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub class_name: Option<String>,
-    /// What becomes of the volumes when this resource is deleted.
+    /// Policy for the PVCs when this resource is deleted: `Retain` keeps them, `Delete` deletes them.
     pub on_cluster_delete: Deletion,
-    /// What becomes of the volume of a node that is no longer wanted.
+    /// Policy for the volume of a member removed by scaling in. Its PVC is always
+    /// deleted. `Delete` leaves the PersistentVolume to its reclaim policy;
+    /// `RetainVolume` keeps it.
     pub on_scale_in: ScaleIn,
-    /// Take over volumes that another resource of this name left behind. Without it they are reported, and nothing is started.
+    /// Adopts the PVCs left by an earlier HoldfastCluster of the same name. If
+    /// false, the operator reports such PVCs as `ForeignData` and starts no pod.
     pub adopt_existing: bool,
 }
 
@@ -180,32 +188,33 @@ impl Default for StorageSpec {
     }
 }
 
-/// What becomes of something when the resource that it came from is deleted.
+/// Policy for data whose owning resource is deleted.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deletion {
-    /// It stays.
+    /// Keep the data.
     Retain,
-    /// It goes as well.
+    /// Delete the data with the resource.
     Delete,
 }
 
-/// What becomes of the volume of a node that is no longer wanted. Its claim always goes: the node was removed for ever.
+/// Policy for the volume of a member removed by scaling in. Its PVC is always
+/// deleted, because the removal is permanent.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScaleIn {
-    /// It goes as its storage class says.
+    /// Leave the PersistentVolume to its reclaim policy.
     Delete,
-    /// It stays, without a claim.
+    /// Keep the PersistentVolume, without a PVC.
     RetainVolume,
 }
 
-/// What each node may use.
+/// Compute resources of each member.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResourcesSpec {
-    /// What it is sure to have.
+    /// Resource requests of the member's container.
     #[schemars(schema_with = "amounts")]
     pub requests: BTreeMap<String, Quantity>,
-    /// What it may have at most.
+    /// Resource limits of the member's container. A memory limit must be at least `256Mi`.
     #[schemars(schema_with = "amounts")]
     pub limits: BTreeMap<String, Quantity>,
 }
@@ -222,7 +231,8 @@ impl Default for ResourcesSpec {
     }
 }
 
-/// Amounts by the names of what they are of. Numbers are taken as well as texts, as everywhere in Kubernetes: `cpu: 1`.
+/// Schema of a map from resource names to quantities. As elsewhere in
+/// Kubernetes, a quantity may be a string or an integer (`cpu: 1`).
 fn amounts(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
@@ -231,18 +241,21 @@ fn amounts(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Timing of the consensus.
+/// Raft timing.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "self.electionTimeoutMinMilliseconds >= 3 * self.heartbeatMilliseconds", "message": "an election may begin after three heartbeats at the earliest"}, {"rule": "self.electionTimeoutMaxMilliseconds >= self.electionTimeoutMinMilliseconds + self.heartbeatMilliseconds", "message": "the longest election timeout is at least a heartbeat longer than the shortest"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "self.electionTimeoutMinMilliseconds >= 3 * self.heartbeatMilliseconds", "message": "electionTimeoutMinMilliseconds must be at least 3 * heartbeatMilliseconds"}, {"rule": "self.electionTimeoutMaxMilliseconds >= self.electionTimeoutMinMilliseconds + self.heartbeatMilliseconds", "message": "electionTimeoutMaxMilliseconds must exceed the minimum by at least heartbeatMilliseconds"}]))]
 pub struct RaftSpec {
-    /// How often the leader tells that it lives.
+    /// Interval between the leader's heartbeats, in milliseconds.
     #[schemars(range(min = 20, max = 5000))]
     pub heartbeat_milliseconds: i32,
-    /// How long a node waits for that at least before it wants to lead itself.
+    /// Lower bound of the election timeout, in milliseconds: the time without a
+    /// heartbeat after which a follower starts an election. At least three
+    /// heartbeat intervals.
     #[schemars(range(min = 60, max = 30000))]
     pub election_timeout_min_milliseconds: i32,
-    /// How long it waits at most.
+    /// Upper bound of the election timeout, in milliseconds. At least the lower
+    /// bound plus one heartbeat interval.
     #[schemars(range(min = 80, max = 60000))]
     pub election_timeout_max_milliseconds: i32,
 }
@@ -257,13 +270,13 @@ impl Default for RaftSpec {
     }
 }
 
-/// What the nodes log.
+/// Logging of the members.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LogSpec {
-    /// How much.
+    /// Log level: `error`, `warn`, `info`, `debug` or `trace`.
     pub level: LogLevel,
-    /// In which form.
+    /// Log format: `Json` (one object per line) or `Text`.
     pub format: LogFormat,
 }
 
@@ -273,41 +286,44 @@ impl Default for LogSpec {
     }
 }
 
-/// How much a node logs.
+/// Log level. Each level includes the ones before it.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
-    /// What somebody must act on.
+    /// Failures that need action.
     Error,
-    /// And what works less well than it should.
+    /// Degraded operation.
     Warn,
-    /// And changes of state.
+    /// State changes.
     Info,
-    /// And steps.
+    /// Individual steps.
     Debug,
-    /// And everything else.
+    /// Everything else.
     Trace,
 }
 
-/// How log lines look.
+/// Log format.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogFormat {
-    /// For machines: one JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// For people.
+    /// Human-readable text.
     Text,
 }
 
-/// What the operator does about members that are lost.
+/// Replacement of members that lost their data.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RepairSpec {
-    /// Whether it replaces them by itself.
+    /// `Auto` replaces such members automatically. `Manual` only reports the needed
+    /// replacement and deletes no data.
     pub mode: RepairMode,
-    /// How long a member has to be lost for all who could know before it is replaced. A node that restarts takes less.
+    /// Seconds that a member with lost data must have been down, according to Raft,
+    /// gossip and Kubernetes, before it is replaced. Keep it longer than a restart
+    /// takes.
     #[schemars(range(min = 60, max = 86400))]
     pub grace_seconds: i32,
-    /// How many members it replaces in an hour at most.
+    /// Maximum number of members replaced per hour.
     #[schemars(range(min = 1, max = 10))]
     pub replacements_per_hour_max: i32,
 }
@@ -318,30 +334,35 @@ impl Default for RepairSpec {
     }
 }
 
-/// Whether the operator replaces lost members.
+/// Whether the operator replaces members that lost their data.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairMode {
-    /// By itself.
+    /// Replace them automatically.
     Auto,
-    /// It says what it would do, and deletes no data.
+    /// Report the needed replacement and delete no data.
     Manual,
 }
 
-/// Where the pods run.
+/// Scheduling constraints of the pods.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SchedulingSpec {
-    /// Whether each pod needs a machine of its own.
+    /// Pod anti-affinity across Kubernetes nodes. `Required` allows one member per
+    /// Kubernetes node, `Preferred` separates members where possible, and `None`
+    /// sets no anti-affinity.
     pub spread_nodes: Spread,
-    /// Whether the pods are to be spread over zones.
+    /// Even spread across zones. `Required` leaves a pod Pending rather than spread
+    /// unevenly, `Preferred` spreads where possible, and `None` sets no constraint.
     pub spread_zones: Spread,
-    /// Labels that a machine needs.
+    /// Labels that a Kubernetes node must have to run a member.
     #[schemars(extend("maxProperties" = 64))]
     pub node_selector: BTreeMap<String, String>,
-    /// What is tolerated besides machines that do not answer: data is bound to them, so pods wait for them.
+    /// Additional tolerations. The pods always tolerate the `not-ready` and
+    /// `unreachable` taints without a time limit, because their data may be bound
+    /// to their Kubernetes node.
     #[schemars(length(max = 32))]
     pub tolerations: Vec<Toleration>,
-    /// The priority class of the pods.
+    /// PriorityClass of the pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
@@ -359,25 +380,25 @@ impl Default for SchedulingSpec {
     }
 }
 
-/// How strictly pods are spread.
+/// Strictness of a spread constraint.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Spread {
-    /// A pod waits until there is a place.
+    /// A pod stays Pending until the constraint can be met.
     Required,
-    /// Where possible.
+    /// The scheduler meets the constraint where possible.
     Preferred,
-    /// Not at all.
+    /// No constraint.
     None,
 }
 
-/// The Service for clients.
+/// The Service that clients connect to.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ServiceSpec {
-    /// How it can be reached.
+    /// Service type: `ClusterIP`, `NodePort` or `LoadBalancer`.
     #[serde(rename = "type")]
     pub kind: ServiceType,
-    /// Its annotations.
+    /// Annotations of the Service.
     #[schemars(extend("maxProperties" = 64))]
     pub annotations: BTreeMap<String, String>,
 }
@@ -388,55 +409,56 @@ impl Default for ServiceSpec {
     }
 }
 
-/// How a Service can be reached.
+/// Service type.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceType {
-    /// From inside the Kubernetes cluster.
+    /// Reachable from inside the Kubernetes cluster.
     ClusterIP,
-    /// Also on a port of each machine.
+    /// Also reachable on a port of each Kubernetes node.
     NodePort,
-    /// Also through a load balancer.
+    /// Also reachable through a load balancer.
     LoadBalancer,
 }
 
-/// Labels and annotations of the pods.
+/// Additional labels and annotations of the pods.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodTemplateSpec {
-    /// Labels.
+    /// Additional pod labels. The prefixes `holdfast.dev/` and `app.kubernetes.io/` are reserved.
     #[schemars(extend("maxProperties" = 64))]
-    #[schemars(extend("x-kubernetes-validations" = [{"rule": "self.all(key, !key.startsWith('holdfast.dev/') && !key.startsWith('app.kubernetes.io/'))", "message": "labels of holdfast.dev and app.kubernetes.io are the operator's"}]))]
+    #[schemars(extend("x-kubernetes-validations" = [{"rule": "self.all(key, !key.startsWith('holdfast.dev/') && !key.startsWith('app.kubernetes.io/'))", "message": "label prefixes holdfast.dev/ and app.kubernetes.io/ are reserved for the operator"}]))]
     pub labels: BTreeMap<String, String>,
-    /// Annotations.
+    /// Additional pod annotations. The prefix `holdfast.dev/` is reserved.
     #[schemars(extend("maxProperties" = 64))]
-    #[schemars(extend("x-kubernetes-validations" = [{"rule": "self.all(key, !key.startsWith('holdfast.dev/'))", "message": "annotations of holdfast.dev are the operator's"}]))]
+    #[schemars(extend("x-kubernetes-validations" = [{"rule": "self.all(key, !key.startsWith('holdfast.dev/'))", "message": "annotation prefix holdfast.dev/ is reserved for the operator"}]))]
     pub annotations: BTreeMap<String, String>,
 }
 
-/// What Prometheus is told.
+/// Prometheus integration.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MonitoringSpec {
-    /// Make a ServiceMonitor for the nodes, where there is that kind of resource.
+    /// Creates a ServiceMonitor for the members, if the ServiceMonitor CRD is installed.
     pub service_monitor: bool,
 }
 
-/// What a cluster begins with.
+/// Initial data of a cluster.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapSpec {
-    /// A backup. Keys come back with their past; sessions and locks do not, and no fencing token is given out again.
+    /// Backup to restore. Keys are restored with their history; sessions and locks
+    /// are not. No fencing token is issued a second time.
     pub from_backup: FromBackup,
 }
 
-/// A backup in a volume, as a `HoldfastBackup` leaves it there.
+/// A backup file in a PVC, as written by a `HoldfastBackup`.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FromBackup {
-    /// The claim with the backup, in the same namespace.
+    /// Name of the PVC that holds the backup, in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
-    /// The file, as `status.file` of the `HoldfastBackup` names it.
+    /// Name of the backup file, from `status.file` of the HoldfastBackup.
     #[schemars(regex(pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$"))]
     pub file: String,
 }

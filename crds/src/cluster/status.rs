@@ -1,4 +1,5 @@
-//! What the operator tells of a cluster, and what it has to remember between two looks.
+//! Status of a `HoldfastCluster`: its observed state, and the state that the operator keeps between
+//! reconciles.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
@@ -6,255 +7,466 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::ImageSpec;
 
-/// What the operator tells of a cluster. `clusterId`, `grant`, `intent`, `image`, `members` and `pastSteps` are also its memory.
+/// Observed state of the cluster. The operator also keeps its own state between
+/// reconciles in `clusterId`, `grant`, `intent`, `image`, `members` and
+/// `pastSteps`.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HoldfastClusterStatus {
-    /// The generation of the resource that all below is about.
+    /// The `metadata.generation` that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// All of it in one word, for people.
+    /// One-word summary for display: `Running`, `Hibernated`, `Unavailable` (no
+    /// leader), the current activity, or one of the guards `Paused`, `InvalidSpec`,
+    /// `AllDataLost`, `ForeignData`, `QuorumLost` and `Unreachable`. Use
+    /// `conditions` in automation.
+    ///
+    /// Activities:
+    /// - `Founding`: The cluster is being bootstrapped.
+    /// - `Restoring`: The cluster is being bootstrapped from a backup.
+    /// - `ScalingOut`: Voters are being added.
+    /// - `ScalingIn`: Voters are being removed.
+    /// - `RollingUpdate`: Pods are being restarted with a new pod template.
+    /// - `Replacing`: A member that lost its data is being replaced.
+    /// - `Restarting`: A member is starting or being restarted.
+    /// - `GrowingVolumes`: Volumes are being expanded.
+    /// - `Hibernating`: All members are being stopped.
+    /// - `Waking`: Members are starting after hibernation.
+    /// - `Deleting`: The resource is being deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// The id of the Holdfast cluster, once it has begun. It never changes.
+    /// ID of the Holdfast cluster. Set at bootstrap and never changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// Selects the pods.
+    /// Label selector of the pods, for the scale subresource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// Pods that there should be at this moment.
+    /// Current replica count of the StatefulSet.
     pub replicas: i32,
-    /// Pods that take requests.
+    /// Number of Ready pods.
     pub ready_replicas: i32,
-    /// What the resource left out of its image, as the operator filled it in when the cluster was made.
+    /// Defaults for the fields omitted from `spec.image`, recorded from the
+    /// operator's image when the cluster was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageSpec>,
-    /// The versions that members run.
+    /// Range of Holdfast versions that the members run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<VersionRange>,
-    /// Who leads.
+    /// The current Raft leader. Absent while there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderStatus>,
-    /// Who belongs to the cluster, as its leader says.
+    /// Raft membership, as last reported by a leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub membership: Option<MembershipStatus>,
-    /// What the voters can still lose.
+    /// Quorum size and remaining fault tolerance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum: Option<QuorumStatus>,
-    /// Each slot with a pod, a claim or a member.
+    /// One entry for each slot (StatefulSet ordinal) that has a pod, a PVC or a member.
     #[schemars(length(max = 16))]
     pub members: Vec<MemberStatus>,
-    /// Which node may begin the cluster. Written before that node is told.
+    /// Authorization for one member to bootstrap the cluster. Recorded before the
+    /// bootstrap request is sent, so that the cluster is bootstrapped only once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grant: Option<Grant>,
-    /// The step that is being taken. Written before it is taken, so that another operator finishes it and begins no other.
+    /// The step in progress. Recorded before it is executed, so that after a
+    /// restart or failover the operator finishes this step instead of starting
+    /// another.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub intent: Option<Intent>,
-    /// The last steps, newest first.
+    /// The most recent steps, newest first.
     #[schemars(length(max = 10))]
     pub past_steps: Vec<PastStep>,
-    /// What comes next, and what keeps it from happening.
+    /// The next step and the guards that block it.
     pub plan: PlanStatus,
-    /// The usual conditions. `Ready`, `Reconciling` and `Stalled` are what Helm and `kubectl wait` look at.
+    /// Conditions of the cluster. Helm and `kubectl wait` use `Ready`,
+    /// `Reconciling` and `Stalled`.
+    ///
+    /// Each type is listed below with its reasons and the status that goes with
+    /// each reason. For activities, see `status.phase`; for guards, see
+    /// `status.plan.blockedBy.guard`.
+    ///
+    /// `Ready`: The cluster is available and matches the spec.
+    /// - `AsDesired` (True): All desired voters are healthy and up to date.
+    /// - `Scaling` (False): The number of voters differs from `spec.replicas`.
+    /// - `Updating` (False): Some pods have an outdated pod template.
+    /// - `StepUnderWay` (False): The operator is executing a step.
+    /// - any reason of `Available` (False): `Available` is not True.
+    /// - any guard (False): The guard blocks the next step. `Paused` and
+    ///   `VolumeExpansion` alone leave the cluster Ready.
+    ///
+    /// `Reconciling`: The operator is working toward the spec and needs no user
+    /// action.
+    /// - any activity, or `Reconciling` (True): The operator is executing a step.
+    /// - any guard (True): The next step waits for a guard that clears by itself.
+    /// - `Settled` (False): There is nothing to do.
+    /// - `Held` (False): The operator is paused, or the next step needs user
+    ///   action.
+    ///
+    /// `Stalled`: The operator cannot continue without user action.
+    /// - any guard (True): The guard needs user action. `VolumeExpansion` is
+    ///   reported by `StorageReady` instead.
+    /// - `NotStalled` (False): No user action is needed.
+    ///
+    /// `Available`: The cluster has a leader and serves locks and writes.
+    /// - `QuorumHealthy` (True): The quorum survives another voter failure, or the
+    ///   cluster has a single voter.
+    /// - `QuorumDegraded` (True): One more voter failure would lose the quorum.
+    /// - `QuorumLost` (False): There is no quorum. The message names the missing
+    ///   members and the recovery steps.
+    /// - `AllDataLost` (False): The cluster was bootstrapped, but all of its data
+    ///   is gone.
+    /// - `ForeignData` (False): A PVC or the StatefulSet belongs to another cluster
+    ///   or resource.
+    /// - `Hibernated` (False): All members are stopped by `spec.hibernate`.
+    /// - `NoLeader` (False): No member is the leader.
+    /// - any activity (False): There is no leader during this activity.
+    /// - `Unreachable` (Unknown): The operator cannot reach enough members. If
+    ///   their pods are Ready, check NetworkPolicies.
+    ///
+    /// `Progressing`: A change is in progress.
+    /// - any activity, or `Reconciling` (True): The operator is executing a step or
+    ///   waiting for its result.
+    /// - `Reconciled` (False): There is nothing to do.
+    /// - `Paused` (False): `spec.paused` is set.
+    /// - `Blocked` (False): The next step needs user action.
+    /// - `Waiting` (False): No change is in progress, and the operator waits for a
+    ///   guard to clear.
+    ///
+    /// `Degraded`: A fault reduces the cluster's fault tolerance or capacity.
+    /// - `MultipleMembersDown` (True): More than one voter is `Down` or `DataLost`.
+    /// - `MemberDataLost` (True): A voter's data is lost or corrupt.
+    /// - `MemberDown` (True): A voter is not running.
+    /// - `MemberSuspect` (True): The health signals for a voter disagree.
+    /// - `DiskAlmostFull` (True): A member's volume is full or almost full.
+    ///   Increase `spec.storage.size`.
+    /// - `QuorumOnOneNode` (True): A quorum of the voters runs on one Kubernetes
+    ///   node, so its failure would stop the cluster.
+    /// - `AsExpected` (False): All voters are healthy.
+    /// - `Hibernated` (False): `spec.hibernate` is set.
+    /// - `NotObserved` (Unknown): The state of every voter is unknown.
+    ///
+    /// `MembersUpToDate`: All pods have the current pod template.
+    /// - `AllUpdated` (True): No pod is outdated.
+    /// - `UpdatePending` (False): Outdated pods have yet to be restarted.
+    /// - `WaitingForQuorumMargin` (False): The next restart waits until the other
+    ///   voters are healthy.
+    /// - `UpdateStalled` (False): A pod does not become Ready. Fix or revert the
+    ///   spec.
+    ///
+    /// `ClusterIdConsistent`: All reachable members belong to the same cluster.
+    /// - `Consistent` (True): They all report the same cluster ID.
+    /// - `Mismatch` (False): A member reports a different cluster ID.
+    /// - `DuplicateNodeId` (False): Two pods report the same node ID: one volume is
+    ///   a copy of the other.
+    /// - `NotObserved` (Unknown): No member reports a cluster ID.
+    ///
+    /// `StorageReady`: Every data PVC has its volume.
+    /// - `Bound` (True): All PVCs are bound.
+    /// - `Pending` (False): A PVC is waiting for a volume.
+    /// - `Lost` (False): The volume of a PVC no longer exists.
+    /// - `MachineGone` (False): A volume is on a Kubernetes node that was deleted.
+    /// - `ClaimTerminating` (False): A PVC is being deleted. Its pod or a finalizer
+    ///   may delay that.
+    /// - `Expanding` (False): The volumes are being expanded to
+    ///   `spec.storage.size`.
+    /// - `ExpansionUnsupported` (False): The storage class does not allow volume
+    ///   expansion.
+    /// - `NotObserved` (Unknown): No PVC exists yet.
+    ///
+    /// `RepairAllowed`: The operator would replace a member that lost its data.
+    /// - `Allowed` (True): Nothing prevents a replacement.
+    /// - `Paused` (False): `spec.paused` is set.
+    /// - `ManualMode` (False): `spec.repair.mode` is `Manual`.
+    /// - `RateLimited` (False): `spec.repair.replacementsPerHourMax` is reached.
+    /// - `NoLeader` (False): No leader has reported the membership yet, or the
+    ///   cluster is stopped.
+    /// - `QuorumLost` (False): There is no quorum.
+    /// - `MultipleMembersDown` (False): More than one voter is unhealthy, so the
+    ///   operator deletes no data.
+    ///
+    /// `Secured`: Always False in this release, because clients are not
+    /// authenticated.
+    /// - `ClientsOpen` (False): Members authenticate each other and admin requests
+    ///   need a token, but clients are not authenticated and only gossip is
+    ///   encrypted. Restrict port 7700 with a NetworkPolicy.
+    /// - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
+    ///
+    /// `Paused`: The operator makes no changes to the cluster.
+    /// - `BySpec` (True): `spec.paused` is set.
+    /// - `NotPaused` (False): The operator reconciles the cluster.
     #[schemars(length(max = 32))]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }
 
-/// The versions that members run.
+/// Range of Holdfast versions that the members run.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VersionRange {
-    /// The oldest.
+    /// Oldest version.
     pub lowest: String,
-    /// The newest.
+    /// Newest version.
     pub highest: String,
 }
 
-/// Who leads.
+/// The current Raft leader.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaderStatus {
-    /// Its name, which is that of its pod.
+    /// Name of the leader, which is also its pod name.
     pub member: String,
-    /// Its id.
+    /// Node ID of the leader.
     pub node_id: String,
-    /// The Raft term in which it leads.
+    /// Raft term of the leader.
     pub term: i64,
 }
 
-/// Who belongs to the cluster: ids of nodes.
+/// Raft membership, as node IDs.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MembershipStatus {
-    /// Names this membership, `<term>-<node id>-<index>`.
+    /// ID of the log entry that set this membership, as `<term>-<node id>-<index>`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub log_id: String,
-    /// Whether a change is half done.
+    /// True while a membership change is in progress (joint consensus).
     pub joint: bool,
-    /// Those who vote.
+    /// Node IDs of the voters.
     #[schemars(length(max = 64))]
     pub voters: Vec<String>,
-    /// Those who do not.
+    /// Node IDs of the non-voting members: learners and observers.
     #[schemars(length(max = 64))]
     pub learners: Vec<String>,
-    /// The last that were removed, 20 at most.
+    /// Node IDs of the most recently removed members, at most 20.
     #[schemars(length(max = 20))]
     pub removed: Vec<String>,
 }
 
-/// What the voters can still lose.
+/// Quorum size and remaining fault tolerance.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuorumStatus {
-    /// How many nodes vote.
+    /// Number of voters.
     pub voters: i32,
-    /// How many of them are needed.
+    /// Number of voters needed for a quorum.
     pub size: i32,
-    /// How many of them acknowledge.
+    /// Number of voters that respond to the leader or, while there is no leader, to the operator.
     pub healthy_voters: i32,
-    /// How many more may fail; negative when too many have.
+    /// Number of further voter failures that the quorum survives. Negative when the quorum is lost.
     pub margin: i32,
 }
 
-/// One slot: a pod, its claim, and the member that is in it.
+/// One slot: a pod, its PVC and the member that runs in it.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
-    /// The name of the pod and the node.
+    /// Name of the pod and the member.
     pub name: String,
-    /// Its number.
+    /// StatefulSet ordinal of the pod.
     pub slot: i32,
-    /// The id of the node in it, as far as known.
+    /// Node ID of the member, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
-    /// `voter`, `learner` or `none`.
+    /// Raft role: `voter`, `learner`, `observer`, or `none` if it is not in the membership.
     pub role: String,
-    /// How it does.
+    /// Health of the member. `Alive`: it responds to the leader. `Suspect`: the
+    /// health signals disagree. `Down`: Raft, gossip and Kubernetes agree that it
+    /// is not running; its data may be intact. `DataLost`: its data is lost or
+    /// corrupt, so it can only return as a new member. `Unknown`: there is no
+    /// leader, or the operator reaches too few members.
     pub state: MemberState,
-    /// Since when it has been so.
+    /// Time at which the member entered this state.
     pub since: Time,
-    /// Why, in a few words.
+    /// Short explanation of the state.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// The machine that its pod is on.
+    /// Kubernetes node that the pod runs on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
 }
 
-/// How a member does, by all that is known of it.
+/// Health of a member, derived from Raft, gossip, Kubernetes and the member's own response.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MemberState {
-    /// The leader hears it.
+    /// The member responds to the leader.
     Alive,
-    /// Something speaks against it and something for it.
+    /// The health signals disagree.
     Suspect,
-    /// Raft, gossip and Kubernetes agree that it does not run. Its data may be whole.
+    /// Raft, gossip and Kubernetes agree that the member is not running. Its data may be intact.
     Down,
-    /// Its data is gone or damaged: it comes back as a new node only.
+    /// The member's data is lost or corrupt, so it can only return as a new member.
     DataLost,
-    /// Nobody could say: there is no leader, or the operator reaches too few members.
+    /// There is no leader, or the operator reaches too few members.
     Unknown,
 }
 
-/// Which node may begin the cluster.
+/// Authorization for one member to bootstrap the cluster.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Grant {
-    /// The id that the cluster is to have.
+    /// ID that the cluster will have.
     pub cluster_id: String,
-    /// The slot of that node.
+    /// Slot of the authorized member.
     pub slot: i32,
-    /// The claim that holds its data, once there is one.
+    /// UID of the member's PVC, once it exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim_uid: Option<String>,
-    /// The id of the node, once it was read.
+    /// Node ID of the member, once the operator has read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
 }
 
-/// A step with all that it is about, so that it can be finished by whoever finds it, and by nobody where that has changed.
+/// A step in progress and the exact objects that it applies to. Any operator
+/// replica can finish it, and it is abandoned if those objects have changed.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Intent {
-    /// The name of the step.
+    /// Name of the step.
+    ///
+    /// Steps:
+    /// - `Grant`: Choose the cluster ID and authorize slot 0 to bootstrap.
+    /// - `Restore`: Create the first PVC and the Job that restores the backup into
+    ///   it.
+    /// - `DeleteRestoreJob`: Delete the completed restore Job.
+    /// - `CreateStatefulSet`: Create the StatefulSet.
+    /// - `BindGrant`: Record the PVC and node ID of the authorized member in
+    ///   `status.grant`.
+    /// - `Bootstrap`: Bootstrap the cluster on the authorized member.
+    /// - `Latch`: Record the cluster ID in the status, on the StatefulSet and on
+    ///   the PVCs.
+    /// - `SetReplicas`: Scale the StatefulSet.
+    /// - `UpdateTemplate`: Update the StatefulSet's pod template. This alone
+    ///   restarts no pod.
+    /// - `OrphanStatefulSet`: Delete the StatefulSet but not its pods, to recreate
+    ///   it with a new PVC template.
+    /// - `GrowClaim`: Expand a PVC.
+    /// - `AddMember`: Add a new member as a learner.
+    /// - `Promote`: Promote a learner that has caught up to voter.
+    /// - `RemoveMember`: Remove a member permanently.
+    /// - `TransferLeader`: Transfer leadership to another voter.
+    /// - `DeletePod`: Evict or delete a pod. `target` gives the cause: `Outdated`
+    ///   (old pod template), `Stuck` (does not come up), `Replaced` (its member is
+    ///   being replaced) or `ClaimMissing` (its PVC is gone).
+    /// - `DeleteClaim`: Delete the PVC of a removed or lost member.
+    /// - `Release`: Remove the finalizer from the resource.
     pub step: String,
-    /// Since when.
+    /// Time at which the step started.
     pub since: Time,
-    /// The slot that it is about.
+    /// Slot that the step applies to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<i32>,
-    /// The pod.
+    /// UID of the pod that the step applies to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_uid: Option<String>,
-    /// The claim.
+    /// UID of the PVC that the step applies to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim_uid: Option<String>,
-    /// The StatefulSet.
+    /// UID of the StatefulSet that the step applies to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stateful_set_uid: Option<String>,
-    /// The node.
+    /// Node ID of the member that the step applies to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
-    /// The membership that a change starts from.
+    /// Log ID of the membership that a membership change starts from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub membership_log_id: Option<String>,
-    /// What it leads to, such as a number of pods, the size of a volume or another leader.
+    /// Argument of the step, such as a replica count, a volume size or the new leader's node ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// Why, in a few words.
+    /// Activity that the step is part of (see `status.phase`), or `Idle` if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
 
-/// A step that was taken.
+/// A finished step.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PastStep {
-    /// The name of the step.
+    /// Name of the step (see `status.intent.step`).
     pub step: String,
-    /// When it ended.
+    /// Time at which the step ended.
     pub ended: Time,
-    /// What it was about, such as a pod.
+    /// Subject of the step, such as a pod name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub about: String,
-    /// How it ended.
+    /// `Done` if the step took effect. `Void` if it was abandoned because the
+    /// objects that it applied to changed or another step superseded it.
     pub outcome: Outcome,
-    /// Why it was taken, in a few words.
+    /// Activity that the step was part of (see `status.phase`), or `Idle` if there was none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
 
-/// How a step ended.
+/// Outcome of a step.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// What it was to bring about is so.
+    /// The step took effect.
     Done,
-    /// What it was about has changed, so it was given up.
+    /// The step was abandoned because the objects that it applied to changed or another step superseded it.
     Void,
 }
 
-/// What comes next.
+/// The next step and the guards that block it.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlanStatus {
-    /// The next step; absent when there is nothing to do.
+    /// Description of the next step. Absent when there is nothing to do.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub next_step: String,
-    /// What keeps it from being taken.
+    /// Guards that block the next step.
     #[schemars(length(max = 16))]
     pub blocked_by: Vec<BlockedBy>,
 }
 
-/// Something that keeps a step from being taken.
+/// A guard that blocks the next step.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BlockedBy {
-    /// The guard that says no.
+    /// Name of the guard, the safety check that blocks the step.
+    ///
+    /// Guards that need user action:
+    /// - `InvalidSpec`: The spec is invalid. The message lists the fields to fix.
+    /// - `OwnedByOtherOperator`: Another operator installation owns the cluster.
+    ///   Reported only as an event and in `holdfast_operator_holds`.
+    /// - `KeysMissing`: The Secret `NAME-keys` is missing or incomplete while pods
+    ///   exist. Restore it, or hibernate the cluster to get new keys.
+    /// - `ForeignData`: A PVC holds data of another cluster or an earlier resource,
+    ///   or an unrelated StatefulSet has the cluster's name. Delete it, or set
+    ///   `spec.storage.adoptExisting` to adopt an earlier resource's PVCs.
+    /// - `AllDataLost`: The cluster was bootstrapped, but all of its data is gone.
+    ///   Create a new cluster from a backup.
+    /// - `QuorumLost`: There is no quorum. Bring the missing members back, or
+    ///   create a new cluster from a backup.
+    /// - `UpdateStalled`: A pod does not become Ready with its pod template. Fix or
+    ///   revert the spec.
+    /// - `ManualRepair`: A member must be replaced and `spec.repair.mode` is
+    ///   `Manual`. Delete its PVC and pod, or set the mode to `Auto`.
+    /// - `ClaimTerminating`: A PVC deletion is blocked by a finalizer or would
+    ///   destroy the only copy of the data, or a leftover PVC is in the way.
+    /// - `VolumeExpansion`: The storage class does not allow volume expansion. Set
+    ///   its `allowVolumeExpansion`, or revert `spec.storage.size`. Other changes
+    ///   continue.
+    /// - `RestoreFailed`: The backup could not be restored. Check the log of the
+    ///   restore Job, then delete the Job to retry.
+    ///
+    /// Guards under which the operator waits:
+    /// - `Paused`: `spec.paused` is set.
+    /// - `Unreachable`: The operator reaches too few members to decide.
+    /// - `InFlight`: An election, a membership change or an earlier step has not
+    ///   finished.
+    /// - `QuorumMargin`: The step would leave too few healthy voters for a quorum.
+    /// - `VoterNotHealthy`: A voter is unhealthy or has no pod.
+    /// - `CatchingUp`: A member is starting or has not caught up with the Raft log.
+    /// - `Evidence`: The member may still return with its data: its loss is not
+    ///   confirmed, or `spec.repair.graceSeconds` has not elapsed.
+    /// - `ReplacementRate`: `spec.repair.replacementsPerHourMax` is reached.
+    /// - `MachineUnreachable`: A pod's Kubernetes node is unreachable. If it is
+    ///   permanently gone, delete its Node object.
+    /// - `EarlierResource`: A StatefulSet of this name is still being deleted, or
+    ///   was left by an earlier resource.
     pub guard: String,
-    /// Why, and what helps.
+    /// Cause of the block and, where there is one, the remedy.
     pub reason: String,
-    /// Since when.
+    /// Time since which this guard has blocked progress.
     pub since: Time,
 }

@@ -86,19 +86,19 @@ fn of_clusters() -> Vec<Case> {
     let annotations = |key: &str| with("podTemplate", json!({"annotations": {key: "x"}}));
     vec![
         on_creation(
-            "the name may have 40 characters, so that those of pods and labels fit",
+            "name must be at most 40 characters, so that derived pod names and labels fit",
             "",
             vec![named(&"a".repeat(40))],
             vec![named(&"a".repeat(41))],
         ),
         on_creation(
-            "the name is also that of a Service: it begins with a letter and has no dots",
+            "name must be a valid Service name: it must start with a letter and contain no dots",
             "",
             vec![named("a"), named("prod-1")],
             vec![named("1-prod"), named("prod.eu")],
         ),
         on_creation(
-            "the repository has neither tag nor digest: those are fields of their own",
+            "repository must not include a tag or digest; use the tag and digest fields",
             "spec.image.repository",
             vec![
                 with("image", json!({"repository": "holdfast"})),
@@ -110,37 +110,37 @@ fn of_clusters() -> Vec<Case> {
             ],
         ),
         on_creation(
-            "a node needs a volume of at least 1Gi",
+            "must be a quantity of at least 1Gi",
             "spec.storage.size",
             vec![with("storage", json!({"size": "1Gi"})), with("storage", json!({"size": "2e9"}))],
             vec![with("storage", json!({"size": "1G"})), with("storage", json!({"size": "large"}))],
         ),
         on_creation(
-            "an election may begin after three heartbeats at the earliest",
+            "electionTimeoutMinMilliseconds must be at least 3 * heartbeatMilliseconds",
             "spec.raft",
             vec![with("raft", json!({"heartbeatMilliseconds": 133}))],
             vec![with("raft", json!({"heartbeatMilliseconds": 134}))],
         ),
         on_creation(
-            "the longest election timeout is at least a heartbeat longer than the shortest",
+            "electionTimeoutMaxMilliseconds must exceed the minimum by at least heartbeatMilliseconds",
             "spec.raft",
             vec![with("raft", json!({"electionTimeoutMaxMilliseconds": 500}))],
             vec![with("raft", json!({"electionTimeoutMaxMilliseconds": 499}))],
         ),
         on_creation(
-            "labels of holdfast.dev and app.kubernetes.io are the operator's",
+            "label prefixes holdfast.dev/ and app.kubernetes.io/ are reserved for the operator",
             "spec.podTemplate.labels",
             vec![labels("team"), labels("example.com/team")],
             vec![labels("holdfast.dev/role"), labels("app.kubernetes.io/name")],
         ),
         on_creation(
-            "annotations of holdfast.dev are the operator's",
+            "annotation prefix holdfast.dev/ is reserved for the operator",
             "spec.podTemplate.annotations",
             vec![annotations("app.kubernetes.io/name")],
             vec![annotations("holdfast.dev/spec-hash")],
         ),
         Case {
-            message: "a cluster begins once: bootstrap cannot change afterwards",
+            message: "bootstrap is immutable",
             field: "spec",
             judge: judge::<HoldfastCluster>,
             before: Some(from_backup("a-1")),
@@ -148,7 +148,7 @@ fn of_clusters() -> Vec<Case> {
             broken: vec![from_backup("a-2"), named("prod")],
         },
         Case {
-            message: "the storage class cannot change",
+            message: "className is immutable",
             field: "spec.storage",
             judge: judge::<HoldfastCluster>,
             before: Some(with("storage", json!({"className": "fast"}))),
@@ -163,7 +163,7 @@ fn of_others() -> Vec<Case> {
     let backup = |claim: &str| json!({"metadata": {"name": "nightly"}, "spec": {"clusterRef": "prod", "claimName": claim}});
     vec![
         Case {
-            message: "a key consists of segments that are not empty",
+            message: "key must not start or end with '/' or contain '//'",
             field: "spec.key",
             judge: judge::<HoldfastConfig>,
             before: None,
@@ -171,7 +171,7 @@ fn of_others() -> Vec<Case> {
             broken: Vec::from(["/a", "a/", "a//b"].map(|key| config(&json!({"key": key})))),
         },
         Case {
-            message: "give either value or valueFrom",
+            message: "exactly one of value and valueFrom must be set",
             field: "spec",
             judge: judge::<HoldfastConfig>,
             before: None,
@@ -182,7 +182,7 @@ fn of_others() -> Vec<Case> {
             ],
         },
         Case {
-            message: "give either configMapKeyRef or secretKeyRef",
+            message: "exactly one of configMapKeyRef and secretKeyRef must be set",
             field: "spec.valueFrom",
             judge: judge::<HoldfastConfig>,
             before: None,
@@ -193,7 +193,7 @@ fn of_others() -> Vec<Case> {
             ],
         },
         Case {
-            message: "the cluster, namespace and key cannot change: make another resource",
+            message: "clusterRef, namespace and key are immutable; create a new HoldfastConfig",
             field: "spec",
             judge: judge::<HoldfastConfig>,
             before: Some(config(&json!({}))),
@@ -205,7 +205,7 @@ fn of_others() -> Vec<Case> {
             ],
         },
         Case {
-            message: "a backup happens once: make another resource",
+            message: "spec is immutable; create a new HoldfastBackup",
             field: "spec",
             judge: judge::<HoldfastBackup>,
             before: Some(backup("backups")),
