@@ -1,4 +1,5 @@
-# `make e2e-kind`, or by hand: kind create cluster --config kind-config.yaml
+# A kind cluster with three workers in three zones. Used by `make e2e-kind`, or run:
+#   kind create cluster --config kind-config.yaml
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
 nodes:

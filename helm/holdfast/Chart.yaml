@@ -1,6 +1,6 @@
 apiVersion: v2
 name: holdfast
-description: The operator of Holdfast, a distributed lock and configuration service. One resource becomes a healthy cluster, and stays one.
+description: Kubernetes operator for Holdfast, a distributed lock and configuration service. Bootstraps, scales, upgrades and repairs clusters.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

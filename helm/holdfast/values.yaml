@@ -1,19 +1,21 @@
-# The values of the chart, each with its default. `helm show values helm/holdfast` prints this file.
+# Default values of the chart. `helm show values helm/holdfast` prints this file.
 
-# One image has the operator and the nodes. There is no published one yet: these are the names that `make image` gives it.
+# One image contains both the operator and the Holdfast server. No image is published yet; the defaults match the
+# image that `make image` builds.
 image:
   repository: local/holdfast
-  # The version of the chart when empty.
+  # If empty, the chart's appVersion is used.
   tag: dev
-  # sha256:…; it wins over the tag.
+  # Image digest (sha256:...). Takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
-  # Names of Secrets in the namespace of this release. A cluster names its own in `spec.image.pullSecrets`. Jobs that take backups
-  # use those of the ServiceAccount `default` beside them.
+  # Names of image pull Secrets in the release namespace. Clusters set their own in `spec.image.pullSecrets`. Backup
+  # Jobs use those of the `default` ServiceAccount in their namespace.
   pullSecrets: []
 
 operator:
-  # One acts at a time; a second one takes over within 15 seconds, where a new pod may need longer.
+  # One replica is active at a time (leader election). A standby takes over within 15 seconds; starting a new pod can
+  # take longer.
   replicas: 1
   # error, warn, info, debug or trace.
   logLevel: info
@@ -31,54 +33,59 @@ operator:
   tolerations: []
   priorityClassName: ""
 
-# The namespaces whose resources the operator sees to; all when empty. It gets rights in these alone, and those include reading
-# Secrets, because a HoldfastConfig may take its value from one.
+# Namespaces that the operator watches; all namespaces if empty. It gets permissions on workloads only in these. They
+# include reading Secrets, because a HoldfastConfig can take its value from one.
 watchNamespaces: []
 
 rbac:
-  # Let the operator look at machines, volumes and storage classes, which are not in any namespace. Without it, members whose machine
-  # is gone are reported and not replaced, and the operator does not know whether volumes can grow.
+  # Let the operator read the cluster-scoped Nodes, PersistentVolumes and StorageClasses, and patch PersistentVolumes
+  # (for `spec.storage.onScaleIn: RetainVolume`). If false, members whose Kubernetes node was deleted are reported but
+  # not replaced, and the operator cannot check whether volumes can be expanded.
   clusterReader: true
-  # Let those who may view or edit a namespace by the roles `view`, `edit` and `admin` view or edit the resources of Holdfast too.
+  # Add the Holdfast resources to the built-in `view`, `edit` and `admin` ClusterRoles.
   aggregatedRoles: true
 
 crds:
-  # The definitions of the resources come and are upgraded with this release. They are there once for the whole Kubernetes cluster:
-  # of several releases, one brings them.
+  # Install and upgrade the CRDs with this release. CRDs are cluster-scoped: with several releases, enable this in only
+  # one of them.
   enabled: true
-  # Leave them when the release is uninstalled. All clusters go with their definition!
+  # Keep the CRDs when the release is uninstalled. Warning: deleting the CRDs deletes every HoldfastCluster.
   keep: true
 
-# A first cluster, in the namespace of this release. The operator makes it, and changes it whenever these values change; it stays
-# when the release goes, and stays away when somebody deletes it.
+# An initial HoldfastCluster in the release namespace. The operator creates it and applies it again whenever these
+# values change. Uninstalling the release keeps it. If you delete it, it is not recreated until these values change.
 cluster:
   enabled: false
   name: holdfast
-  # As in a HoldfastCluster: `kubectl explain holdfastcluster.spec`.
+  # The HoldfastCluster spec; see `kubectl explain holdfastcluster.spec`.
   spec: {}
 
-# Keep one operator while machines are drained. It has a meaning only with several replicas.
+# Keep one operator pod running while Kubernetes nodes are drained. Applies only if `operator.replicas` is above 1.
 podDisruptionBudget:
   enabled: true
 
-# Let nobody into the pods but through the ports that are for them. This covers the clusters in `watchNamespaces`, or in the
-# namespace of this release when that is empty. Your network has to support policies.
+# Restrict ingress to the operator and member pods, port by port. Covers the clusters in `watchNamespaces`, or in the
+# release namespace if that list is empty. Requires a network plugin that enforces NetworkPolicies.
 networkPolicy:
   enabled: false
-  # Who may use the API of the nodes, as in `from` of a NetworkPolicy; all when empty. There is no access control for data yet, so
-  # this is what keeps strangers from your locks.
+  # Sources allowed to reach the API (port 7700), in the format of a NetworkPolicy's `from`; all sources if empty.
+  # Holdfast has no access control for data yet, so this is the only protection for your locks and keys.
   clients: []
 
-# The operator's metrics, for the Prometheus operator. Those of a cluster's nodes: `spec.monitoring.serviceMonitor` there.
+# A ServiceMonitor (Prometheus Operator) for the operator's metrics. For the metrics of a cluster's members, set
+# `spec.monitoring.serviceMonitor` in the HoldfastCluster.
 serviceMonitor:
   enabled: false
-  # Such as the label by which your Prometheus finds them.
+  # Additional labels, such as the one that your Prometheus selects ServiceMonitors by.
   labels: {}
 
+# A PrometheusRule with alerts for members, clusters and the operator.
 prometheusRule:
   enabled: false
+  # Additional labels, such as the one that your Prometheus selects rules by.
   labels: {}
 
-# `helm test` takes a lock and lets it go. It asks the first cluster, or this one: http://NAME.NAMESPACE.svc:7700
+# `helm test` acquires and releases a lock.
 test:
+  # The cluster to test, as http://NAME.NAMESPACE.svc:7700. Defaults to the initial cluster (`cluster.enabled`).
   endpoint: ""

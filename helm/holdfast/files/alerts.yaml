@@ -1,5 +1,5 @@
-# What the PrometheusRule says, apart from the template because both use braces. The metrics of nodes come from clusters with
-# `spec.monitoring.serviceMonitor`, those of the operator with the chart's `serviceMonitor`.
+# The rules of the PrometheusRule, kept out of the template because Helm and Prometheus both use double braces. Member
+# metrics need `spec.monitoring.serviceMonitor` in the cluster; operator metrics need the chart's `serviceMonitor`.
 groups:
   - name: holdfast-nodes
     rules:
@@ -10,22 +10,22 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has had no leader for two minutes."
-          description: "It answers nothing but stale reads. `kubectl holdfast status` shows which members are missing."
+          description: "The member serves only stale reads. `kubectl holdfast status` shows which members are missing."
       - alert: HoldfastStateDiffers
         expr: holdfast_state_differs == 1
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has another state than the majority."
-          description: "It is out of service. `holdfast cluster rebuild {{ $labels.pod }}` gives it the state of the leader."
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has a state that differs from the quorum's."
+          description: "The member failed the consistency check and is out of service. Run `holdfast cluster rebuild {{ $labels.pod }}` to replace its state with the leader's."
       - alert: HoldfastDiskFull
         expr: holdfast_disk_is_full == 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ $labels.namespace }}/{{ $labels.pod }} is full, and it leads: writes that add data are refused."
-          description: "Delete values, or raise `spec.storage.size`."
+          summary: "The disk of the leader {{ $labels.namespace }}/{{ $labels.pod }} is full."
+          description: "Writes that add data are rejected. Delete keys or increase `spec.storage.size`."
   - name: holdfast-clusters
     rules:
       - alert: HoldfastQuorumLost
@@ -34,10 +34,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The cluster {{ $labels.namespace }}/{{ $labels.cluster }} has lost its majority."
-          description: "Nothing is granted or written. Its condition `Available` says who is missing and what can be done."
+          summary: "Cluster {{ $labels.namespace }}/{{ $labels.cluster }} has lost its quorum."
+          description: "The cluster grants no locks and accepts no writes. Its `Available` condition names the missing members and the recovery steps."
       - alert: HoldfastNoSpareVoter
-        # A cluster of one node never has one.
+        # Single-member clusters are excluded: they never have a spare voter.
         expr: >-
           holdfast_cluster_quorum_margin == 0
           and on (namespace, cluster) sum by (namespace, cluster) (holdfast_cluster_members) > 1
@@ -45,8 +45,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The cluster {{ $labels.namespace }}/{{ $labels.cluster }} cannot lose another node."
-          description: "`kubectl holdfast status` shows which member is not well, and how that is known."
+          summary: "Cluster {{ $labels.namespace }}/{{ $labels.cluster }} will lose its quorum if another voter fails."
+          description: "`kubectl holdfast status` shows which member is unhealthy and why."
       - alert: HoldfastNeedsSomebody
         expr: >-
           holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed"}
@@ -55,15 +55,15 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Clusters that the operator cannot go on with: {{ $value }} ({{ $labels.guard }})."
-          description: "`kubectl get holdfastclusters -A -o wide` shows them, and `kubectl holdfast why` what helps."
+          summary: "The guard {{ $labels.guard }} blocks at least one cluster and needs user action (occurrences: {{ $value }})."
+          description: "`kubectl get holdfastclusters -A -o wide` lists the clusters. `kubectl holdfast why` shows the cause and the remedy."
       - alert: HoldfastStepTakesLong
         expr: holdfast_cluster_step_age_seconds > 1800
         labels:
           severity: warning
         annotations:
-          summary: "A step for the cluster {{ $labels.namespace }}/{{ $labels.cluster }} has been under way for half an hour."
-          description: "`kubectl holdfast why` shows which, and what it waits for."
+          summary: "An operator step for cluster {{ $labels.namespace }}/{{ $labels.cluster }} has been in progress for over 30 minutes."
+          description: "`kubectl holdfast why` shows the step and what it is waiting for."
   - name: holdfast-operator
     rules:
       - alert: HoldfastOperatorAway
@@ -72,5 +72,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "No operator of Holdfast has acted for ten minutes."
-          description: "Clusters work on. What they need is not done: repairs, changes and backups."
+          summary: "No Holdfast operator replica has been active for ten minutes."
+          description: "Clusters keep serving requests, but repairs, spec changes and backups wait until the operator is back."

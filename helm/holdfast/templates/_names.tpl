@@ -1,15 +1,15 @@
-{{/* The name of all that belongs to the operator: `holdfast-operator` for a release named `holdfast`. */}}
+{{/* Name of the operator's objects: `holdfast-operator` for a release named `holdfast`. */}}
 {{- define "holdfast.operator" -}}
 {{- $release := ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) (contains .Chart.Name .Release.Name) -}}
 {{- printf "%s-operator" ($release | trunc 50 | trimSuffix "-") -}}
 {{- end -}}
 
-{{/* The name of what is in no namespace. Two releases of one name may be in two namespaces. */}}
+{{/* Name of cluster-scoped objects. Includes the namespace, because release names are unique only within one. */}}
 {{- define "holdfast.clusterwide" -}}
 {{ .Release.Namespace }}:{{ include "holdfast.operator" . }}
 {{- end -}}
 
-{{/* What never changes for a release, and selects the operator's pods. */}}
+{{/* Selector labels of the operator's pods. They never change for a release. */}}
 {{- define "holdfast.selector" -}}
 app.kubernetes.io/name: holdfast-operator
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -31,7 +31,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 
-{{/* Where `helm test` takes its lock; empty when there is no cluster to ask. */}}
+{{/* Endpoint that `helm test` uses; empty if there is no cluster to test. */}}
 {{- define "holdfast.testEndpoint" -}}
 {{- if .Values.test.endpoint -}}
 {{ .Values.test.endpoint }}
@@ -40,7 +40,7 @@ http://{{ .Values.cluster.name }}.{{ .Release.Namespace }}.svc:7700
 {{- end -}}
 {{- end -}}
 
-{{/* What the policies `restricted` of Kubernetes ask of a pod, and of a container. */}}
+{{/* Pod and container settings required by the `restricted` Pod Security Standard. */}}
 {{- define "holdfast.podSecurity" -}}
 runAsNonRoot: true
 runAsUser: 65532

@@ -1,6 +1,6 @@
 {{- if .Values.crds.enabled }}
-{{- /* As templates and not in `crds/`, where Helm would never upgrade them: a release whose resources have a field that the
-       definition lacks is refused by the API server. */}}
+{{- /* The CRDs are templates because Helm never upgrades those in `crds/`, and the API server rejects resources with
+       a field that the installed CRD lacks. */}}
 {{- range $path, $_ := .Files.Glob "files/crds/*.yaml" }}
 ---
 {{- $definition := $.Files.Get $path }}

@@ -48,7 +48,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # A cluster belongs to one installation: this name is written on it.
+            # Identifies this installation. Each cluster is annotated with the installation that owns it.
             - name: HOLDFAST_OPERATOR_ID
               value: {{ printf "%s/%s" .Release.Namespace .Release.Name | quote }}
             - name: HOLDFAST_OPERATOR_LEASE
@@ -61,7 +61,7 @@ spec:
             - name: HOLDFAST_OPERATOR_FIRST_CLUSTER
               value: {{ include "holdfast.operator" . }}-first-cluster
             {{- end }}
-            # What a cluster runs that names no image of its own.
+            # Default image for clusters that do not set `spec.image`.
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: {{ .Values.image.repository | quote }}
             - name: HOLDFAST_IMAGE_TAG

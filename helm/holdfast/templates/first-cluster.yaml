@@ -1,8 +1,9 @@
 {{- if .Values.cluster.enabled }}
 {{- if and .Values.watchNamespaces (not (has .Release.Namespace .Values.watchNamespaces)) }}
-{{- fail (printf "cluster.enabled makes a cluster in the namespace %s, which watchNamespaces leaves out: add it there" .Release.Namespace) }}
+{{- fail (printf "cluster.enabled creates a cluster in namespace %s, which is not watched: add it to watchNamespaces" .Release.Namespace) }}
 {{- end }}
-# Not the resource itself: a release cannot have both a resource and its definition. The operator makes it from this.
+# The operator creates the initial HoldfastCluster from this ConfigMap, because a Helm release cannot install both a
+# CRD and a resource of that kind.
 apiVersion: v1
 kind: ConfigMap
 metadata:

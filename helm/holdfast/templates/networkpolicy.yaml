@@ -30,12 +30,12 @@ spec:
       app.kubernetes.io/name: holdfast-node
   policyTypes: [Ingress]
   ingress:
-    # Nodes reach each other on all ports.
+    # Members reach each other on all ports.
     - from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: holdfast-node
-    # Jobs that take backups, the operator, and `helm test`.
+    # Backup Jobs, the operator and `helm test`.
     - from:
         - podSelector:
             matchLabels:

@@ -1,6 +1,6 @@
-{{- /* What the operator does in a namespace that it sees to. */}}
+{{- /* Permissions of the operator in each watched namespace. */}}
 {{- define "holdfast.rules" -}}
-# A finalizer is a patch of the resource itself.
+# `patch` is needed to add and remove finalizers.
 - apiGroups: [holdfast.dev]
   resources: [holdfastclusters, holdfastconfigs]
   verbs: [get, list, watch, patch]
@@ -28,8 +28,8 @@
 - apiGroups: [""]
   resources: [services]
   verbs: [get, create, patch]
-# The keys of a cluster are made once, and never changed. Values of HoldfastConfigs are read by the names that those give; without
-# a watch, a changed Secret is noticed within a minute.
+# A cluster's keys Secret is created once and never updated. Secrets that HoldfastConfigs refer to are read by name
+# and polled, not watched, so a change is picked up within a minute.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create]
@@ -103,7 +103,7 @@ roleRef:
 {{ $subjects }}
 {{- end }}
 ---
-# What concerns the operator itself: which copy acts, and the first cluster.
+# Permissions in the operator's own namespace: leader election and the initial cluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -120,7 +120,7 @@ rules:
     resourceNames: [{{ $name }}]
     verbs: [get, update]
   {{- if .Values.cluster.enabled }}
-  # The operator notes there that it has applied it.
+  # The operator annotates this ConfigMap after applying the initial cluster.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [{{ $name }}-first-cluster]
@@ -154,7 +154,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list]
-  # Patched only to keep the volume of a node that left, where a cluster asks for that.
+  # `patch` is used only to retain a removed member's volume (`spec.storage.onScaleIn: RetainVolume`).
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [get, patch]

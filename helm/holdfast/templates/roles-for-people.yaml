@@ -1,5 +1,5 @@
 {{- if .Values.rbac.aggregatedRoles }}
-# Kubernetes adds these rules to its own roles `view`, `edit` and `admin`.
+# Kubernetes aggregates these rules into the built-in `view`, `edit` and `admin` ClusterRoles.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

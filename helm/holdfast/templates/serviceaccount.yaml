@@ -5,5 +5,5 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "holdfast.labels" . | nindent 4 }}
-# The operator's pods mount it themselves; others that use the account by mistake get no rights.
+# The operator's pods mount the token explicitly. Other pods that use this account by mistake get no token.
 automountServiceAccountToken: false

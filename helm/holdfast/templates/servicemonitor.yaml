@@ -7,7 +7,7 @@ metadata:
   labels:
     {{- include "holdfast.labels" . | nindent 4 }}
 spec:
-  # Each operator has metrics of its own, and all are asked.
+  # Headless: every operator replica has its own metrics and is scraped.
   clusterIP: None
   selector:
     {{- include "holdfast.selector" . | nindent 4 }}
@@ -33,6 +33,6 @@ spec:
   endpoints:
     - port: http
       path: /metrics
-      # The metrics are about clusters in other namespaces, and name them.
+      # Keep the `namespace` label of the metrics, which names the cluster's namespace and not the operator's.
       honorLabels: true
 {{- end }}

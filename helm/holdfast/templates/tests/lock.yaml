@@ -1,5 +1,5 @@
 {{- if include "holdfast.testEndpoint" . }}
-# Takes a lock, shows who holds it, and lets it go. `helm test --logs` prints that.
+# Acquires a lock, prints its holder and releases it. `helm test --logs` shows the output.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/part-of: holdfast
   annotations:
     helm.sh/hook: test
-    # Not after success: `--logs` comes later.
+    # Keep the pod after success, so that `--logs` can read its log.
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   restartPolicy: Never
