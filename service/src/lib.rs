@@ -18,9 +18,8 @@
 //!   cli       the commands
 //! ```
 //!
-//! Invariants 3 to 5 of Holdfast (the first two are `holdfast-core`'s): a client is answered only after the entry that
-//! carries its answer is durable on a majority and applied; a fencing token is the revision of one grant, tokens strictly
-//! increase and are never shared; `raft` never imports `http`, the root connects them by channels.
+//! `docs/architecture.md` lists the invariants. This crate owns the third: a client gets a response only after the entry
+//! that produced it is durable on a quorum and applied. `raft` never imports `http`; the root connects them by channels.
 
 mod storage;
 

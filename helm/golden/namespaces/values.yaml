@@ -1,5 +1,4 @@
-# For somebody who may do everything in two namespaces and that of the release, and nothing elsewhere. Another release brings the
-# definitions.
+# For a user with full access to two namespaces and that of the release, and none elsewhere. Another release installs the CRDs.
 watchNamespaces: [team-a, team-b]
 rbac:
   clusterReader: false

@@ -81,7 +81,7 @@ fn each_fault_is_named_with_what_would_be_right() {
              `example.com/team`",
         ),
         // The rest are rules of the definition, which have tests of their own.
-        (json!({"storage": {"size": "1Mi"}}), "spec.storage.size: a node needs a volume of at least 1Gi"),
+        (json!({"storage": {"size": "1Mi"}}), "spec.storage.size: must be a quantity of at least 1Gi"),
     ] {
         assert_eq!(faults(&spec), [told], "{spec}");
     }

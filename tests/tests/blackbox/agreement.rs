@@ -86,7 +86,7 @@ async fn check_closed(cluster: &Cluster, node: usize) -> Result<()> {
     ensure!(problem["detail"].as_str().is_some_and(|why| why.contains("its state differs")), "{problem}");
     let ready = cluster.http().get(format!("{}/readyz", cluster.nodes()[node].ops_url())).send().await?;
     let (status, reasons) = (ready.status().as_u16(), ready.text().await?);
-    ensure!(status == 503 && reasons.contains("differs from that of a majority"), "{status}: {reasons}");
+    ensure!(status == 503 && reasons.contains("differs from that of a quorum"), "{status}: {reasons}");
     ensure!(0.5 < cluster.metric(node, "holdfast_state_differs").await?, "the metric does not tell");
     let view = send(cluster, node, &ask("GET", "/v1/cluster")).await?.expect(200).value();
     ensure!(view["phase"] == "synchronizing", "{view}");

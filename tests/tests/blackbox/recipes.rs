@@ -1,4 +1,4 @@
-//! The recipes of the guarantees page, pasted: each lets the newest token write and refuses an older one.
+//! The recipes of the fencing page, pasted: each lets the newest token write and refuses an older one.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ json.dump([said, base.execute("SELECT total, fence FROM report").fetchall()], sy
 fn page() -> Result<String> {
     // Asked for when it runs: a binary in a shared target directory may be another checkout's.
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    let path: PathBuf = Path::new(&package).join("../docs/guarantees.md");
+    let path: PathBuf = Path::new(&package).join("../docs/fencing.md");
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 

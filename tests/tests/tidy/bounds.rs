@@ -1,12 +1,10 @@
-//! The tables of bounds in the guarantees page say what the source says: every value is that of the constant or flag
+//! The tables of bounds in the limits page say what the source says: every value is that of the constant or flag
 //! that its row names, and no limit is left out.
 
 use crate::repository::SourceFile;
 
 /// The page.
-const PAGE: &str = "docs/guarantees.md";
-/// Where its tables begin.
-const HEADING: &str = "## Bounds";
+const PAGE: &str = "docs/limits.md";
 
 /// A bound as the page or the source gives it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,10 +53,9 @@ pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     found
 }
 
-/// The rows below the heading that have four cells, the lines between heading and body left out.
+/// The rows that have four cells, the lines between heading and body left out.
 fn rows(page: &str) -> Vec<Row<'_>> {
-    let lines = (1..).zip(page.lines()).skip_while(|(_, line)| *line != HEADING);
-    let cells = lines.filter_map(|(line, text)| {
+    let cells = (1..).zip(page.lines()).filter_map(|(line, text)| {
         let row = text.strip_prefix('|')?.strip_suffix('|')?;
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         match cells.as_slice() {
@@ -208,11 +205,9 @@ mod tests {
         "    /// Between heartbeats [default: 100]\n    #[arg(long = \"beat-ms\", env = \"B\")]\n";
 
     fn check(rows: &str) -> Vec<String> {
-        let page = format!(
-            "| a | 1 | `x::NOT_HERE` | |\n## Bounds\n| bound | value | set by | at |\n|---|---|---|---|\n{rows}"
-        );
+        let page = format!("| bound | value | set by | at |\n|---|---|---|---|\n{rows}");
         violations(&[
-            SourceFile::new("docs/guarantees.md", &page),
+            SourceFile::new("docs/limits.md", &page),
             SourceFile::new("service/src/peer/limits.rs", LIMITS),
             SourceFile::new("service/src/args.rs", FLAGS),
         ])
@@ -254,6 +249,6 @@ mod tests {
     #[test]
     fn a_limit_without_a_row_is_caught() {
         let without = ALL.replace("`limits::STALL`", "");
-        assert_eq!(check(&without), ["service/src/peer/limits.rs: STALL has no row in docs/guarantees.md"]);
+        assert_eq!(check(&without), ["service/src/peer/limits.rs: STALL has no row in docs/limits.md"]);
     }
 }

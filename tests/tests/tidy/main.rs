@@ -13,6 +13,7 @@ mod packages;
 mod references;
 mod repository;
 mod tokens;
+mod vocabulary;
 
 use repository::Repository;
 
@@ -55,13 +56,18 @@ fn every_configuration_field_is_read_outside_its_own_file() {
 }
 
 #[test]
-fn every_bound_that_the_guarantees_name_is_the_one_in_the_source() {
+fn every_bound_that_the_limits_page_names_is_the_one_in_the_source() {
     refuse(&bounds::violations(&Repository::open().files));
 }
 
 #[test]
 fn every_document_and_path_named_is_one_that_a_reader_has() {
     refuse(&references::violations(&Repository::open().files, references::PRIVATE_NAMES));
+}
+
+#[test]
+fn everything_that_users_read_is_in_standard_terms() {
+    refuse(&vocabulary::violations(&Repository::open().files));
 }
 
 #[test]

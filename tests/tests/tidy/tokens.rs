@@ -13,15 +13,25 @@ pub(crate) struct Token<'a> {
 
 /// Splits a source text into its tokens.
 pub(crate) fn tokens(source: &str) -> Vec<Token<'_>> {
+    scan(source, |_, token| token)
+}
+
+/// The string and character literals of a source text, as they are written.
+pub(crate) fn literals(source: &str) -> Vec<Token<'_>> {
+    scan(source, |written, token| (token == Some("\"\"")).then_some(written))
+}
+
+/// What `pick` makes of each piece of a source text and its token.
+fn scan<'a>(source: &'a str, pick: fn(&'a str, Option<&'a str>) -> Option<&'a str>) -> Vec<Token<'a>> {
     let mut found = Vec::new();
     let mut rest = source;
     let mut line = 1;
     while let Some(first) = rest.chars().next() {
         let (length, text) = next_token(rest, first);
-        if let Some(text) = text {
+        let (passed, remaining) = rest.split_at(length);
+        if let Some(text) = pick(passed, text) {
             found.push(Token { text, line });
         }
-        let (passed, remaining) = rest.split_at(length);
         line += passed.matches('\n').count();
         rest = remaining;
     }

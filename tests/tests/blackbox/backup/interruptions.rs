@@ -120,6 +120,6 @@ fn killed_node(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> Result<()
     std::fs::write(&file, &bytes)?;
     let complaint =
         shell.refusal(REFUSED, &["backup", "verify", file.to_str().context("a path in UTF-8")?])?;
-    ensure!(complaint.contains("it is cut off after "), "{complaint}");
+    ensure!(complaint.contains("backup is truncated after "), "{complaint}");
     Ok(())
 }

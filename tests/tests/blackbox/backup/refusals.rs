@@ -39,10 +39,10 @@ async fn a_backup_that_is_not_whole_is_refused_and_names_what_is_wrong() -> Resu
     altered[bytes.len() / 2] ^= 1;
     let longer = [&bytes[..], b"\n"].concat();
     for (wrong, complaint) in [
-        (&altered[..], "it is damaged at byte "),
-        (&bytes[..bytes.len() - 1], "it is cut off after "),
-        (&longer[..], "and something follows"),
-        (&b"{}"[..], "it is no backup"),
+        (&altered[..], "backup is damaged at byte "),
+        (&bytes[..bytes.len() - 1], "backup is truncated after "),
+        (&longer[..], "unexpected data after the end of the backup"),
+        (&b"{}"[..], "not a Holdfast backup"),
     ] {
         std::fs::write(&other, wrong)?;
         complains(&shell.refusal(REFUSED, &["backup", "verify", utf8(&other)?])?, complaint)?;
@@ -53,7 +53,7 @@ async fn a_backup_that_is_not_whole_is_refused_and_names_what_is_wrong() -> Resu
         ensure!(!dir.exists(), "something was made of a backup with a fault");
     }
     shell.refusal(NOT_FOUND, &["backup", "verify", "nowhere"])?;
-    complains(&shell.refusal(CONFLICT, &["backup", utf8(&other)?])?, "--force replaces it")?;
+    complains(&shell.refusal(CONFLICT, &["backup", utf8(&other)?])?, "use --force to replace it")?;
     ensure!(std::fs::read(&other)? == b"{}", "a file was replaced");
     shell.text(&["backup", utf8(&other)?, "--force"])?;
     shell.text(&["backup", "verify", utf8(&other)?])?;

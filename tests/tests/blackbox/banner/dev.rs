@@ -11,7 +11,7 @@ use holdfast_tests::harness::{Binary, PortReservation, Scratch, Seen, poll};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::readme::readme;
+use super::readme::{GETTING_STARTED, page};
 
 /// Bound on a start on a loaded machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -214,16 +214,16 @@ async fn the_lines_of_the_banner_work_twice_and_again_on_resumed_data() -> Resul
 }
 
 #[tokio::test]
-async fn the_tour_of_the_readme_is_the_one_of_the_banner() -> Result<()> {
+async fn the_tour_of_the_manual_is_the_one_of_the_banner() -> Result<()> {
     let scratch = Scratch::new()?;
     let dev = Dev::start(scratch.path(), &[]).await?;
-    let readme = readme()?;
+    let page = page(GETTING_STARTED)?;
     let port = |index: u16| format!(":{}/", dev.base_port + 10 * index);
     let as_printed = |line: String| {
         line.replace(":7700/", &port(0)).replace(":7710/", &port(1)).replace(":7720/", &port(2))
     };
-    let told: Vec<String> = curl_lines(&readme).into_iter().map(as_printed).collect();
-    ensure!(told == dev.lines(), "README.md has {told:#?}, the banner {:#?}", dev.lines());
+    let told: Vec<String> = curl_lines(&page).into_iter().map(as_printed).collect();
+    ensure!(told == dev.lines(), "{GETTING_STARTED} has {told:#?}, the banner {:#?}", dev.lines());
     ensure!(dev.stop(Signal::INT).await?.success());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! README.md against the program: the blocks for the shell that it shows are run as they stand there.
+//! The README and the manual against the program: their blocks for the shell are run as they stand there.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -9,6 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_tests::harness::{Binary, Cluster, PortReservation, Scratch, Seen, Shell, poll};
 
+/// The page with the tours.
+pub(super) const GETTING_STARTED: &str = "docs/getting-started.md";
 /// Where the README's nodes listen: this, then the node's digit, then the port's.
 const README_PORTS: &str = "127.0.0.1:77";
 /// Ranges of ports tried, should another process take one in between.
@@ -18,19 +20,20 @@ const SHOWN_LIMIT: Duration = Duration::from_secs(60);
 /// What a node says whose address is taken.
 const ADDRESS_IN_USE: &str = "address-in-use";
 
-/// The whole README.
-pub(super) fn readme() -> Result<String> {
+/// A page, by its path from the root of the repository.
+pub(super) fn page(path: &str) -> Result<String> {
     // Asked for when it runs: a binary in a shared target directory may be another checkout's.
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    let path = Path::new(&package).join("../README.md");
+    let path = Path::new(&package).join("..").join(path);
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 
-/// The one block for the shell with this text in it.
-pub(super) fn block_with(readme: &str, part: &str) -> Result<String> {
-    let blocks = readme.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+/// The one block of a page for the shell with this text in it.
+fn block_with(path: &str, part: &str) -> Result<String> {
+    let page = page(path)?;
+    let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let found: Vec<&str> = blocks.filter(|block| block.contains(part)).collect();
-    let [block] = found[..] else { bail!("{} blocks of README.md have {part:?}", found.len()) };
+    let [block] = found[..] else { bail!("{} blocks of {path} have {part:?}", found.len()) };
     Ok(block.to_owned())
 }
 
@@ -73,8 +76,8 @@ fn run_nodes(block: &str, hundred: &str, endpoint: &str, scratch: &Scratch) -> R
 }
 
 #[test]
-fn the_nodes_of_the_readme_form_the_cluster_that_it_shows() -> Result<()> {
-    let block = block_with(&readme()?, "for i in 0 1 2")?;
+fn the_nodes_of_the_manual_form_the_cluster_that_it_shows() -> Result<()> {
+    let block = block_with("docs/operations.md", "for i in 0 1 2")?;
     for _ in 0..START_ATTEMPTS {
         let (scratch, hundred) = (Scratch::new()?, free_hundred()?);
         let output = run_nodes(&block, &hundred, &format!("http://127.0.0.1:{hundred}00"), &scratch)?;
@@ -95,8 +98,8 @@ fn the_nodes_of_the_readme_form_the_cluster_that_it_shows() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_backup_of_the_readme_becomes_a_cluster_of_its_own() -> Result<()> {
-    let block = block_with(&readme()?, "holdfast restore")?;
+async fn the_backup_of_the_manual_becomes_a_cluster_of_its_own() -> Result<()> {
+    let block = block_with("docs/backup.md", "holdfast restore")?;
     let cluster = Cluster::start(1).await?;
     Shell::at(&cluster.endpoints())?.text(&["config", "put", "app/color", "blue"])?;
     for _ in 0..START_ATTEMPTS {
@@ -114,6 +117,26 @@ async fn the_backup_of_the_readme_becomes_a_cluster_of_its_own() -> Result<()> {
     bail!("{START_ATTEMPTS} ranges of ports were taken by others")
 }
 
+#[tokio::test]
+async fn the_readme_acquires_a_lock_by_curl_and_by_the_command_line() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let endpoint = &cluster.endpoints()[0];
+    let run = |part: &str| -> Result<String> {
+        let block = block_with("README.md", part)?.replace("http://127.0.0.1:7700", endpoint);
+        let output = bash(&block, endpoint)?.output().context("run bash")?;
+        ensure!(output.status.success(), "{block}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    let claim: serde_json::Value = serde_json::from_str(&run("curl ")?)?;
+    let first = claim["fencing_token"].as_u64().with_context(|| format!("no grant: {claim}"))?;
+    let printed = run("holdfast lock run")?;
+    let second: u64 =
+        printed.trim().strip_prefix("my fencing token is ").context("the command ran")?.parse()?;
+    ensure!(first < second, "token {second} after {first}");
+    ensure!(page("README.md")?.len() <= 8_000, "the README is the first screens only: move details to docs/");
+    Ok(())
+}
+
 /// A command that goes on until it is dropped.
 struct Running(Child);
 
@@ -126,9 +149,11 @@ impl Drop for Running {
 }
 
 #[tokio::test]
-async fn the_commands_of_the_readme_do_what_it_says_while_its_watch_shows_them() -> Result<()> {
-    let (tour, watch) =
-        (block_with(&readme()?, "holdfast lock run nightly")?, block_with(&readme()?, "config watch")?);
+async fn the_commands_of_the_manual_do_what_it_says_while_its_watch_shows_them() -> Result<()> {
+    let (tour, watch) = (
+        block_with(GETTING_STARTED, "holdfast lock run nightly")?,
+        block_with(GETTING_STARTED, "config watch")?,
+    );
     let cluster = Cluster::start(3).await?;
     let endpoint = &cluster.endpoints()[0];
     let scratch = Scratch::new()?;

@@ -53,7 +53,7 @@ async fn hand_over(cluster: &mut Cluster) -> Result<()> {
     let successor = successor.await?;
     let took = begun.elapsed();
     let log = std::fs::read_to_string(cluster.nodes()[slow].log())?;
-    ensure!(log.contains("the disk of the leader is slow"), "after {took:?} it was for another reason");
+    ensure!(log.contains("leader's disk is slow"), "after {took:?} it was for another reason");
     tokio::time::sleep(QUIET).await;
     ensure!(cluster.leader().await? == Some(successor), "the leadership moved again");
     Ok(())

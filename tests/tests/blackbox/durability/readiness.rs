@@ -66,7 +66,7 @@ async fn serves(cluster: &Cluster, index: usize, value: &str) -> Result<()> {
 async fn a_node_that_belongs_to_no_cluster_is_live_and_not_ready() -> Result<()> {
     let cluster = Cluster::launch(1, &NodeOptions::default()).await?;
     let reasons = wait_ready(&cluster, 0, StatusCode::SERVICE_UNAVAILABLE).await?;
-    ensure!(reasons.contains("no cluster"), "{reasons}");
+    ensure!(reasons.contains("not joined a cluster"), "{reasons}");
     Ok(())
 }
 

@@ -12,7 +12,8 @@ use super::{KEY, PATIENCE, heard, wait_heard, with_key};
 fn told(by: &Node, name: &str) -> Result<Vec<String>> {
     let log = std::fs::read_to_string(by.log())?;
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let news = lines.filter(|line| line["message"] == "gossip has news of a node" && line["name"] == name);
+    let news =
+        lines.filter(|line| line["message"] == "gossip status of a node changed" && line["name"] == name);
     Ok(news.filter_map(|line| line["status"].as_str().map(ToOwned::to_owned)).collect())
 }
 

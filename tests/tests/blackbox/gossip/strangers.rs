@@ -63,7 +63,7 @@ async fn a_node_without_a_key_that_strangers_could_hear_warns_once_and_does_all_
 
     let node = &cluster.nodes()[0];
     // On loopback, before it moved, it had nothing to say.
-    let warnings = std::fs::read_to_string(node.log())?.matches("gossip is off").count();
+    let warnings = std::fs::read_to_string(node.log())?.matches("gossip is disabled").count();
     ensure!(warnings == 1, "{warnings} warnings of {}", node.describe());
     UdpSocket::bind(node.addresses().gossip)
         .context("take the port of gossip, which the node leaves alone")?;

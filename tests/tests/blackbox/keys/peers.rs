@@ -27,7 +27,7 @@ fn lost_connections(cluster: &Cluster) -> Result<Vec<usize>> {
 async fn hand_out(cluster: &Cluster, file: &Path, keys: &[&str], times: usize) -> Result<()> {
     std::fs::write(file, keys.join("\n"))?;
     poll("all nodes to take over the file", PATIENCE, async || {
-        match logged(cluster.nodes(), "took over the changed file") {
+        match logged(cluster.nodes(), "reloaded secret file") {
             Ok(taken) if taken.iter().all(|taken| times <= *taken) => Seen::Ready(()),
             taken => Seen::NotYet(format!("{taken:?}")),
         }

@@ -111,7 +111,11 @@ async fn has_no_way_to_vote(admin: &Admin) -> Result<()> {
     ensure!(refused.status == StatusCode::BAD_REQUEST, "{}", refused.text());
     ensure!(refused.text().contains("observers never vote"), "{}", refused.text());
     let handed = admin.transfer(Some(own.node_id)).await?;
-    ensure!(handed.status == StatusCode::CONFLICT && handed.text().contains("not vote"), "{}", handed.text());
+    ensure!(
+        handed.status == StatusCode::CONFLICT && handed.text().contains("is not a voter"),
+        "{}",
+        handed.text()
+    );
     let request = join_request(&own, Goal::Voter, expected);
     let again = admin.ask(leader, |http, url| http.post(format!("{url}/members")).json(&request)).await?;
     ensure!(

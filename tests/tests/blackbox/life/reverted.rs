@@ -49,12 +49,12 @@ async fn revert_one(cluster: &mut Cluster) -> Result<()> {
     copy(&older, node.data_dir())?;
     // Entries wait for the node beside the heartbeats.
     write(cluster, leader, "meanwhile").await?;
-    stays_out(cluster.node_mut(reverted), "this node cannot go on").await?;
+    stays_out(cluster.node_mut(reverted), "node stopped on a fatal error").await?;
     write(cluster, leader, "after").await?;
 
     // The only one who could tell it has forgotten.
     cluster.node_mut(leader).restart()?;
-    stays_out(cluster.node_mut(reverted), "cannot start on").await?;
+    stays_out(cluster.node_mut(reverted), "cannot start with data directory").await?;
 
     cluster.wait_leader().await?;
     let node = cluster.node_mut(reverted);
@@ -78,7 +78,7 @@ async fn stays_out(node: &mut Node, when: &str) -> Result<()> {
     ensure!(ended.code() == Some(DATA_DAMAGED), "the node ended with {ended}");
     let log = std::fs::read_to_string(node.log())?;
     let last_words = log.lines().rfind(|line| line.contains("FATAL")).unwrap_or_default();
-    for words in [when, "which this node had acknowledged", "remove it from the cluster"] {
+    for words in [when, "although this node acknowledged it", "remove it from the cluster"] {
         ensure!(last_words.contains(words), "{words:?} is not in {last_words}");
     }
     Ok(())

@@ -47,7 +47,7 @@ async fn stand_still(cluster: &mut Cluster) -> Result<()> {
     for request in [put("lost"), http.get(&url)] {
         let (answer, took) = timed(request).await?;
         ensure!(answer.status == StatusCode::SERVICE_UNAVAILABLE, "{}", answer.text());
-        ensure!(answer.text().contains("no majority"), "{}", answer.text());
+        ensure!(answer.text().contains("cannot reach a quorum"), "{}", answer.text());
         ensure!(took < AT_ONCE, "refused after {took:?}");
     }
     let (stale, _) = timed(http.get(format!("{url}?consistency=stale"))).await?;

@@ -107,7 +107,9 @@ async fn a_cluster_that_does_not_answer_is_122() -> Result<()> {
         unreachable.output(["any", "--", "echo", "ran"]),
         leaderless.output(["any", "--", "echo", "ran"])
     );
-    for (output, why) in [(unreachable?, "no endpoint answered"), (leaderless?, "belongs to no cluster")] {
+    for (output, why) in
+        [(unreachable?, "no endpoint responded"), (leaderless?, "does not belong to a cluster")]
+    {
         let (out, complaints) = texts(&output);
         ensure!(output.status.code() == Some(122) && out.is_empty(), "{output:?}");
         ensure!(complaints.contains("cannot take lock any") && complaints.contains(why), "{complaints}");
@@ -164,8 +166,8 @@ async fn anything_else_is_125() -> Result<()> {
 async fn a_wrong_command_line_is_2_and_says_what_would_be_right() -> Result<()> {
     let program = Program::asking(&["127.0.0.1:1".to_owned()])?;
     let cases: [(&[&str], &str); 7] = [
-        (&["any", "--ttl", "15", "--", "true"], "Add a unit, such as 15s or 15ms"),
-        (&["any", "--wait", "30", "--", "true"], "Add a unit, such as 30s or 30ms"),
+        (&["any", "--ttl", "15", "--", "true"], "missing unit: add one, such as 15s or 15ms"),
+        (&["any", "--wait", "30", "--", "true"], "missing unit: add one, such as 30s or 30ms"),
         (&["any", "--ttl", "500ms", "--", "true"], "must be between 1000 ms and 3600000 ms"),
         (
             &["any", "--ttl", "6s", "--kill-after", "5s", "--", "true"],

@@ -164,7 +164,7 @@ async fn refuses_at_once(scene: &Scene, old: usize) -> Result<()> {
         let answer = send(request).await?;
         let took = sent.elapsed();
         ensure!(answer.status == StatusCode::SERVICE_UNAVAILABLE, "{}", answer.text());
-        ensure!(answer.text().contains("no majority"), "{}", answer.text());
+        ensure!(answer.text().contains("cannot reach a quorum"), "{}", answer.text());
         ensure!(took < AT_ONCE, "refused after {took:?}");
     }
     let stale = send(http.get(format!("{url}?consistency=stale"))).await?;

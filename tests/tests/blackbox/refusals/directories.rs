@@ -223,7 +223,7 @@ async fn a_state_that_the_system_does_not_let_read_is_not_damaged_data() {
     std::fs::remove_file(&current).expect("the file is removed");
     std::fs::create_dir(&current).expect("the directory is made");
     let message = used.start(&[]).await.refused(20, "storage-failed");
-    assert!(message.contains("the data may be whole"), "{message}");
+    assert!(message.contains("the data may be intact"), "{message}");
 }
 
 #[tokio::test]

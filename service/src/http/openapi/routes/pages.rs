@@ -14,7 +14,7 @@ pub(super) fn routes() -> Vec<Route> {
                 200,
                 "The requested page.",
                 "text/*",
-                "# lock-held\n\n409 · The lock is held · applied: no\n",
+                "# lock-held\n\n409 · Lock is held · applied: no\n",
             ),
         Route::get("/errors/", "listErrorPages", "List all error codes").gives_text(
             200,
