@@ -21,26 +21,34 @@ const QUEUE_MAX: u64 = 1_000_000;
 /// The flags.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct FoundingArgs {
-    /// Versions of a config key that are kept whatever their age; counts only on the node that founds the cluster
+    /// Number of newest versions of each key that are kept regardless of age (1 to 10000).
+    /// Raise it to roll back further. Applies only when this node bootstraps the cluster
     /// [default: 100]
     #[arg(long = "found-history-versions", env = "HOLDFAST_FOUND_HISTORY_VERSIONS", value_name = "N")]
     history_versions: Option<u64>,
-    /// How long other superseded versions are kept, in milliseconds; counts only on the node that founds the cluster
-    /// [default: 604800000, 7 days]
+    /// How long a version beyond --found-history-versions is kept after it was overwritten or
+    /// deleted, in milliseconds (up to ten years). Applies only when this node bootstraps the
+    /// cluster [default: 604800000, 7 days]
     #[arg(long = "found-history-ms", env = "HOLDFAST_FOUND_HISTORY_MS", value_name = "MS")]
     history_ms: Option<u64>,
-    /// Bytes of all superseded versions, beyond which the oldest go first; counts only on the node that founds the cluster
-    /// [default: 1073741824, 1 GiB]
+    /// Limit on the total size of superseded versions, in bytes (up to 1 TiB). Above it the
+    /// oldest are compacted regardless of age and count, so size it to fit the disk. Applies
+    /// only when this node bootstraps the cluster [default: 1073741824, 1 GiB]
     #[arg(long = "found-history-bytes", env = "HOLDFAST_FOUND_HISTORY_BYTES", value_name = "BYTES")]
     history_bytes: Option<u64>,
-    /// Changes of locks and sessions that are kept for watches; counts only on the node that founds the cluster
-    /// [default: 100000]
+    /// Number of lock and session events kept so that watches can resume (1 to 10000000). Raise
+    /// it if watches that reconnect fail with `revision-compacted`. Applies only when this node
+    /// bootstraps the cluster [default: 100000]
     #[arg(long = "found-events", env = "HOLDFAST_FOUND_EVENTS", value_name = "N")]
     events: Option<u64>,
-    /// How long they are kept, in milliseconds; counts only on the node that founds the cluster [default: 3600000, 1 hour]
+    /// How long lock and session events are kept, in milliseconds (up to ten years). Raise it
+    /// if watchers may stay disconnected for longer. Applies only when this node bootstraps the
+    /// cluster [default: 3600000, 1 hour]
     #[arg(long = "found-events-ms", env = "HOLDFAST_FOUND_EVENTS_MS", value_name = "MS")]
     events_ms: Option<u64>,
-    /// Claims that one lock takes, held and queued; counts only on the node that founds the cluster [default: 10000]
+    /// Maximum number of claims on one lock, holders and waiters together (1 to 1000000);
+    /// further ones are rejected with `queue-full`. Applies only when this node bootstraps the
+    /// cluster [default: 10000]
     #[arg(long = "found-queue", env = "HOLDFAST_FOUND_QUEUE", value_name = "N")]
     queue: Option<u64>,
 }

@@ -197,10 +197,10 @@ fn invalid(field: &'static str, value: &str, why: impl Into<String>) -> ConfigEr
 }
 
 fn listen_address(field: &'static str, text: &str) -> Result<SocketAddr, ConfigError> {
-    let mut addresses = text
-        .to_socket_addrs()
-        .map_err(|error| invalid(field, text, format!("not a host:port to listen on: {error}")))?;
-    addresses.next().ok_or_else(|| invalid(field, text, "the host has no address"))
+    let mut addresses = text.to_socket_addrs().map_err(|error| {
+        invalid(field, text, format!("invalid listen address, expected host:port: {error}"))
+    })?;
+    addresses.next().ok_or_else(|| invalid(field, text, "the host does not resolve to an address"))
 }
 
 /// The address that others use: the advertised host, else the one to listen on, which must then be a reachable one.
@@ -211,7 +211,7 @@ fn advertise(field: &'static str, host: Option<&str>, addr: SocketAddr) -> Resul
         None if addr.ip().is_unspecified() => Err(invalid(
             field,
             &addr.to_string(),
-            "others cannot reach this address: say by --advertise-host which host they use",
+            "a wildcard address cannot be advertised to other nodes; set --advertise-host",
         )),
         None => Ok(addr.to_string()),
     }
@@ -223,7 +223,7 @@ fn check_host(field: &'static str, text: &str) -> Result<(), ConfigError> {
         return Err(invalid(
             field,
             text,
-            format!("1 to {HOST_BYTES_MAX} of letters, digits, '.', '-', '_' and ':'"),
+            format!("it must consist of 1 to {HOST_BYTES_MAX} letters, digits, '.', '-', '_' or ':'"),
         ));
     }
     Ok(())

@@ -8,19 +8,30 @@ use crate::config::ConfigError;
 /// The flags.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct RaftArgs {
-    /// Milliseconds between a leader's heartbeats; longer than a sync of the disk takes [default: 100]
+    /// Interval between the leader's heartbeats, in milliseconds (10 to 10000). Keep it above
+    /// the disk's fsync latency. The defaults suit disks that sync within 50 ms; on slower
+    /// disks or networks, raise it together with both election timeouts [default: 100]
     #[arg(long = "raft-heartbeat-ms", env = "HOLDFAST_RAFT_HEARTBEAT_MS", value_name = "MS")]
     pub(crate) heartbeat_ms: Option<u64>,
-    /// The shortest silence of the leader, in milliseconds, after which a follower asks for votes [default: 400]
+    /// Lower bound of the randomized election timeout, in milliseconds; at least three
+    /// heartbeat intervals. When the leader goes silent, a follower waits for the leader lease
+    /// and then for the election timeout before it starts an election. Raise it if a healthy
+    /// cluster keeps changing its leader [default: 400]
     #[arg(long = "raft-election-ms-min", env = "HOLDFAST_RAFT_ELECTION_MS_MIN", value_name = "MS")]
     pub(crate) election_ms_min: Option<u64>,
-    /// The longest, and the lease of a leader [default: 800]
+    /// Upper bound of the election timeout, and the length of the leader lease, in
+    /// milliseconds; above --raft-election-ms-min and at most 60000. Replacing a silent leader
+    /// takes the lease plus the election timeout: 1.2 to 1.5 s with the defaults. Higher values
+    /// tolerate longer stalls but slow down failover [default: 800]
     #[arg(long = "raft-election-ms-max", env = "HOLDFAST_RAFT_ELECTION_MS_MAX", value_name = "MS")]
     pub(crate) election_ms_max: Option<u64>,
-    /// Log entries between two snapshots [default: 50000]
+    /// Number of Raft log entries between snapshots. A lower value keeps the log smaller on
+    /// disk, at the cost of more frequent snapshots [default: 50000]
     #[arg(long = "raft-snapshot-entries", env = "HOLDFAST_RAFT_SNAPSHOT_ENTRIES", value_name = "N")]
     pub(crate) snapshot_entries: Option<u64>,
-    /// Log entries kept below a snapshot, for members that were away shortly [default: 20000]
+    /// Number of Raft log entries kept behind the latest snapshot. A member that lags further
+    /// needs a full snapshot. Raise it if members need one after a short outage
+    /// [default: 20000]
     #[arg(long = "raft-keep-entries", env = "HOLDFAST_RAFT_KEEP_ENTRIES", value_name = "N")]
     pub(crate) keep_entries: Option<u64>,
 }
@@ -72,7 +83,8 @@ impl RaftConfig {
             return Err(invalid(
                 "raft-election-ms-min",
                 config.election_ms_min,
-                "it must be at least three heartbeats, or one that is late starts an election",
+                "it must be at least 3 times --raft-heartbeat-ms, so that a late heartbeat does not trigger \
+                 an election",
             ));
         }
         if config.election_ms_max <= config.election_ms_min || 60_000 < config.election_ms_max {
