@@ -25,13 +25,14 @@ const WHAT: &str = "back up the cluster";
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(super) struct BackupArgs {
-    /// The file to write, or - for standard output
+    /// File to write, or - for standard output
     #[arg(value_name = "FILE", required = true)]
     file: Option<PathBuf>,
-    /// Replace the file if there is one
+    /// Overwrite FILE if it exists
     #[arg(long)]
     force: bool,
-    /// Take what the asked node has: it may lack the newest, and needs no leader
+    /// Back up the contacted node's local state. Works without a leader, but may miss the
+    /// latest writes
     #[arg(long)]
     stale: bool,
     #[command(subcommand)]
@@ -41,7 +42,7 @@ pub(super) struct BackupArgs {
 /// What else there is to do with backups.
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
-    /// Read a whole backup and say what is in it, or what is wrong with it
+    /// Verify a whole backup and print a summary, or the first error
     #[command(after_help = "Examples:
   holdfast backup verify nightly.backup
   ssh db1 cat nightly.backup | holdfast backup verify -")]
@@ -51,7 +52,7 @@ pub(super) enum BackupCommand {
 /// The flags of `holdfast backup verify`.
 #[derive(Debug, Args)]
 pub(super) struct VerifyArgs {
-    /// The backup, or - to read it from standard input
+    /// Backup file, or - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
@@ -88,11 +89,12 @@ pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> 
         target.client().back_up(&query).await.map_err(|error| target.failed(WHAT, &error))?.value;
     let mut passed = BytesPassed::start();
     let (mut unpacker, mut bytes, mut rows_left) = (Unpacker::default(), 0, None);
-    let advice = "try again; what has come is no backup";
+    let advice = "retry; the data received so far is not a usable backup";
     let broken = |why: &str| target.refused(Ending::Unavailable, WHAT, why, advice);
     loop {
         let chunk = backup.chunk().await;
-        let chunk = chunk.map_err(|error| broken(&format!("it broke off after {bytes} bytes: {error}")))?;
+        let chunk =
+            chunk.map_err(|error| broken(&format!("the transfer failed after {bytes} bytes: {error}")))?;
         let Some(chunk) = chunk else { break };
         let checked = unpacker.push(&chunk, |piece| {
             rows_left = match piece {
@@ -129,7 +131,7 @@ impl Sink {
             return Draft::begin(file, force).map(Self::File).map_err(|error| not_written(file, &error));
         }
         if io::stdout().is_terminal() {
-            let why = "a backup is nothing for a terminal: name a file, or pipe it somewhere";
+            let why = "cannot write a backup to a terminal; give a file name or redirect standard output";
             return Err(Fatal::new(Ending::Usage, why));
         }
         Ok(Self::Output)
@@ -142,7 +144,7 @@ impl Sink {
                     return fatal;
                 }
                 // Of anything else a reader may have had enough, but a part of a backup is of no use.
-                Fatal::new(Ending::Refused, "nobody reads the output any more; what was read is no backup")
+                Fatal::new(Ending::Refused, "standard output was closed; the backup is incomplete")
             }),
             Self::File(draft) => draft.write(bytes).map_err(|error| not_written(file, &error)),
         }
@@ -154,14 +156,14 @@ fn keep(mut draft: Draft, summary: &Summary) -> io::Result<()> {
     let written = read::<RestoreError>(draft.read_back()?, |_| (), |_| Ok(()));
     match written {
         Ok(written) if written == *summary => draft.keep(),
-        Ok(_) => Err(io::Error::other("the disk has something else than was written")),
-        Err(error) => Err(io::Error::other(format!("the disk has something else than was written: {error}"))),
+        Ok(_) => Err(io::Error::other("the data read back differs from the data written")),
+        Err(error) => Err(io::Error::other(format!("read-back verification failed: {error}"))),
     }
 }
 
 fn not_written(file: &Path, error: &io::Error) -> Fatal {
     let ending = if error.kind() == ErrorKind::AlreadyExists { Ending::Conflict } else { Ending::Refused };
-    Fatal::new(ending, format!("cannot write {}: {error}; it is as it was", file.display()))
+    Fatal::new(ending, format!("cannot write {}: {error}; the destination is unchanged", file.display()))
 }
 
 /// Checks a backup.
@@ -191,14 +193,14 @@ fn account(summary: &Summary) -> String {
     let Manifest { version, made_at, node_id, cluster_id, revision, applied_index, term, stale, .. } =
         &summary.manifest;
     let node = NodeId::new(*node_id).map_or_else(|_| node_id.to_string(), |node| node.to_string());
-    let freshness = if *stale { "what that node had" } else { "everything that was acknowledged" };
+    let freshness = if *stale { "that node's local state (may be stale)" } else { "all acknowledged writes" };
     let rows = |table| summary.rows_of(table);
     let held = [
         (rows(Table::Namespace), "namespaces"),
         (rows(Table::ConfigHead), "config keys"),
-        (rows(Table::ConfigVersion), "versions of keys"),
+        (rows(Table::ConfigVersion), "key versions"),
         (rows(Table::Session), "sessions"),
-        (rows(Table::Claim), "live and ended claims"),
+        (rows(Table::Claim), "active and ended claims"),
     ];
     let held = held.map(|(count, what)| format!("{count} {what}")).join(", ");
     format!(

@@ -40,27 +40,27 @@ pub(super) enum Data<'a> {
 
 /// The whole text. There is at least one node.
 pub(super) fn banner(cluster_id: &str, nodes: &[Place], data: Data<'_>) -> String {
-    let leader = nodes.iter().find(|node| node.leads).map_or("nobody", |node| node.name.as_str());
+    let leader = nodes.iter().find(|node| node.leads).map_or("no node", |node| node.name.as_str());
     let version = env!("CARGO_PKG_VERSION");
     let count =
-        if nodes.len() == 1 { "one node serves".to_owned() } else { format!("{} nodes serve", nodes.len()) };
-    let mut text = format!("Holdfast {version}: {count}, {leader} leads.\n\n");
+        if nodes.len() == 1 { "1 node running".to_owned() } else { format!("{} nodes running", nodes.len()) };
+    let mut text = format!("Holdfast {version}: {count}, {leader} is the leader.\n\n");
     for Place { name, api, ops, leads } in nodes {
         let mark = if *leads { "  leader" } else { "" };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  {name}  {api}   health and metrics: {ops}{mark}");
     }
     let kept = match data {
-        Data::Kept(path) => format!("{} (stays; the next start there goes on with it)", path.display()),
+        Data::Kept(path) => format!("{} (persistent: reused on the next start)", path.display()),
         Data::Temporary(path) => {
-            format!("{} (temporary: removed at the end; --data-dir keeps it)", path.display())
+            format!("{} (temporary: removed on exit; use --data-dir to keep data)", path.display())
         }
     };
     let _ = write!(
         text,
         "\n  cluster  {cluster_id}\n  data     {kept}\n\n\
-         Trusted network only: there is no access control, whoever reaches a port may do everything.\n\n\
-         Try it from another terminal. Each line prints the answer and its status.\n\n"
+         Trusted network only: there is no access control, so any client has full access.\n\n\
+         Try it from another terminal. Each command prints the response body and status code.\n\n"
     );
     for Request { why, line } in requests(nodes) {
         let _ = writeln!(text, "# {why}\n{line}");
@@ -77,18 +77,18 @@ struct Request {
 /// The tour, spread over the nodes.
 fn requests(nodes: &[Place]) -> Vec<Request> {
     let at = |index: usize| nodes[index % nodes.len()].api.as_str();
-    let elsewhere = if nodes.len() == 1 { "" } else { ", through another node" };
+    let elsewhere = if nodes.len() == 1 { "" } else { " through another node" };
     let (lock, key) = (path::lock(NAMESPACE, LOCK), path::config_key(NAMESPACE, KEY));
     let claim = format!(r#"--json '{{"ttl_ms":{}}}'"#, TTL_SECONDS * 1_000);
     let request = |why: String, line: String| Request { why, line: format!("{CURL} {line}") };
     let holder = format!(r#"$(curl -sS {}{lock} | sed -n 's/.*"claim":"\([^"]*\).*/\1/p')"#, at(0));
     vec![
         request(
-            format!("Take a lock for {TTL_SECONDS} seconds. The answer has its fencing token."),
+            format!("Acquire a lock for {TTL_SECONDS} seconds. The response has its fencing token."),
             format!("{claim} {}{lock}/claims", at(0)),
         ),
         request(
-            format!("Ask for the same lock{elsewhere}: 409, and who holds it."),
+            format!("Try the same lock{elsewhere}: 409, with the current holder."),
             format!("{claim} {}{lock}/claims", at(1)),
         ),
         request(
@@ -97,10 +97,10 @@ fn requests(nodes: &[Place]) -> Vec<Request> {
         ),
         request(format!("Read it{elsewhere}."), format!("{}{key}", at(2))),
         request(
-            "Release the lock: end the claim that the lock names as its holder.".to_owned(),
+            "Release the lock: delete the claim that holds it.".to_owned(),
             format!("-X DELETE {}{lock}/claims/{holder}", at(2)),
         ),
-        request("Look at the lock: nobody holds it.".to_owned(), format!("{}{lock}", at(1))),
+        request("Get the lock: it is free.".to_owned(), format!("{}{lock}", at(1))),
     ]
 }
 
@@ -122,10 +122,13 @@ mod tests {
     #[test]
     fn the_banner_says_who_leads_and_where_the_data_is() {
         let kept = banner("c1", &places(3), Data::Kept(Path::new("/d")));
-        assert!(kept.starts_with("Holdfast ") && kept.contains("3 nodes serve, n1 leads"), "{kept}");
-        assert!(kept.contains("cluster  c1\n  data     /d (stays"), "{kept}");
+        assert!(
+            kept.starts_with("Holdfast ") && kept.contains("3 nodes running, n1 is the leader"),
+            "{kept}"
+        );
+        assert!(kept.contains("cluster  c1\n  data     /d (persistent"), "{kept}");
         let temporary = banner("c1", &places(1), Data::Temporary(Path::new("/t")));
-        assert!(temporary.contains("one node serves") && temporary.contains("/t (temporary"), "{temporary}");
+        assert!(temporary.contains("1 node running") && temporary.contains("/t (temporary"), "{temporary}");
     }
 
     #[test]

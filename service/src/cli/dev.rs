@@ -31,16 +31,18 @@ const LOOK_PERIOD: Duration = Duration::from_millis(50);
 /// The flags of `holdfast dev`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct DevArgs {
-    /// How many nodes: 1, 3 or 5
+    /// Number of nodes: 1, 3 or 5
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = node_count)]
     nodes: u16,
-    /// Where the data is kept, to go on with it at the next start [default: a temporary directory]
+    /// Directory that keeps the data across restarts
+    /// [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "PATH")]
     data_dir: Option<PathBuf>,
-    /// The API's port of the first node; +1 replication, +2 gossip, +3 health and metrics; the next node's are 10 higher
+    /// API port of the first node. Its peer, gossip and health/metrics ports are the next
+    /// three; each further node's ports are 10 higher
     #[arg(long, value_name = "PORT", default_value_t = 7700, value_parser = clap::value_parser!(u16).range(1..=65_492))]
     base_port: u16,
-    /// What to log: error, warn, info, debug or trace, or a filter such as warn,holdfast=debug
+    /// Log level: error, warn, info, debug or trace, or a filter such as warn,holdfast=debug
     #[arg(long, value_name = "LEVEL", default_value = "warn")]
     log_level: String,
 }
@@ -50,7 +52,7 @@ fn node_count(text: &str) -> Result<u16, &'static str> {
         "1" => Ok(1),
         "3" => Ok(3),
         "5" => Ok(NODES_MAX),
-        _ => Err("1, 3 or 5; an even number survives no more failures than one node less"),
+        _ => Err("expected 1, 3 or 5; an even number of nodes adds no fault tolerance"),
     }
 }
 
@@ -86,7 +88,7 @@ enum Home {
 impl Home {
     fn choose(given: Option<&Path>) -> Result<Self, Fatal> {
         let failed = |error: std::io::Error| {
-            Fatal::new(Ending::DataUnwritable, format!("cannot use a data directory: {error}"))
+            Fatal::new(Ending::DataUnwritable, format!("cannot set up the data directory: {error}"))
         };
         match given {
             Some(path) => std::path::absolute(path).map(Self::Kept).map_err(failed),
@@ -118,7 +120,7 @@ impl Home {
             Self::Temporary(dir) => {
                 let path = dir.path().to_owned();
                 if let Err(error) = dir.close() {
-                    output::complaint(&format!("{} could not be removed: {error}", path.display()));
+                    output::complaint(&format!("cannot remove {}: {error}", path.display()));
                 }
             }
         }
@@ -168,7 +170,7 @@ fn refuse_left_out_nodes(home: &Path, nodes: u16) -> Result<(), Fatal> {
     Err(Fatal::new(
         Ending::Usage,
         format!(
-            "{} holds the data of {count} nodes: start it with --nodes {count}, or use another directory",
+            "{} contains a cluster of {count} nodes: start it with --nodes {count}, or use another directory",
             home.display()
         ),
     ))
@@ -199,14 +201,14 @@ fn port_taken(config: &NodeConfig, error: &ListenError) -> Fatal {
     let ListenError { field: _, address, source } = error;
     let port = address.port();
     let advice = if source.kind() == std::io::ErrorKind::AddrInUse {
-        format!("another process uses it: `ss -ltunp 'sport = :{port}'` names it; stop it, then start again")
+        format!("stop the process that uses it (see `ss -ltunp 'sport = :{port}'`) or set --base-port")
     } else {
-        "the system does not allow it".to_owned()
+        "choose other ports with --base-port".to_owned()
     };
     Fatal::new(
         Ending::AddressInUse,
         format!(
-            "port {port} of node {} cannot be used: {source}; {advice}. Nothing was written",
+            "cannot listen on port {port} for node {}: {source}; {advice}; no data was written",
             config.name
         ),
     )
@@ -254,7 +256,7 @@ async fn form(configs: &[NodeConfig], home: &Path) -> Result<(), Fatal> {
         let founder = Cluster::at(std::slice::from_ref(&first.this_node.api))?;
         let request = BootstrapRequest { node_id: first.node_id, cluster_id: first.cluster_id.clone() };
         let founded = founder.client().bootstrap(&request).await;
-        founded.map_err(|error| founder.failed("begin the cluster", &error))?;
+        founded.map_err(|error| founder.failed("bootstrap the cluster", &error))?;
         members.push(first.this_node.api.clone());
     }
     let cluster = Cluster::at(&members)?;
@@ -273,7 +275,7 @@ fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
     clusters.dedup();
     if let [one, other, ..] = clusters.as_slice() {
         return foreign(format!(
-            "{home} holds nodes of different clusters, {one} and {other}: use another directory"
+            "{home} contains nodes of different clusters ({one} and {other}): use another directory"
         ));
     }
     for member in views.iter().flat_map(|view| &view.members) {
@@ -285,12 +287,14 @@ fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
                     views.iter().flat_map(|view| &view.members).find(|member| member.name == node_name(0));
                 let port = port.and_then(|first| first.api.rsplit(':').next()).unwrap_or("?");
                 return foreign(format!(
-                    "the cluster in {home} keeps its ports: start it with --base-port {port}, or use another directory"
+                    "the cluster in {home} was created with other ports: start it with --base-port {port}, \
+                     or use another directory"
                 ));
             }
             (None, Some(node)) => {
                 return foreign(format!(
-                    "the data of node {} in {home} is not what the cluster there knows: use another directory",
+                    "the data of node {} in {home} does not match the cluster's membership: use another \
+                     directory",
                     node.name
                 ));
             }
@@ -315,7 +319,8 @@ async fn wait_serving(configs: &[NodeConfig]) -> Result<ClusterView, Fatal> {
             return Err(Fatal::new(
                 Ending::ConsensusStopped,
                 format!(
-                    "the nodes did not agree on a leader within {} s ({}); --log-level info says more",
+                    "the nodes did not agree on a leader within {} s ({}); run with --log-level info for \
+                     details",
                     SERVING_PATIENCE.as_secs(),
                     phases.join(", ")
                 ),

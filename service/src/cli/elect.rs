@@ -26,15 +26,16 @@ pub(super) struct ElectArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a command while this process leads an election, and never longer
+    /// Run a command while this process is the leader of an election
     ///
-    /// Campaigns, runs CMD once it leads, and resigns when CMD has ended. If the leadership
-    /// is lost, or cannot be renewed in time, CMD is ended before the cluster can give it to
-    /// another candidate: TERM first, then KILL. That also holds when this process is stopped
-    /// or killed. `--wait forever` makes a stand-by that takes over when the leader is gone.
+    /// Campaigns, runs CMD once elected, and resigns when CMD exits. If the lease cannot be
+    /// renewed in time, CMD gets SIGTERM and then SIGKILL before the cluster can elect another
+    /// candidate. This also applies when holdfast itself is stopped or killed. If leadership is
+    /// revoked, CMD is killed as soon as holdfast notices. Use `--wait forever` for a standby
+    /// that takes over when the leader fails.
     ///
-    /// CMD gets its arguments, streams, signals and environment as from `holdfast lock run`,
-    /// and the election's name in HOLDFAST_ELECTION instead of HOLDFAST_LOCK.
+    /// Arguments, standard streams, signals and environment work as in `holdfast lock run`,
+    /// except that HOLDFAST_ELECTION holds the election name in place of HOLDFAST_LOCK.
     #[command(
         verbatim_doc_comment,
         after_long_help = lock_run::notes(
@@ -42,11 +43,11 @@ enum Command {
         )
     )]
     Run(RunArgs),
-    /// Show who leads an election
+    /// Show the leader of an election
     ///
-    /// Ends with 3 when nobody does. With --watch it goes on: it prints who leads, and again
-    /// whenever that changes, until it is stopped (Ctrl-C). A leader that was gone again
-    /// before it could be asked about is left out.
+    /// Exits with 3 if there is no leader. With --watch, prints the current leader and then
+    /// each change until interrupted (Ctrl-C). A leader that is replaced before it can be
+    /// queried is skipped.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -55,17 +56,17 @@ enum Command {
   holdfast elect leader scheduler --watch"
     )]
     Leader {
-        /// The election
+        /// Election name
         #[arg(value_name = "NAME")]
         name: String,
-        /// Go on, and print every change
+        /// Keep running and print each change of the leader or its published value
         #[arg(long)]
         watch: bool,
     },
-    /// Publish what others are to know of the leader, such as its address
+    /// Publish a value as the leader, such as its address
     ///
-    /// Only the leader may: the token is that of its leadership, which CMD of `holdfast elect
-    /// run` has in its environment. The value is shown with the leader, and is gone when the
+    /// Requires the current leader's fencing token, which `holdfast elect run` passes to CMD in
+    /// its environment. `holdfast elect leader` shows the value. It is removed when the
     /// leadership ends.
     #[command(
         verbatim_doc_comment,
@@ -74,16 +75,16 @@ enum Command {
   holdfast elect publish scheduler \"$POD_IP:80\" --token 42"
     )]
     Publish {
-        /// The election
+        /// Election name
         #[arg(value_name = "NAME")]
         name: String,
-        /// The value
+        /// Value to publish
         #[arg(value_name = "VALUE")]
         value: String,
-        /// The leader's fencing token
+        /// Fencing token of the current leader
         #[arg(long, value_name = "N", env = "HOLDFAST_FENCING_TOKEN")]
         token: u64,
-        /// The media type of the value
+        /// Media type of the value
         #[arg(long, value_name = "TYPE", default_value = "text/plain; charset=utf-8")]
         content_type: String,
     },
@@ -100,7 +101,7 @@ pub(super) async fn run(args: ElectArgs, target: &Target) -> Result<ExitCode, Fa
         Command::Leader { name, watch: true } => follow(target, &name).await.map(|()| ExitCode::SUCCESS),
         Command::Publish { name, value, token, content_type } => {
             let published = target.client().publish(&target.namespace, &name, token, value, &content_type);
-            let what = format!("publish a value of election {name} of namespace {}", target.namespace);
+            let what = format!("publish a value for election {name} in namespace {}", target.namespace);
             published.await.map_err(|error| target.failed(&what, &error))?;
             Ok(ExitCode::SUCCESS)
         }
@@ -123,11 +124,11 @@ async fn leader(target: &Target, name: &str) -> Result<(), Fatal> {
         return Ok(());
     }
     let why = match (view.queue.len(), view.delay_remaining_ms) {
-        (_, Some(delay)) => format!("nobody leads; the next can lead in {}", duration::brief(delay)),
-        (0, None) => "nobody leads, and nobody wants to".to_owned(),
-        (waiting, None) => format!("nobody leads; {waiting} wait"),
+        (_, Some(delay)) => format!("no leader; the lock delay ends in {}", duration::brief(delay)),
+        (0, None) => "no leader and no candidates".to_owned(),
+        (waiting, None) => format!("no leader; candidates waiting: {waiting}"),
     };
-    let advice = "--watch waits for a leader; `holdfast elect run NAME -- CMD` is one";
+    let advice = "wait for a leader with --watch, or campaign with `holdfast elect run NAME -- CMD`";
     Err(target.refused(Ending::NotFound, &look_at(target, name), &why, advice))
 }
 
@@ -152,7 +153,7 @@ fn row(leader: &HolderView) -> Vec<String> {
 }
 
 fn look_at(target: &Target, name: &str) -> String {
-    format!("look at election {name} of namespace {}", target.namespace)
+    format!("get the leader of election {name} in namespace {}", target.namespace)
 }
 
 /// The election, as it is at this revision or later.
@@ -181,9 +182,12 @@ async fn follow(target: &Target, name: &str) -> Result<(), Fatal> {
                     let who = printable(leader.known_as());
                     let value = view.published.as_ref().map(printable_value);
                     let value = value.map_or_else(String::new, |value| format!(", published {value}"));
-                    format!("{who} leads, token {}, session {}{value}", leader.fencing_token, leader.session)
+                    format!(
+                        "{who} is the leader, token {}, session {}{value}",
+                        leader.fencing_token, leader.session
+                    )
                 }
-                None => "nobody leads".to_owned(),
+                None => "no leader".to_owned(),
             })?;
             shown = Some(now);
         }

@@ -10,13 +10,14 @@ use crate::exit::Ending;
 
 /// The exit codes of client commands, for the help.
 pub(super) fn exit_codes() -> String {
-    let mut text = "Exit codes:\n  0  done\n".to_owned();
+    let mut text = "Exit codes:\n  0  success\n".to_owned();
     for ending in Ending::OF_CLIENT_COMMANDS {
         text.push_str(&format!("  {}  {}\n", ending.code(), meaning(ending)));
     }
     text.push_str(
-        "\n`lock run` and `elect run` end with the exit code of the command that they run, or with 120 to 127;\n\
-         `dev`, `restore` and `serve` have codes of their own, and say on standard error why they end.",
+        "\n`lock run` and `elect run` exit with the code of the command they run, or with 120 to 127.\n\
+         `serve`, `dev` and `restore` also use the codes from 10 up that `holdfast serve --help` lists,\n\
+         and print the reason to standard error.",
     );
     text
 }
@@ -24,15 +25,13 @@ pub(super) fn exit_codes() -> String {
 /// What an exit code tells a script. Only client commands end in these ways.
 const fn meaning(ending: Ending) -> &'static str {
     match ending {
-        Ending::Refused => {
-            "the answer is no (`config diff` found differences), or refused for another reason"
-        }
-        Ending::Usage => "the command line is wrong",
-        Ending::NotFound => "not found, or gone",
-        Ending::Conflict => "in conflict with what is there, or the condition does not hold",
-        Ending::Unavailable => "no answer, not in time, or nobody knows whether it was done",
-        Ending::Denied => "not allowed",
-        Ending::Held => "somebody else holds the lock",
+        Ending::Refused => "negative result (`config diff` found differences), or an error not listed below",
+        Ending::Usage => "invalid command line",
+        Ending::NotFound => "not found, or no longer exists",
+        Ending::Conflict => "conflict with the current state, or a precondition failed",
+        Ending::Unavailable => "cluster unavailable, timeout, or outcome unknown",
+        Ending::Denied => "permission denied",
+        Ending::Held => "the lock is held by another client",
         Ending::ReaderGone
         | Ending::DataInUse
         | Ending::DataUnwritable
@@ -119,7 +118,7 @@ pub(super) fn account(error: &ClientError) -> String {
         ClientError::Problem(problem) => {
             text.push_str(&holders(problem));
             if problem.applied == Applied::Unknown {
-                text.push_str("\n  beware: an earlier attempt of the same request may have been carried out");
+                text.push_str("\n  warning: an earlier attempt of this request may have been applied");
             }
         }
         ClientError::OutcomeUnknown { last, .. } | ClientError::Unreachable { last, .. } => {
@@ -158,13 +157,13 @@ fn holders(problem: &Problem) -> String {
 pub(super) fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
         ClientError::Problem(problem) => advice_on(problem.code()),
-        ClientError::Unreachable { .. } => Some(
-            "check that the node runs and that this is the address of its API; --endpoint or HOLDFAST_ENDPOINT names it",
-        ),
-        ClientError::OutcomeUnknown { .. } => {
-            Some("it may have happened or may still happen: look first, before you try again")
+        ClientError::Unreachable { .. } => {
+            Some("check that the node is running and that --endpoint or HOLDFAST_ENDPOINT is its API address")
         }
-        ClientError::Protocol { .. } => Some("check that this is the API of a Holdfast node"),
+        ClientError::OutcomeUnknown { .. } => {
+            Some("the request may have been applied, or may still be; check before you retry")
+        }
+        ClientError::Protocol { .. } => Some("check that the endpoint is the API address of a Holdfast node"),
         ClientError::InvalidRequest(_) => None,
     }
 }
@@ -172,48 +171,53 @@ pub(super) fn advice(error: &ClientError) -> Option<&'static str> {
 const fn advice_on(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::Unauthenticated => {
-            "name a file with a valid admin token by --token-file or HOLDFAST_TOKEN_FILE, or put the token into \
-             HOLDFAST_TOKEN; the nodes have theirs in the file that their --admin-token-file names"
+            "pass a valid admin token with --token-file, HOLDFAST_TOKEN_FILE or HOLDFAST_TOKEN; the nodes \
+             accept the tokens in their --admin-token-file"
         }
         ErrorCode::NamespaceNotFound => {
-            "`holdfast namespace list` shows the namespaces, `holdfast namespace create NAME` makes one; -n or \
-             HOLDFAST_NAMESPACE names it"
+            "check -n or HOLDFAST_NAMESPACE against `holdfast namespace list`, or run `holdfast namespace \
+             create NAME`"
         }
         ErrorCode::SessionNotFound | ErrorCode::SessionExpired => {
-            "`holdfast session list` shows the sessions that live"
+            "`holdfast session list` shows the active sessions"
         }
         ErrorCode::KeyNotFound => "`holdfast config list` shows the keys",
         ErrorCode::MemberNotFound => "`holdfast cluster status` lists the members",
-        ErrorCode::NamespaceNotEmpty => "delete its keys and end its claims first",
-        ErrorCode::LockHeld => "`holdfast lock get NAME` shows who holds it and who waits",
-        ErrorCode::TokenMismatch => "`holdfast lock get NAME` shows the token that holds it, if any does",
-        ErrorCode::RevisionMismatch => "read it again, and decide anew",
-        ErrorCode::AlreadyBootstrapped => {
-            "`holdfast cluster add` makes other nodes join that cluster; a new cluster needs a node with an empty data \
-             directory"
+        ErrorCode::NamespaceNotEmpty => "delete its keys and release its claims first",
+        ErrorCode::LockHeld => "`holdfast lock get NAME` shows the holders and waiters",
+        ErrorCode::TokenMismatch => {
+            "`holdfast lock get NAME` shows the current holder's fencing token, if there is one"
         }
-        ErrorCode::ChangeInFlight => "wait a moment and try again; only one change happens at a time",
+        ErrorCode::RevisionMismatch => "read the key again, then retry if the change still applies",
+        ErrorCode::AlreadyBootstrapped => {
+            "add other nodes to this cluster with `holdfast cluster add`; to bootstrap a new cluster, use a \
+             node with an empty data directory"
+        }
+        ErrorCode::ChangeInFlight => "retry shortly; only one membership change can run at a time",
         ErrorCode::MembershipChanged => {
-            "look at `holdfast cluster status`, and try again if the change is still wanted"
+            "check `holdfast cluster status`, then retry if the change is still needed"
         }
         ErrorCode::NotCaughtUp => {
-            "wait until `holdfast cluster status` shows the member healthy and with a small lag"
+            "wait until `holdfast cluster status` shows the member as healthy with little lag, then retry"
         }
         ErrorCode::WouldLoseQuorum => {
-            "bring back the members that do not answer or lag, or remove those first; `holdfast cluster status` names them"
+            "recover or remove the unreachable and lagging members first; `holdfast cluster status` shows \
+             them"
         }
         ErrorCode::LastVoter => "add and promote another node first",
         ErrorCode::NoLeader => {
-            "a majority of the voters must run and reach one another; `holdfast cluster status` shows what one node sees"
+            "a quorum of voters must be running and able to reach each other; `holdfast cluster status` \
+             shows one node's view"
         }
         ErrorCode::NotBootstrapped => {
-            "`holdfast cluster bootstrap` begins a cluster, `holdfast cluster add` makes the node join one"
+            "create a cluster with `holdfast cluster bootstrap`, or add the node to one with `holdfast \
+             cluster add`"
         }
         ErrorCode::OutcomeUnknown => {
-            "it may have happened or may still happen: look first, before you try again"
+            "the request may have been applied, or may still be; check before you retry"
         }
         ErrorCode::RouteNotFound | ErrorCode::MethodNotAllowed => {
-            "the node may be older than this program: compare `holdfast --version` with what runs there"
+            "the node may be older than this client; compare `holdfast --version` with the node's version"
         }
         ErrorCode::InvalidJson
         | ErrorCode::InvalidField

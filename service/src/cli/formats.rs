@@ -31,7 +31,7 @@ fn text() -> String {
     ];
     let version = env!("CARGO_PKG_VERSION");
     let lines = formats.map(|(what, newest)| format!("\n  {what:<16}{newest}"));
-    format!("{version}\nnewest format that it reads, of each kind:{}", lines.concat())
+    format!("{version}\nnewest supported format versions:{}", lines.concat())
 }
 
 #[cfg(test)]

@@ -24,24 +24,31 @@ pub(super) struct LockArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a command while this process holds a lock, and never longer
+    /// Run a command while holding a lock
     ///
-    /// Waits for the lock, runs CMD, and lets go of the lock when CMD has ended. If the
-    /// lock is lost, or cannot be renewed in time, CMD is ended before the cluster can give
-    /// the lock to anybody else: TERM first, then KILL. That also holds when this process
-    /// is stopped or killed.
+    /// Acquires the lock, runs CMD, and releases the lock when CMD exits. The lock is exclusive
+    /// unless --shared or --of is given. If the lease cannot be renewed in time, CMD gets
+    /// SIGTERM and then SIGKILL before the cluster can grant the lock to another client. This
+    /// also applies when holdfast itself is stopped or killed. If the lock is force-released or
+    /// its session is ended, CMD is killed as soon as holdfast notices.
     ///
-    /// CMD is not run by a shell. It runs in a process group of its own, with this process'
-    /// standard input, output and error, and gets the signals TERM, INT, HUP, QUIT, USR1,
-    /// USR2, WINCH and TSTP that this process gets. When CMD has ended, what it left behind
-    /// in its process group is killed. A program that changes its user, such as sudo, cannot
-    /// be killed by another user: run `sudo holdfast lock run …` instead.
+    /// CMD runs without a shell, in its own process group, and inherits standard input, output
+    /// and error. The signals TERM, INT, HUP, QUIT, USR1, USR2, WINCH and TSTP are forwarded to
+    /// it. When CMD exits, any process left in its group is killed. holdfast cannot kill a
+    /// program that switches to another user, such as sudo: use `sudo holdfast lock run …`
+    /// instead.
     ///
-    /// CMD finds in its environment: HOLDFAST_LOCK, HOLDFAST_NAMESPACE,
-    /// HOLDFAST_FENCING_TOKEN, HOLDFAST_SESSION, HOLDFAST_CLAIM, HOLDFAST_ENDPOINT. The
-    /// fencing token grows with every grant: whatever CMD changes should refuse a smaller
-    /// token than it has seen, because no program can promise that it is not delayed
-    /// between a look and a write.
+    /// CMD gets these environment variables:
+    ///   HOLDFAST_LOCK           the lock name
+    ///   HOLDFAST_NAMESPACE      the namespace
+    ///   HOLDFAST_FENCING_TOKEN  the fencing token of this grant
+    ///   HOLDFAST_SESSION        the session ID
+    ///   HOLDFAST_CLAIM          the claim ID
+    ///   HOLDFAST_ENDPOINT       the cluster endpoints
+    ///
+    /// The fencing token increases with every grant. Any process can be paused between checking
+    /// its lock and writing, so each resource that CMD writes to should reject a token lower
+    /// than the highest it has seen.
     #[command(
         verbatim_doc_comment,
         after_long_help = lock_run::notes(
@@ -58,10 +65,10 @@ enum Command {
         #[command(flatten)]
         share: ShareArgs,
     },
-    /// List the locks that are in use, or were recently
+    /// List locks that are in use or were used recently
     ///
-    /// HOLDER is the label of the claim, or the name or id of its session. QUEUE is how
-    /// many wait; the list counts up to ten.
+    /// HOLDER is the label of the claim, or else the name or ID of its session. QUEUE is the
+    /// number of waiters, counted up to ten.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -70,13 +77,13 @@ enum Command {
   holdfast lock list -o json | jq -r '.items[].name'"
     )]
     List {
-        /// Only those whose name begins with this
+        /// List only locks whose name starts with this prefix
         #[arg(value_name = "PREFIX")]
         prefix: Option<String>,
     },
-    /// Show one lock: who holds it, for how long, and who waits
+    /// Show a lock with its holders and waiters
     ///
-    /// A lock that nobody has used is free, not absent.
+    /// A lock that has never been used is shown as free; this is not an error.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -84,28 +91,31 @@ enum Command {
   holdfast lock get jobs/nightly -o json | jq .holders[0].fencing_token"
     )]
     Get {
-        /// Its name
+        /// Lock name
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// Take a lock away from its holder, who is not asked
+    /// Release a lock without its holder's consent
     ///
-    /// The holder may go on believing that it holds the lock until its next request.
-    /// Only what checks the fencing token is safe from it.
+    /// The holder may believe that it still holds the lock until its next request. Only
+    /// resources that check the fencing token are protected from it.
+    ///
+    /// Requires an admin token if the nodes are configured with one.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast lock get jobs/nightly
-  holdfast lock force-release jobs/nightly --token 42 --reason 'node 7 is gone for good'"
+  holdfast lock force-release jobs/nightly --token 42 --reason 'worker 7 was decommissioned'"
     )]
     ForceRelease {
-        /// The lock
+        /// Lock name
         #[arg(value_name = "NAME")]
         name: String,
-        /// The holder's fencing token, so that a later holder is never hit; `holdfast lock get` shows it
+        /// Fencing token of the holder, as shown by `holdfast lock get`. It ensures that a later
+        /// holder is never released by mistake
         #[arg(long, value_name = "N")]
         token: u64,
-        /// Why, for the record
+        /// Reason to record with the release
         #[arg(long, value_name = "TEXT")]
         reason: String,
     },
@@ -129,7 +139,7 @@ async fn list(target: &Target, prefix: Option<String>) -> Result<(), Fatal> {
     let namespace = &target.namespace;
     let list = pages::all(prefix, async |query| {
         let page = target.client().list_locks(namespace, &query).await;
-        let what = format!("list the locks of namespace {namespace}");
+        let what = format!("list locks in namespace {namespace}");
         Ok(page.map_err(|error| target.failed(&what, &error))?.value)
     });
     output::answer(target.output, &list.await?, |list: &LockList| {
@@ -165,7 +175,7 @@ fn queue_length(lock: &LockView) -> String {
 async fn get(target: &Target, name: &str) -> Result<(), Fatal> {
     let namespace = &target.namespace;
     let view = target.client().get_lock(namespace, name, &ReadQuery::default()).await;
-    let what = format!("look at lock {name} of namespace {namespace}");
+    let what = format!("get lock {name} in namespace {namespace}");
     let view = view.map_err(|error| target.failed(&what, &error))?.value;
     output::answer(target.output, &view, show)
 }
@@ -186,7 +196,7 @@ fn show(lock: &LockView) -> Result<(), Fatal> {
         }
         (false, Some(mode), _) => format!("held, {mode}"),
         (false, None, _) => "held".to_owned(),
-        (true, _, Some(delay)) => format!("free, granted again in {}", duration::brief(delay)),
+        (true, _, Some(delay)) => format!("free, lock delay ends in {}", duration::brief(delay)),
         (true, _, None) => "free".to_owned(),
     };
     output::line(&format!("lock        {}\nnamespace   {}", lock.name, lock.namespace))?;
@@ -227,11 +237,11 @@ fn show(lock: &LockView) -> Result<(), Fatal> {
 async fn force_release(target: &Target, name: &str, token: u64, reason: String) -> Result<(), Fatal> {
     let request = ForceReleaseRequest { fencing_token: token, reason };
     let released = target.client().force_release(&target.namespace, name, &request).await;
-    let what = format!("take lock {name} of namespace {} from the holder of token {token}", target.namespace);
+    let what = format!("force-release lock {name} (token {token}) in namespace {}", target.namespace);
     let released = released.map_err(|error| target.failed(&what, &error))?.value;
     output::answer(target.output, &released, |released| {
         output::line(&format!(
-            "session {} no longer holds {name}: token {} ended at revision {}",
+            "session {} no longer holds {name}: token {} released at revision {}",
             released.session, released.fencing_token, released.revision
         ))
     })

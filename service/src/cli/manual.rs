@@ -17,10 +17,10 @@ use crate::exit::{Ending, Fatal};
   holdfast man lock list | man -l -
   holdfast man --dir /usr/local/share/man/man1")]
 pub(super) struct ManArgs {
-    /// Write one page for every command into this directory, which is made if it is missing
+    /// Write a page for every command to this directory, creating it if necessary
     #[arg(long, value_name = "DIR", conflicts_with = "command")]
     dir: Option<PathBuf>,
-    /// The command that the page is about [default: holdfast itself]
+    /// Command whose page to print [default: the top-level page]
     #[arg(value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -32,7 +32,7 @@ pub(super) struct ManArgs {
   holdfast completions zsh > \"${fpath[1]}/_holdfast\"
   holdfast completions fish > ~/.config/fish/completions/holdfast.fish")]
 pub(super) struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
     #[arg(value_name = "SHELL", value_enum)]
     shell: Shell,
 }
@@ -53,7 +53,7 @@ pub(super) fn man(args: &ManArgs, whole: clap::Command) -> Result<(), Fatal> {
         about = about.find_subcommand(name).ok_or_else(|| {
             let names: Vec<&str> = about.get_subcommands().map(clap::Command::get_name).collect();
             let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            let why = format!("{} has no command {name}; it has: {known}", about.get_name());
+            let why = format!("{} has no subcommand {name}; available: {known}", about.get_name());
             Fatal::new(Ending::Usage, why)
         })?;
     }
@@ -103,7 +103,7 @@ fn notes(text: &str) -> Roff {
 
 fn write_pages(whole: &clap::Command, dir: &Path) -> Result<(), Fatal> {
     let failed = |error: std::io::Error| {
-        Fatal::new(Ending::Refused, format!("cannot write manual pages to {}: {error}", dir.display()))
+        Fatal::new(Ending::Refused, format!("cannot write man pages to {}: {error}", dir.display()))
     };
     std::fs::create_dir_all(dir).map_err(failed)?;
     let mut left = vec![whole];

@@ -61,11 +61,11 @@ impl fmt::Display for Joining {
             (Some(SnapshotProgress { bytes_done, bytes_total }), _) => {
                 let mb = bytes_total.div_ceil(1_000_000);
                 if bytes_total <= bytes_done {
-                    return write!(f, "{name}: learner, installs a snapshot of {mb} MB");
+                    return write!(f, "{name}: learner, installing a snapshot of {mb} MB");
                 }
                 // Where each text is a line of its own, ten are enough.
                 let tens = 10 * bytes_done / bytes_total;
-                write!(f, "{name}: learner, has {} % of a snapshot of {mb} MB", 10 * tens)
+                write!(f, "{name}: learner, received {} % of a snapshot of {mb} MB", 10 * tens)
             }
             (None, Some(lag)) => write!(f, "{name}: learner, {lag} entries behind"),
             (None, None) => write!(f, "{name}: learner"),
@@ -114,7 +114,7 @@ impl Cluster {
     /// [`Fatal`] when none answers.
     pub(super) async fn view(&self) -> Result<ClusterView, Fatal> {
         let answer = self.client().with_deadline(LOOK_DEADLINE).cluster().await;
-        Ok(answer.map_err(|error| self.failed("look at the cluster", &error))?.value)
+        Ok(answer.map_err(|error| self.failed("get the cluster status", &error))?.value)
     }
 
     /// The same, with the members as the leader sees them if it can be asked: only it knows how they do.
@@ -143,8 +143,9 @@ impl Cluster {
             None => Err(self.refused(
                 Ending::Unavailable,
                 what,
-                &format!("node {} ({}) belongs to no cluster yet", view.name, view.node_id),
-                "`holdfast cluster bootstrap` begins a cluster; to use one that exists, name one of its members by --endpoint",
+                &format!("node {} ({}) is not in a cluster yet", view.name, view.node_id),
+                "create a cluster with `holdfast cluster bootstrap`, or point --endpoint at a member of an \
+                 existing one",
             )),
         }
     }
@@ -171,14 +172,14 @@ impl Cluster {
             (None, None, _) => Err(self.refused(
                 Ending::NotFound,
                 what,
-                &format!("no member has the id or the name {named}"),
-                &format!("name one of the members: {}", members()),
+                &format!("no member has the ID or name {named}"),
+                &format!("specify one of the members: {}", members()),
             )),
             (None, Some(_), Some(_)) => Err(self.refused(
                 Ending::Usage,
                 what,
                 &format!("several members are named {named}"),
-                &format!("say which by its id: {}", members()),
+                &format!("specify the member by ID: {}", members()),
             )),
         }
     }
@@ -210,8 +211,8 @@ impl Cluster {
                 return Err(self.refused(
                     Ending::Conflict,
                     &what,
-                    "it was removed from this cluster, for ever",
-                    "start it on an empty data directory, as a new node",
+                    "the node was permanently removed from this cluster",
+                    "restart it on an empty data directory, then add it as a new node",
                 ));
             }
             let member = view.members.iter().find(|member| member.id == node.id);
@@ -221,8 +222,8 @@ impl Cluster {
                     return Err(self.refused(
                         Ending::Conflict,
                         &what,
-                        "it is a member that votes, or will",
-                        "remove it, and add a node with an empty data directory as the observer",
+                        "the node is already a voter or learner",
+                        "remove it, then add a node with an empty data directory as the observer",
                     ));
                 }
                 Some(MemberView { role: MemberRole::Voter | MemberRole::Observer, .. }) if settled => None,
@@ -247,9 +248,9 @@ impl Cluster {
                 tell(&now);
                 (seen, seen_at) = (Some(now), Instant::now());
             } else if JOIN_PATIENCE <= seen_at.elapsed() {
-                let why = format!("nothing has changed for {} s: {now}", JOIN_PATIENCE.as_secs());
-                let advice = "look at that node's log: it must reach the leader's peer address, and the leader its own; \
-                              the same command goes on where this one ended";
+                let why = format!("no progress for {} s: {now}", JOIN_PATIENCE.as_secs());
+                let advice = "check the node's log: it and the leader must be able to reach each other's \
+                              peer address; run this command again to resume";
                 return Err(self.refused(Ending::Unavailable, &what, &why, advice));
             }
             tokio::time::sleep(JOIN_LOOK_PERIOD).await;
@@ -288,7 +289,7 @@ fn passes(error: &ClientError) -> bool {
 }
 
 fn change_in_flight() -> ClientError {
-    holdfast_api::Problem::new(ErrorCode::ChangeInFlight, "another membership change is not finished").into()
+    holdfast_api::Problem::new(ErrorCode::ChangeInFlight, "another membership change is in progress").into()
 }
 
 #[cfg(test)]
@@ -305,14 +306,14 @@ mod tests {
         };
         let whole = 12_000_001;
         for (bytes_done, text) in [
-            (0, "n3: learner, has 0 % of a snapshot of 13 MB"),
-            (2_399_999, "n3: learner, has 10 % of a snapshot of 13 MB"),
-            (12_000_000, "n3: learner, has 90 % of a snapshot of 13 MB"),
-            (whole, "n3: learner, installs a snapshot of 13 MB"),
+            (0, "n3: learner, received 0 % of a snapshot of 13 MB"),
+            (2_399_999, "n3: learner, received 10 % of a snapshot of 13 MB"),
+            (12_000_000, "n3: learner, received 90 % of a snapshot of 13 MB"),
+            (whole, "n3: learner, installing a snapshot of 13 MB"),
         ] {
             assert_eq!(joining(Some((bytes_done, whole)), Some(9)).to_string(), text);
         }
-        assert_eq!(joining(Some((0, 0)), None).to_string(), "n3: learner, installs a snapshot of 0 MB");
+        assert_eq!(joining(Some((0, 0)), None).to_string(), "n3: learner, installing a snapshot of 0 MB");
         assert_eq!(joining(None, Some(9)).to_string(), "n3: learner, 9 entries behind");
     }
 }

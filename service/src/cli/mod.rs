@@ -63,10 +63,16 @@ use crate::exit::{Ending, Fatal};
 
 /// A distributed lock and config service.
 ///
-/// Locks with fencing tokens and configuration values over REST, kept by a cluster
-/// of nodes that loses nothing when a minority of them is lost.
+/// Holdfast serves locks with fencing tokens and configuration values over REST. A cluster
+/// replicates them with Raft and loses no data when a minority of its nodes is lost.
 ///
-/// `holdfast dev` runs a cluster to try the other commands with.
+/// The client commands (lock, config, elect, session, namespace, cluster and backup)
+/// connect to the nodes given by --endpoint. They print tables, or the REST API response
+/// with -o json or -o yaml. Data goes to standard output, everything else to standard
+/// error.
+///
+/// To try them, start a local cluster with `holdfast dev`. Every command shows examples
+/// with --help.
 #[derive(Debug, Parser)]
 #[command(
     name = "holdfast",
@@ -84,54 +90,82 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a command under a lock, and look at locks, at who holds them and who waits
+    /// Run a command under a lock, inspect locks, or force a release
     Lock(LockArgs),
-    /// Read, write and watch values under keys, and go back to what they were
+    /// Read, write, watch and roll back configuration values
     Config(ConfigArgs),
-    /// Run a command while leading an election, and look at who leads
+    /// Run a command as the leader of an election, or show the leader
     Elect(ElectArgs),
-    /// Look at the sessions that own locks, and end one
+    /// List, inspect and end the sessions that own locks and keys
     Session(SessionArgs),
-    /// List, create and delete namespaces
+    /// Manage namespaces, which separate the locks and keys of teams
     Namespace(NamespaceArgs),
-    /// Form a cluster of running nodes, look at it, and change who belongs to it
+    /// Bootstrap a cluster, show its status, and manage its members
+    ///
+    /// Members are added and removed one at a time while the cluster serves requests. A change
+    /// that would lose quorum is rejected. If the nodes are configured with admin tokens, every
+    /// subcommand except `status` and `gossip` requires one.
     Cluster(ClusterArgs),
-    /// Write all that the cluster keeps into one file, while it goes on
-    #[command(after_help = "Examples:
+    /// Back up a running cluster to a file
+    ///
+    /// The backup contains every write that was acknowledged before it started, and writes
+    /// continue while it runs. FILE appears only once the backup is complete and verified. It
+    /// is not encrypted, and only its owner can read it.
+    ///
+    /// Requires an admin token if the nodes are configured with one.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
   holdfast backup nightly.backup
   holdfast backup - | ssh archive 'cat > nightly.backup'
-  holdfast backup verify nightly.backup")]
+  holdfast backup verify nightly.backup"
+    )]
     Backup(BackupArgs),
-    /// Begin a new cluster with what a backup holds: make its first data directory
+    /// Restore a backup into the data directory of a new cluster's first node
     ///
-    /// Keys come back with their past, and no revision or fencing token is
-    /// given out a second time. Whoever held a lock holds it no more.
+    /// Works offline. Keys are restored with their revisions and history. All sessions end,
+    /// along with their claims and ephemeral keys, so no lock is held afterwards. No revision
+    /// or fencing token is ever issued twice.
+    ///
+    /// Start the node with `holdfast serve`, then start the other nodes on empty data
+    /// directories and add them with `holdfast cluster add --wait`.
     #[command(verbatim_doc_comment)]
     Restore(RestoreArgs),
-    /// Try Holdfast: run a whole cluster in one process, and print what to send it
+    /// Run a local development cluster in one process
+    ///
+    /// Prints the address of each node and example requests, then runs until Ctrl-C.
     #[command(after_help = "Examples:
   holdfast dev
   holdfast dev --nodes 1 --data-dir .holdfast")]
     Dev(DevArgs),
-    /// Run one node until it is told to stop
-    #[command(after_help = "Example:
-  holdfast serve --name n1 --data-dir /var/lib/holdfast --api-addr 10.0.0.1:7700 --peer-addr 10.0.0.1:7701")]
-    Serve(Box<ServeArgs>),
-    /// Print what makes a shell complete commands and flags
-    Completions(CompletionsArgs),
-    /// Print a manual page, or write all of them
-    Man(ManArgs),
-    /// Measure how gossip spreads in simulated clusters
+    /// Run one node
     ///
-    /// Prints tables in Markdown, and draws the spread with --svg. Needs no cluster.
+    /// The node runs until it receives SIGTERM or SIGINT; a leader transfers leadership before
+    /// it stops. On an empty data directory it waits for `holdfast cluster bootstrap` or
+    /// `holdfast cluster add`.
+    ///
+    /// Every flag can also be set by an environment variable or in the --config file. A flag
+    /// overrides the variable, which overrides the file. The --found-* flags are bootstrap
+    /// settings: they are replicated to all members and cannot be changed later.
+    #[command(verbatim_doc_comment, after_help = serve::EXAMPLE, after_long_help = serve::notes())]
+    Serve(Box<ServeArgs>),
+    /// Print a shell completion script
+    Completions(CompletionsArgs),
+    /// Print a man page, or write all man pages to a directory
+    Man(ManArgs),
+    /// Measure gossip propagation and failure detection in simulated clusters
+    ///
+    /// Runs the gossip code of real nodes on a simulated network, so it needs no cluster.
+    /// Prints Markdown tables, and draws a chart with --svg. The failure detection table is
+    /// omitted when --mode or --fanout is given.
     #[command(after_help = "Examples:
   holdfast gossip-sim
   holdfast gossip-sim --nodes 100 --loss 20 --svg spread.svg
   holdfast gossip-sim --mode rumors --fanout 4 --seed 7")]
     GossipSim(GossipSimArgs),
-    /// Print the description of the REST API (OpenAPI 3.1)
+    /// Print the OpenAPI 3.1 document of the REST API
     ///
-    /// Every node serves the same at /openapi.json.
+    /// Every node serves the same document at /openapi.json.
     #[command(after_help = "Example:
   holdfast openapi > openapi.json")]
     Openapi,
@@ -180,7 +214,7 @@ pub fn run() -> ExitCode {
 
 fn runtime() -> Result<Runtime, Fatal> {
     let built = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    built.map_err(|error| Fatal::new(Ending::ConsensusStopped, format!("cannot start threads: {error}")))
+    built.map_err(|error| Fatal::new(Ending::ConsensusStopped, format!("cannot start the runtime: {error}")))
 }
 
 /// The exit code of a command that has ended. One that has more to say than "done" gives a code itself.
@@ -268,7 +302,7 @@ fn refuse_unread_globals(mut command: clap::Command, matches: &ArgMatches) {
         command
             .error(
                 ErrorKind::ArgumentConflict,
-                format!("`holdfast {name}` asks no cluster, so it takes no --{flag}"),
+                format!("`holdfast {name}` is not a client command and does not accept --{flag}"),
             )
             .exit();
     }
@@ -295,8 +329,9 @@ impl StopSignal {
     /// # Errors
     /// [`Fatal`] when signals cannot be caught.
     pub(crate) fn catch() -> Result<Self, Fatal> {
-        let failed =
-            |error: std::io::Error| Fatal::new(Ending::Usage, format!("cannot catch signals: {error}"));
+        let failed = |error: std::io::Error| {
+            Fatal::new(Ending::Usage, format!("cannot install signal handlers: {error}"))
+        };
         Ok(Self {
             terminate: signal(SignalKind::terminate()).map_err(failed)?,
             interrupt: signal(SignalKind::interrupt()).map_err(failed)?,

@@ -17,36 +17,36 @@ pub(super) struct NamespaceArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the namespaces
+    /// List namespaces
     #[command(after_help = "Examples:
   holdfast namespace list
   holdfast namespace list team- -o json")]
     List {
-        /// Only those whose name begins with this
+        /// List only namespaces whose name starts with this prefix
         #[arg(value_name = "PREFIX")]
         prefix: Option<String>,
     },
-    /// Show one namespace
+    /// Show a namespace
     #[command(after_help = "Example:
   holdfast namespace get payments")]
     Get {
-        /// Its name
+        /// Namespace name
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// Create a namespace; one that exists stays as it is
+    /// Create a namespace, unless it already exists
     #[command(after_help = "Example:
   holdfast namespace create payments")]
     Create {
-        /// Its name: small letters, digits and dashes, at most 63
+        /// Namespace name: up to 63 lowercase letters, digits and dashes
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// Delete a namespace that holds no key and no claim
+    /// Delete a namespace that has no keys and no claims
     #[command(after_help = "Example:
   holdfast namespace delete payments")]
     Delete {
-        /// Its name
+        /// Namespace name
         #[arg(value_name = "NAME")]
         name: String,
     },
@@ -68,7 +68,7 @@ pub(super) async fn run(args: NamespaceArgs, target: &Target) -> Result<(), Fata
 async fn list(target: &Target, prefix: Option<String>) -> Result<(), Fatal> {
     let list = pages::all(prefix, async |query| {
         let page = target.client().list_namespaces(&query).await;
-        Ok(page.map_err(|error| target.failed("list the namespaces", &error))?.value)
+        Ok(page.map_err(|error| target.failed("list namespaces", &error))?.value)
     });
     let list = list.await?;
     output::answer(target.output, &list, |list: &NamespaceList| show(&list.items))
@@ -76,14 +76,14 @@ async fn list(target: &Target, prefix: Option<String>) -> Result<(), Fatal> {
 
 async fn get(target: &Target, name: &str) -> Result<(), Fatal> {
     let view = target.client().get_namespace(name, &ReadQuery::default()).await;
-    let view = view.map_err(|error| target.failed(&format!("look at namespace {name}"), &error))?.value;
+    let view = view.map_err(|error| target.failed(&format!("get namespace {name}"), &error))?.value;
     output::answer(target.output, &view, |view| show(std::slice::from_ref(view)))
 }
 
 async fn create(target: &Target, name: &str) -> Result<(), Fatal> {
     let created = target.client().put_namespace(name).await;
     let created = created.map_err(|error| target.failed(&format!("create namespace {name}"), &error))?;
-    let done = if created.status == 201 { "is created" } else { "exists already" };
+    let done = if created.status == 201 { "created" } else { "already exists" };
     output::answer(target.output, &created.value, |view| {
         output::line(&format!("namespace {} {done}", view.name))
     })
@@ -92,7 +92,7 @@ async fn create(target: &Target, name: &str) -> Result<(), Fatal> {
 async fn delete(target: &Target, name: &str) -> Result<(), Fatal> {
     let deleted = target.client().delete_namespace(name).await;
     deleted.map_err(|error| target.failed(&format!("delete namespace {name}"), &error))?;
-    output::done(target.output, &format!("namespace {name} is deleted"))
+    output::done(target.output, &format!("namespace {name} deleted"))
 }
 
 fn show(namespaces: &[NamespaceView]) -> Result<(), Fatal> {

@@ -14,11 +14,11 @@ use crate::exit::{Ending, Fatal};
 /// The form of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// A table for people.
+    /// A human-readable table.
     Table,
-    /// JSON, with the names of the REST API.
+    /// JSON, with the field names of the REST API.
     Json,
-    /// The same as YAML.
+    /// YAML, with the same field names.
     Yaml,
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Fatal> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            Fatal::new(Ending::ReaderGone, "nobody reads the output any more")
+            Fatal::new(Ending::ReaderGone, "standard output was closed")
         } else {
             Fatal::new(Ending::Refused, format!("cannot write the output: {error}"))
         }

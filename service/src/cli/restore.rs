@@ -20,19 +20,21 @@ use crate::storage::data_dir::Occupant;
   holdfast restore nightly.backup --data-dir /var/lib/holdfast
   holdfast restore nightly.backup --data-dir /var/lib/holdfast --force --name n1")]
 pub(super) struct RestoreArgs {
-    /// The backup
+    /// Backup file
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The data directory to make, for a node that begins a new cluster
+    /// Data directory to create for the first node of the new cluster
     #[arg(long, value_name = "PATH")]
     data_dir: PathBuf,
-    /// Let it take the place of a node's data, which is kept beside it
+    /// Replace existing node data, which is moved to PATH.before-restore-N
     #[arg(long)]
     force: bool,
-    /// Let revisions and fencing tokens begin here at least
+    /// Lower bound for new revisions and fencing tokens. They are normally derived from the
+    /// clock; if it may be wrong, or an earlier restore used this flag, give a value above the
+    /// last revision you know of
     #[arg(long, value_name = "REV", value_parser = clap::value_parser!(u64).range(..Revision::MAX.as_u64()))]
     min_revision: Option<u64>,
-    /// The name that the node will be started with [default: any]
+    /// Name that the node will be started with [default: the name given at its first start]
     #[arg(long)]
     name: Option<String>,
 }
@@ -93,22 +95,25 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
 fn taken(data_dir: &Path, occupant: &Occupant) -> Fatal {
     let whose = match occupant {
         Occupant::Restored(node, _) => {
-            format!("another restore made it for node {}, which never started", node.node_id)
+            format!("it contains an earlier restore for node {}, which was never started", node.node_id)
         }
         Occupant::Node(node) => {
             let cluster = node
                 .cluster_id
                 .as_deref()
                 .map_or_else(|| "no cluster".to_owned(), |id| format!("cluster {id}"));
-            format!("it holds the data of node {} ({}) of {cluster}", node.node_id, node.name)
+            format!(
+                "it contains the data of node {} ({}), which belongs to {cluster}",
+                node.node_id, node.name
+            )
         }
-        Occupant::Unusable(error) => format!("it holds the data of a node that cannot start: {error}"),
+        Occupant::Unusable(error) => format!("it contains the data of a node that cannot start: {error}"),
     };
     Fatal::new(
         Ending::Conflict,
         format!(
-            "cannot restore into {}: {whose}; nothing was changed\n  next:  name another directory, or --force to replace it: \
-             what is there is kept beside it",
+            "cannot restore into {}: {whose}; nothing was changed\n  \
+             next:  use another directory, or --force to move the existing data aside",
             data_dir.display()
         ),
     )
@@ -119,24 +124,24 @@ fn account(restored: &Restoration, data_dir: &Path) -> String {
     let Restoration { backup, node_id, cluster_id, revision, kept, earlier } = restored;
     let (of, dir) = (&backup.manifest, data_dir.display());
     let mut text = if *earlier {
-        format!("{dir} has this backup already, and its node never started; nothing was changed\n")
+        format!("{dir} was already restored from this backup and never started; nothing was changed\n")
     } else {
-        format!("restored revision {} of cluster {}, made {}\n", of.revision, of.cluster_id, of.made_at)
+        format!("restored revision {} of cluster {}, taken at {}\n", of.revision, of.cluster_id, of.made_at)
     };
     // What another restored cluster gave out since then may be above it.
     let since =
-        if *earlier { " that restore; if a cluster began with a backup since, use --force" } else { "" };
+        if *earlier { " that restore; if another cluster was restored since then, use --force" } else { "" };
     text.push_str(&format!(
         "cluster   {cluster_id}, new, with node {node_id} as its only member\n\
-         revision  {revision}: above every revision and fencing token that was given out before{since}\n\
-         ended     all sessions, with their claims and keys\n",
+         revision  {revision}: above every revision and fencing token issued before{since}\n\
+         ended     all sessions, with their claims and ephemeral keys\n",
     ));
     if let Some(kept) = kept {
-        text.push_str(&format!("kept      {}, which was there before\n", kept.display()));
+        text.push_str(&format!("kept      {} (the previous data)\n", kept.display()));
     }
     text.push_str(&format!(
         "next      start the node: holdfast serve --data-dir {dir}\n          \
-         start others on empty directories, and let each join: holdfast cluster add --wait NODE_API_URL\n"
+         add nodes with empty data directories: holdfast cluster add --wait NODE_API_URL\n"
     ));
     text
 }

@@ -6,6 +6,32 @@ use crate::exit::{Ending, Fatal};
 use crate::node::Node;
 use crate::telemetry;
 
+/// The example in the help.
+pub(super) const EXAMPLE: &str = "Example:
+  holdfast serve --name n1 --data-dir /var/lib/holdfast \\
+    --api-addr 10.0.0.1:7700 --peer-addr 10.0.0.1:7701";
+
+/// The exit codes in the long help.
+const EXIT_CODES: &str = "\
+Exit codes:
+  0   stopped by SIGTERM or SIGINT
+  2   invalid flag or configuration
+  10  the data directory is in use by another process
+  11  the data directory is not writable; the data is untouched
+  12  the data directory belongs to another cluster or node, or is not Holdfast's
+  13  the data directory has a newer format than this version supports
+  14  the data is corrupt or incomplete
+  15  cannot listen on an address
+  16  the data directory has an older format than this version supports
+  20  reading or writing the log or the state failed; the data may be intact
+  21  Raft stopped with a fatal error
+  22  the disk is full and the disk reserve is used up; the data is intact";
+
+/// The text after the flags in the long help.
+pub(super) fn notes() -> String {
+    format!("{EXAMPLE}\n\n{EXIT_CODES}")
+}
+
 /// Runs a node.
 ///
 /// # Errors
@@ -24,7 +50,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
         api,
         cluster_id = identity.cluster_id.as_deref().unwrap_or("none"),
         version = env!("CARGO_PKG_VERSION"),
-        "the node runs"
+        "node started"
     );
     let failed = tokio::select! {
         () = stop.received() => None,
@@ -47,15 +73,15 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
 /// What this node leaves open, and to whom.
 fn exposure(config: &NodeConfig) -> String {
     let api = match config.admin_token_file {
-        None => "whoever reaches the API may do everything",
+        None => "any client that can reach the API has full access",
         Some(_) => {
-            "whoever reaches the API may read and write everything and take any lock; only changes of the cluster, backups and \
-             forced releases take an admin token"
+            "any client that can reach the API can read and write all keys and acquire any lock (only \
+             cluster changes, backups and forced releases require an admin token)"
         }
     };
     let peers = match config.peer_key_file {
-        None => "whoever reaches the peer port may pass for a node",
-        Some(_) => "nodes prove the peer key when they connect, and what they send is not encrypted",
+        None => "any host that can reach the peer port can impersonate a node",
+        Some(_) => "peer connections are authenticated with the peer key but not encrypted",
     };
     format!("no access control is configured for data: {api}; {peers}")
 }

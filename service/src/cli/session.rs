@@ -19,9 +19,10 @@ pub(super) struct SessionArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the sessions that live
+    /// List active sessions
     ///
-    /// LEFT is what remains of the TTL unless a keepalive comes; the leader knows it.
+    /// LEFT is the time until the session expires without a keepalive. Only the leader tracks
+    /// it. HOLDS and WAITS FOR count its granted and queued claims.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -29,29 +30,30 @@ enum Command {
   holdfast session list -o json | jq -r '.items[] | select(.claims == []) | .id'"
     )]
     List {
-        /// Only those whose id begins with this
+        /// List only sessions whose ID starts with this prefix
         #[arg(value_name = "PREFIX")]
         prefix: Option<String>,
     },
-    /// Show one session with its claims
+    /// Show a session and its claims
     #[command(after_help = "Example:
   holdfast session get 2f0c8a")]
     Get {
-        /// Its id
+        /// Session ID
         #[arg(value_name = "ID")]
         id: String,
     },
-    /// End a session: its locks are released, its places in queues are left
+    /// End a session and release everything it owns
     ///
-    /// The program that owns the session may go on believing that it holds its locks until
-    /// its next request. Only what checks fencing tokens is safe from it.
+    /// Its locks are released, its queued claims are withdrawn and its ephemeral keys are
+    /// deleted. The client may believe that it still holds its locks until its next request.
+    /// Only resources that check fencing tokens are protected from it.
     #[command(
         verbatim_doc_comment,
         after_help = "Example:
   holdfast session end 2f0c8a"
     )]
     End {
-        /// Its id
+        /// Session ID
         #[arg(value_name = "ID")]
         id: String,
     },
@@ -72,7 +74,7 @@ pub(super) async fn run(args: SessionArgs, target: &Target) -> Result<(), Fatal>
 async fn list(target: &Target, prefix: Option<String>) -> Result<(), Fatal> {
     let list = pages::all(prefix, async |query| {
         let page = target.client().list_sessions(&query).await;
-        Ok(page.map_err(|error| target.failed("list the sessions", &error))?.value)
+        Ok(page.map_err(|error| target.failed("list sessions", &error))?.value)
     });
     output::answer(target.output, &list.await?, |list: &SessionList| {
         let rows: Vec<Vec<String>> = list.items.iter().map(row).collect();
@@ -94,7 +96,7 @@ fn row(session: &SessionView) -> Vec<String> {
 
 async fn get(target: &Target, id: &str) -> Result<(), Fatal> {
     let view = target.client().get_session(id, &ReadQuery::default()).await;
-    let view = view.map_err(|error| target.failed(&format!("look at session {id}"), &error))?.value;
+    let view = view.map_err(|error| target.failed(&format!("get session {id}"), &error))?.value;
     output::answer(target.output, &view, show)
 }
 
@@ -110,7 +112,7 @@ fn show(session: &SessionView) -> Result<(), Fatal> {
     lines.push(format!("keys        {}", session.keys));
     output::line(&lines.join("\n"))?;
     if session.claims.is_empty() {
-        return output::line("\nIt owns no claims.");
+        return output::line("\nThe session has no claims.");
     }
     output::line("")?;
     let row = |claim: &ClaimRef| {
@@ -133,5 +135,5 @@ fn show(session: &SessionView) -> Result<(), Fatal> {
 async fn end(target: &Target, id: &str) -> Result<(), Fatal> {
     let ended = target.client().delete_session(id).await;
     ended.map_err(|error| target.failed(&format!("end session {id}"), &error))?;
-    output::done(target.output, &format!("session {id} is ended, and all that it owned is released"))
+    output::done(target.output, &format!("session {id} ended; everything it owned was released"))
 }

@@ -19,7 +19,7 @@ const TOKEN_ENV: &str = "HOLDFAST_TOKEN";
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(super) struct GlobalArgs {
-    /// The API of one or more nodes of the cluster, tried in this order
+    /// API URLs of one or more cluster nodes, tried in order
     #[arg(
         long,
         env = "HOLDFAST_ENDPOINT",
@@ -29,7 +29,7 @@ pub(super) struct GlobalArgs {
         global = true
     )]
     endpoint: Vec<String>,
-    /// The namespace that locks, elections and keys are in
+    /// Namespace of the locks, elections and keys
     #[arg(
         short,
         long,
@@ -39,7 +39,7 @@ pub(super) struct GlobalArgs {
         global = true
     )]
     namespace: String,
-    /// How the answer looks: a table for people, or json or yaml with the names of the REST API
+    /// Output format: table, json or yaml. The last two use the field names of the REST API
     #[arg(
         short,
         long,
@@ -50,7 +50,8 @@ pub(super) struct GlobalArgs {
         global = true
     )]
     output: Format,
-    /// A file with an admin token in its first line, or HOLDFAST_TOKEN with the token itself: for clusters that ask for one
+    /// File whose first line is an admin token, for clusters that require one. Alternatively,
+    /// set HOLDFAST_TOKEN to the token itself
     #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "PATH", global = true)]
     token_file: Option<PathBuf>,
 }
@@ -84,16 +85,16 @@ impl Endpoints {
         &self.client
     }
 
-    /// Why a call failed: what was tried, where, and what to do. `what` follows "cannot", as in "look at lock x".
+    /// Why a call failed: what was tried, where, and what to do. `what` follows "cannot", as in "get lock x".
     pub(super) fn failed(&self, what: &str, error: &ClientError) -> Fatal {
-        let reason = format!("cannot {what}: {}\n  asked: {}", failure::account(error), self.listed);
+        let reason = format!("cannot {what}: {}\n  tried: {}", failure::account(error), self.listed);
         let advice = failure::advice(error).map(|advice| format!("\n  next:  {advice}")).unwrap_or_default();
         Fatal::new(failure::ending(error), reason + &advice)
     }
 
     /// A refusal that needs no request.
     pub(super) fn refused(&self, ending: Ending, what: &str, why: &str, advice: &str) -> Fatal {
-        Fatal::new(ending, format!("cannot {what}: {why}\n  asked: {}\n  next:  {advice}", self.listed))
+        Fatal::new(ending, format!("cannot {what}: {why}\n  tried: {}\n  next:  {advice}", self.listed))
     }
 }
 
@@ -166,5 +167,5 @@ fn first_token(path: &Path) -> Result<String, Fatal> {
     let unusable = |why: String| Fatal::new(Ending::Usage, format!("--token-file {}: {why}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| unusable(error.to_string()))?;
     let first = text.lines().map(str::trim).find(|line| !line.is_empty());
-    first.map(str::to_owned).ok_or_else(|| unusable("it is empty".to_owned()))
+    first.map(str::to_owned).ok_or_else(|| unusable("the file is empty".to_owned()))
 }

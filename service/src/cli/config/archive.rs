@@ -69,11 +69,11 @@ pub(super) struct ArchiveError {
 
 #[derive(Debug, thiserror::Error)]
 enum Fault {
-    #[error("cannot be read: {0}")]
+    #[error("read failed: {0}")]
     Read(#[from] std::io::Error),
-    #[error("an export begins with a header; this is none")]
+    #[error("missing or invalid export header")]
     NoHeader,
-    #[error("the export has version {0}, this program reads version {VERSION}")]
+    #[error("unsupported export version {0}, expected version {VERSION}")]
     Version(u64),
     #[error("{0}")]
     Json(#[from] serde_json::Error),
@@ -81,17 +81,17 @@ enum Fault {
     NoValue,
     #[error("{0}")]
     Key(#[from] holdfast_core::InvalidName),
-    #[error("the key does not begin with the prefix {0:?} of the header")]
+    #[error("the key does not start with the header's prefix {0:?}")]
     OutsidePrefix(String),
-    #[error("the key comes after {0:?}, but keys are in their order and each comes once")]
+    #[error("the key is out of order after {0:?}: keys must be sorted and unique")]
     Order(String),
-    #[error("the value has more than {} bytes", limits::VALUE_BYTES_MAX)]
+    #[error("the value is larger than {} bytes", limits::VALUE_BYTES_MAX)]
     ValueTooLarge,
-    #[error("the content type has more than {} bytes", limits::CONTENT_TYPE_BYTES_MAX)]
+    #[error("the content type is longer than {} bytes", limits::CONTENT_TYPE_BYTES_MAX)]
     ContentTypeTooLong,
-    #[error("the manager has more than {} bytes", limits::LABEL_BYTES_MAX)]
+    #[error("managed_by is longer than {} bytes", limits::LABEL_BYTES_MAX)]
     ManagerTooLong,
-    #[error("the header counts {expected} items, there are {found}: the file is not whole")]
+    #[error("expected {expected} items but found {found}: the file is truncated or was modified")]
     Count { expected: u64, found: u64 },
 }
 
@@ -212,10 +212,10 @@ mod tests {
     #[test]
     fn only_an_export_of_this_version_is_read() {
         for other in ["", "hello\n", "{}\n", "{\"format\":\"x\",\"version\":1}\n"] {
-            assert_eq!(refusal(other), "line 1: an export begins with a header; this is none", "{other}");
+            assert_eq!(refusal(other), "line 1: missing or invalid export header", "{other}");
         }
         let newer = line(&Header { version: 2, ..header(0) });
-        assert_eq!(refusal(&newer), "line 1: the export has version 2, this program reads version 1");
+        assert_eq!(refusal(&newer), "line 1: unsupported export version 2, expected version 1");
     }
 
     #[test]
@@ -226,16 +226,16 @@ mod tests {
             assert!(refusal.starts_with("line 3: "), "{bad}: {refusal}");
         }
         let after = |next: ConfigItem| refusal(&(good.clone() + &line(&next)));
-        assert!(after(item("app/a", b"")).contains("each comes once"));
-        assert!(after(item("other/a", b"")).contains("does not begin with the prefix \"app/\""));
+        assert!(after(item("app/a", b"")).contains("sorted and unique"));
+        assert!(after(item("other/a", b"")).contains("does not start with the header's prefix \"app/\""));
         assert!(after(item("app//b", b"")).starts_with("line 3: "));
         assert!(after(ConfigItem { value: None, ..item("app/b", b"") }).contains("no value"));
         assert!(
-            after(item("app/b", &vec![0; limits::VALUE_BYTES_MAX + 1])).contains("more than 1048576 bytes")
+            after(item("app/b", &vec![0; limits::VALUE_BYTES_MAX + 1])).contains("larger than 1048576 bytes")
         );
         let long = "x".repeat(257);
         let manager = ConfigItem { managed_by: Some(long.clone()), ..item("app/b", b"") };
-        assert!(after(manager).contains("the manager has more than 256 bytes"));
+        assert!(after(manager).contains("managed_by is longer than 256 bytes"));
         assert!(after(ConfigItem { content_type: long, ..item("app/b", b"") }).contains("the content type"));
     }
 

@@ -22,10 +22,11 @@ const EDITOR_DEFAULT: &str = "vi";
 /// The flags of `holdfast config edit`.
 #[derive(Debug, Args)]
 pub(super) struct EditArgs {
-    /// The key
+    /// Key to edit
     #[arg(value_name = "KEY")]
     key: String,
-    /// The media type of the value [default: that of the value, or by the extension of KEY]
+    /// Media type of the value
+    /// [default: the current type, or inferred from the extension of KEY]
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
 }
@@ -43,7 +44,7 @@ pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
         .as_deref()
         .is_none_or(|wanted| item.as_ref().is_none_or(|item| item.content_type == wanted));
     if after == before.as_bytes() && same_type {
-        return output::done(target.output, &format!("{} is unchanged, nothing is sent", printable(&key)));
+        return output::done(target.output, &format!("{} unchanged; nothing was written", printable(&key)));
     }
     let content_type = content_type
         .or_else(|| item.as_ref().map(|item| item.content_type.clone()))
@@ -69,8 +70,8 @@ fn text_of(target: &Target, what: &str, item: Option<&ConfigItem>) -> Result<Str
     let Some(item) = item else { return Ok(String::new()) };
     String::from_utf8(item.value.clone().unwrap_or_default()).map_err(|_| {
         let advice =
-            "`holdfast config get` writes the bytes to a file, `holdfast config put -f` reads them from it";
-        target.refused(Ending::Refused, what, "the value is not text", advice)
+            "save it to a file with `holdfast config get`, then write it back with `holdfast config put -f`";
+        target.refused(Ending::Refused, what, "the value is not UTF-8 text", advice)
     })
 }
 
@@ -104,7 +105,7 @@ impl Draft {
         match self.path.keep() {
             Ok(path) => fatal.reason.push_str(&kept_text(&path, key)),
             Err(error) => {
-                fatal.reason.push_str(&format!("\n  your text could not be kept: {}", error.error));
+                fatal.reason.push_str(&format!("\n  cannot save your edit: {}", error.error));
             }
         }
         fatal
@@ -115,13 +116,13 @@ fn kept_text(path: &Path, key: &str) -> String {
     let path = path.display();
     let key = printable(key);
     format!(
-        "\n  your text is kept in {path}: `holdfast config get {key}` shows what is there, `holdfast config put {key} -f \
-         {path}` writes your text over it"
+        "\n  your edit is saved in {path}; see the current value with `holdfast config get {key}`, or \
+         overwrite it with `holdfast config put {key} -f {path}`"
     )
 }
 
 fn cannot_keep(what: &str, error: &std::io::Error) -> Fatal {
-    Fatal::new(Ending::Refused, format!("cannot {what}: its temporary file: {error}"))
+    Fatal::new(Ending::Refused, format!("cannot {what}: temporary file error: {error}"))
 }
 
 /// Runs the editor and waits for its end.
@@ -138,14 +139,13 @@ async fn open_editor(what: &str, path: &Path) -> Result<(), Fatal> {
     match status {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
-            let reason =
-                format!("cannot {what}: the editor {editor} ended with {status}; nothing is changed");
+            let reason = format!("cannot {what}: the editor {editor} failed ({status}); nothing was changed");
             Err(Fatal::new(Ending::Refused, reason))
         }
         Err(error) => {
             let reason = format!(
-                "cannot {what}: cannot start the editor {editor}: {error}\n  next:  set VISUAL or EDITOR to a program \
-                 and its arguments"
+                "cannot {what}: cannot start the editor {editor}: {error}\n  \
+                 next:  set VISUAL or EDITOR to an editor command"
             );
             Err(Fatal::new(Ending::Usage, reason))
         }

@@ -13,10 +13,10 @@ use crate::exit::Fatal;
 /// The flags of `holdfast config export`.
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
-    /// Only keys that begin with this
+    /// Export only keys that start with this prefix
     #[arg(value_name = "PREFIX")]
     prefix: Option<String>,
-    /// What was there at this revision
+    /// Export the keys as of this revision
     #[arg(long, value_name = "REV")]
     at: Option<u64>,
 }
@@ -37,7 +37,7 @@ pub(super) async fn export(args: ExportArgs, target: &Target) -> Result<(), Fata
     let mut written = 0;
     while written < whole {
         let page = target.client().list_config(namespace, &query).await;
-        let what = format!("export the keys of namespace {namespace}");
+        let what = format!("export keys from namespace {namespace}");
         let page = page.map_err(|error| target.failed(&what, &error))?.value;
         let text: String = page.items.iter().map(archive::line).collect();
         output::bytes(text.as_bytes())?;

@@ -34,16 +34,16 @@ const WRITES_AT_A_TIME: usize = 16;
 /// The flags of `holdfast config import`.
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
-    /// The export, or - to read it from standard input
+    /// File written by `holdfast config export`, or - for standard input
     #[arg(value_name = "FILE", default_value = "-")]
     file: PathBuf,
-    /// Say what would be done, and do nothing
+    /// Print the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Delete the keys under the exported prefix that the file does not have
+    /// Delete keys under the exported prefix that are not in the file
     #[arg(long)]
     prune: bool,
-    /// What becomes of keys that belonged to a session
+    /// How to handle ephemeral keys, which belonged to a session when exported
     #[arg(long, value_enum, value_name = "HOW", default_value_t = Ephemeral::Skip)]
     ephemeral: Ephemeral,
 }
@@ -51,9 +51,9 @@ pub(super) struct ImportArgs {
 /// What becomes of keys that belonged to a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Ephemeral {
-    /// They are left out
+    /// Do not import them
     Skip,
-    /// They are written as permanent keys
+    /// Import them as permanent keys
     Permanent,
 }
 
@@ -109,10 +109,10 @@ pub(super) async fn import(args: ImportArgs, target: &Target) -> Result<(), Fata
     let present = list_all(target, &query).await?;
     let plan = plan(items, present.items, prune, ephemeral);
     for key in &plan.skipped {
-        output::complaint(&format!("left out: {} belonged to a session", printable(key)));
+        output::complaint(&format!("skipped: {} belonged to a session", printable(key)));
     }
     for key in &plan.spared {
-        output::complaint(&format!("not deleted: {} belongs to a session that lives", printable(key)));
+        output::complaint(&format!("not deleted: {} belongs to an active session", printable(key)));
     }
     let report = report(&plan, dry_run);
     if dry_run {
@@ -135,7 +135,7 @@ fn read(file: &Path) -> Result<Archive, Fatal> {
     };
     archive.map_err(|error| {
         let name = if name == "-" { "standard input" } else { &name };
-        Fatal::new(Ending::Usage, format!("cannot import {name}: {error}\n  nothing is written"))
+        Fatal::new(Ending::Usage, format!("cannot import {name}: {error}\n  nothing was written"))
     })
 }
 
@@ -204,7 +204,7 @@ fn told(step: &Step) -> String {
 
 fn summary(report: &Report) -> String {
     let Report { dry_run, created, updated, deleted, unchanged, skipped } = report;
-    let mut text = if *dry_run { "nothing is written: " } else { "" }.to_owned();
+    let mut text = if *dry_run { "dry run: " } else { "" }.to_owned();
     text.push_str(&format!(
         "{} created, {} updated, {} deleted, {unchanged} unchanged",
         created.len(),
@@ -212,7 +212,7 @@ fn summary(report: &Report) -> String {
         deleted.len()
     ));
     if !skipped.is_empty() {
-        text.push_str(&format!(", {} left out", skipped.len()));
+        text.push_str(&format!(", {} skipped", skipped.len()));
     }
     text
 }
@@ -234,7 +234,7 @@ async fn carry_out(target: &Target, steps: Vec<Step>) -> Result<(), Fatal> {
             let what = format!("import {}", place(target, &key));
             let mut fatal = target.failed(&what, &error);
             fatal.reason.push_str(&format!(
-                "\n  {done} of {whole} keys are written; the same import again writes what is left"
+                "\n  {done} of {whole} changes were applied; run the import again to apply the rest"
             ));
             return Err(fatal);
         }
@@ -289,7 +289,7 @@ async fn write_by_txn(target: &Target, item: ConfigItem, revision: u64) -> Resul
     if answer.value.succeeded {
         return Ok(());
     }
-    let detail = format!("{key} was written meanwhile");
+    let detail = format!("{key} was modified concurrently");
     Err(Problem::new(ErrorCode::RevisionMismatch, detail).into())
 }
 
@@ -373,6 +373,6 @@ mod tests {
         assert_eq!(plan.steps, [Step::Create(item("mine", "v"))]);
         assert_eq!(plan.skipped, Vec::<String>::new());
         let report = report(&plan, true);
-        assert_eq!(summary(&report), "nothing is written: 1 created, 0 updated, 0 deleted, 0 unchanged");
+        assert_eq!(summary(&report), "dry run: 1 created, 0 updated, 0 deleted, 0 unchanged");
     }
 }

@@ -21,10 +21,10 @@ use crate::exit::{Ending, Fatal};
 /// The flags of `holdfast config get`.
 #[derive(Debug, Args)]
 pub(super) struct GetArgs {
-    /// The key
+    /// Key to read
     #[arg(value_name = "KEY")]
     key: String,
-    /// The value as it was at this revision
+    /// Read the value as of this revision
     #[arg(long, value_name = "REV")]
     at: Option<u64>,
 }
@@ -32,26 +32,27 @@ pub(super) struct GetArgs {
 /// The flags of `holdfast config put`.
 #[derive(Debug, Args)]
 pub(super) struct PutArgs {
-    /// The key
+    /// Key to write
     #[arg(value_name = "KEY")]
     key: String,
     #[command(flatten)]
     value: ValueArgs,
-    /// The media type of the value [default: by the extension of FILE or KEY, else plain text or bytes]
+    /// Media type of the value [default: inferred from the extension of FILE or KEY, otherwise
+    /// plain text or binary]
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
-    /// Only if the key exists with this revision
+    /// Write only if the key exists and was last modified at this revision
     #[arg(long, value_name = "REV", conflicts_with = "create")]
     if_match: Option<u64>,
-    /// Only if the key does not exist
+    /// Write only if the key does not exist
     #[arg(long)]
     create: bool,
     #[command(flatten)]
     guard: GuardArg,
-    /// Delete the key when this session ends
+    /// Make the key ephemeral: delete it when this session ends
     #[arg(long, value_name = "ID")]
     session: Option<String>,
-    /// Who manages the key, for people to see
+    /// Name of the tool or team that manages the key (informational)
     #[arg(long, value_name = "TEXT")]
     managed_by: Option<String>,
 }
@@ -60,10 +61,10 @@ pub(super) struct PutArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct ValueArgs {
-    /// The value itself, or - to read it from standard input
+    /// Value to write, or - to read it from standard input
     #[arg(value_name = "VALUE", allow_negative_numbers = true)]
     value: Option<String>,
-    /// A file that has the value
+    /// Read the value from this file
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -71,7 +72,7 @@ struct ValueArgs {
 /// A flag of every write.
 #[derive(Debug, Args)]
 pub(super) struct GuardArg {
-    /// Only while the lock (or election=NAME) is held with this fencing token
+    /// Apply the change only while the lock (or election=NAME) is held with this fencing token
     #[arg(long, value_name = "lock=NAME,token=N", value_parser = guard)]
     guard: Option<WriteGuard>,
 }
@@ -92,10 +93,10 @@ fn guard(text: &str) -> Result<WriteGuard, InvalidWriteGuard> {
 /// The flags of `holdfast config rm`.
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
-    /// The key
+    /// Key to delete
     #[arg(value_name = "KEY")]
     key: String,
-    /// Only if the key exists with this revision
+    /// Delete only if the key exists and was last modified at this revision
     #[arg(long, value_name = "REV")]
     if_match: Option<u64>,
     #[command(flatten)]
@@ -105,13 +106,13 @@ pub(super) struct RemoveArgs {
 /// The flags of `holdfast config list`.
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
-    /// Only keys that begin with this
+    /// List only keys that start with this prefix
     #[arg(value_name = "PREFIX")]
     prefix: Option<String>,
-    /// With the values
+    /// Include the values
     #[arg(long)]
     values: bool,
-    /// The list as it was at this revision
+    /// List the keys as of this revision
     #[arg(long, value_name = "REV")]
     at: Option<u64>,
 }
@@ -126,13 +127,13 @@ pub(super) async fn get(args: GetArgs, target: &Target) -> Result<(), Fatal> {
         return output::bytes(&answer.map_err(failed)?.value.bytes);
     }
     let item = find(target, &key, at).await.map_err(failed)?;
-    let missing = || failed(Problem::new(ErrorCode::KeyNotFound, format!("no value at {key}")).into());
+    let missing = || failed(Problem::new(ErrorCode::KeyNotFound, format!("key {key} does not exist")).into());
     output::answer(target.output, &item.ok_or_else(missing)?, |_| Ok(()))
 }
 
 /// A key as messages name it.
 pub(super) fn place(target: &Target, key: &str) -> String {
-    format!("key {} of namespace {}", printable(key), target.namespace)
+    format!("key {} in namespace {}", printable(key), target.namespace)
 }
 
 /// An item with everything that is known of it. The call that reads a value tells only a part.
@@ -171,7 +172,7 @@ pub(super) fn tell_written(
     let written = Written { key, mod_revision, created };
     output::answer(target.output, &written, |written| {
         let verb = if written.created { "created" } else { "written" };
-        output::line(&format!("{} is {verb} at revision {}", printable(key), written.mod_revision))
+        output::line(&format!("{} {verb} at revision {}", printable(key), written.mod_revision))
     })
 }
 
@@ -215,7 +216,8 @@ fn read_limited(source: impl Read, name: &str) -> Result<Vec<u8>, Fatal> {
     let limit = u64::try_from(limits::VALUE_BYTES_MAX).unwrap_or(u64::MAX);
     source.take(limit + 1).read_to_end(&mut bytes).map_err(|error| cannot_read(name, &error))?;
     if limits::VALUE_BYTES_MAX < bytes.len() {
-        let reason = format!("a value has at most {limit} bytes, {name} has more");
+        let name = if name == "-" { "standard input" } else { name };
+        let reason = format!("{name} exceeds the maximum value size of {limit} bytes");
         return Err(Fatal::new(Ending::Usage, reason));
     }
     Ok(bytes)
@@ -234,7 +236,7 @@ pub(super) async fn remove(args: RemoveArgs, target: &Target) -> Result<(), Fata
     let options = WriteOptions { condition, guard: guard.into_guard(), ..WriteOptions::default() };
     let deleted = target.client().delete_config(&target.namespace, &key, &options).await;
     deleted.map_err(|error| target.failed(&format!("delete {}", place(target, &key)), &error))?;
-    output::done(target.output, &format!("{} is deleted", printable(&key)))
+    output::done(target.output, &format!("{} deleted", printable(&key)))
 }
 
 /// All items that a query asks for, at one revision.
@@ -245,7 +247,7 @@ pub(super) async fn list_all(target: &Target, wanted: &ListQuery) -> Result<Conf
         let at_revision = if query.cursor.is_none() { wanted.at_revision } else { None };
         let query = ListQuery { values: wanted.values, at_revision, ..query };
         let page = target.client().list_config(namespace, &query).await;
-        let what = format!("list the keys of namespace {namespace}");
+        let what = format!("list keys in namespace {namespace}");
         Ok(page.map_err(|error| target.failed(&what, &error))?.value)
     })
     .await

@@ -33,10 +33,10 @@ pub(super) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the value of a key, byte for byte
+    /// Print the value of a key
     ///
-    /// No line end is added. With -o json or -o yaml the whole item is printed: its
-    /// value, its media type and its revisions.
+    /// The value is printed byte for byte, without a trailing newline. With -o json or -o yaml,
+    /// the output also has its media type and revisions.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -47,7 +47,7 @@ enum Command {
     Get(item::GetArgs),
     /// Write the value of a key
     ///
-    /// Each put says everything anew: without --managed-by nobody manages the key, and
+    /// A put also replaces the key's metadata: without --managed-by the key has no manager, and
     /// without --session it is permanent.
     #[command(
         verbatim_doc_comment,
@@ -60,11 +60,11 @@ enum Command {
   holdfast config put jobs/result done --guard lock=jobs/nightly,token=42"
     )]
     Put(item::PutArgs),
-    /// Change a value in your editor
+    /// Edit a value in your editor
     ///
-    /// $VISUAL or $EDITOR opens the value; what is saved is written, if nobody else has
-    /// written the key meanwhile. If somebody has, your text is kept in a file. A key
-    /// that does not exist is created.
+    /// Opens the value in $VISUAL or $EDITOR (default: vi) and writes back what you save. If
+    /// the key was modified in the meantime, the write is rejected and your edit is saved in a
+    /// file. A key that does not exist is created.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -72,9 +72,10 @@ enum Command {
   EDITOR='code --wait' holdfast config edit app/settings.json"
     )]
     Edit(edit::EditArgs),
-    /// Delete a key; its history stays until it is compacted
+    /// Delete a key
     ///
-    /// A key that does not exist is no failure, unless --if-match names a revision.
+    /// Its history is kept until it is compacted. Deleting a key that does not exist succeeds,
+    /// unless --if-match is given.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -84,7 +85,7 @@ enum Command {
     Rm(item::RemoveArgs),
     /// List keys
     ///
-    /// All of them are read at one revision.
+    /// All keys are read at the same revision.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -98,9 +99,9 @@ enum Command {
   holdfast config history app/settings.json
   holdfast config history app/settings.json --limit 1 -o json")]
     History(past::HistoryArgs),
-    /// Show what differs between two versions of a key
+    /// Compare two versions of a key
     ///
-    /// Ends with 0 when both are the same, and with 1 when they differ.
+    /// Exits with 0 if the values are equal and with 1 if they differ.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -108,10 +109,10 @@ enum Command {
   holdfast config diff app/settings.json 812 840"
     )]
     Diff(past::DiffArgs),
-    /// Write the value that a key had at an earlier revision
+    /// Restore the value that a key had at an earlier revision
     ///
-    /// It becomes a new version; nothing of the history is lost. A deleted key is created
-    /// again.
+    /// The old value is written as a new version, so no history is lost. A deleted key is
+    /// recreated.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -121,16 +122,18 @@ enum Command {
     Rollback(past::RollbackArgs),
     /// Print changes as they happen, or run a command for each
     ///
-    /// The watch goes on through restarts of nodes and changes of leader: each change
-    /// comes once, in order, none is missed. It runs until it is stopped (Ctrl-C).
+    /// The watch resumes across node restarts and leader changes, and delivers every change
+    /// exactly once, in order. It runs until interrupted (Ctrl-C).
     ///
-    /// With --exec a command runs for each change, one after the other, without a shell.
-    /// It gets the value on standard input and in its environment
+    /// With --exec, CMD runs once per change, one at a time and without a shell. It gets the
+    /// value on standard input, and these environment variables:
     ///   HOLDFAST_KEY        the key
     ///   HOLDFAST_OP         put, delete or expire
     ///   HOLDFAST_REVISION   the revision of the change
     ///   HOLDFAST_NAMESPACE  the namespace
-    /// A command that fails is reported and does not stop the watch.
+    ///
+    /// If CMD fails, the error is printed and the watch continues, unless --exit-on-error is
+    /// given.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -139,9 +142,10 @@ enum Command {
   holdfast config watch app/ --initial --exec -- ./reload.sh --quiet"
     )]
     Watch(watch::WatchArgs),
-    /// Write keys and values to standard output, a JSON document a line
+    /// Export keys and values to standard output as JSON lines
     ///
-    /// All is read at one revision. The first line says what follows; -o changes nothing.
+    /// All keys are read at the same revision. The first line is a header, and each further
+    /// line is one key. -o has no effect.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -150,16 +154,17 @@ enum Command {
   holdfast config export -n staging | holdfast config import -n production --dry-run"
     )]
     Export(export::ExportArgs),
-    /// Write what an export has and the namespace has not
+    /// Import keys from a file
     ///
-    /// The file is read and checked whole before anything is written; it goes into the
-    /// namespace of -n, wherever it came from. Only keys whose value, media type, manager
-    /// or owner differ are written, and none that somebody else writes meanwhile: then the
-    /// import ends, and the same import again does the rest.
+    /// The whole file is validated before anything is written. Keys go into the namespace given
+    /// by -n, regardless of where they were exported from. A key is written only if it is
+    /// missing or its value, media type, manager or session differs. If another client modifies
+    /// such a key during the import, the import stops without overwriting it; run it again to
+    /// apply the rest.
     ///
-    /// Keys that belonged to a session are left out, because that session is not there;
-    /// --ephemeral permanent makes permanent keys of them. --prune deletes the keys under
-    /// the exported prefix that the file does not have, except those of live sessions.
+    /// Ephemeral keys are skipped, because their sessions are not exported; use
+    /// `--ephemeral permanent` to import them as permanent keys. --prune deletes keys under the
+    /// exported prefix that are not in the file, except those of active sessions.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:

@@ -20,10 +20,10 @@ use crate::exit::{Ending, Fatal};
 /// The flags of `holdfast config history`.
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
-    /// The key
+    /// Key whose history to show
     #[arg(value_name = "KEY")]
     key: String,
-    /// Only so many of the newest versions
+    /// Show only the newest N versions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
 }
@@ -31,13 +31,13 @@ pub(super) struct HistoryArgs {
 /// The flags of `holdfast config diff`.
 #[derive(Debug, Args)]
 pub(super) struct DiffArgs {
-    /// The key
+    /// Key to compare
     #[arg(value_name = "KEY")]
     key: String,
-    /// The value as it was at this revision
+    /// Revision to compare from
     #[arg(value_name = "FROM")]
     from: u64,
-    /// And at this one [default: the newest]
+    /// Revision to compare to [default: the latest]
     #[arg(value_name = "TO")]
     to: Option<u64>,
 }
@@ -45,18 +45,18 @@ pub(super) struct DiffArgs {
 /// The flags of `holdfast config rollback`.
 #[derive(Debug, Args)]
 pub(super) struct RollbackArgs {
-    /// The key
+    /// Key to roll back
     #[arg(value_name = "KEY")]
     key: String,
-    /// The revision whose value is written again
+    /// Revision whose value to restore
     #[arg(long, value_name = "REV")]
     to: u64,
-    /// Only if the key exists with this revision
+    /// Roll back only if the key exists and was last modified at this revision
     #[arg(long, value_name = "REV")]
     if_match: Option<u64>,
     #[command(flatten)]
     guard: GuardArg,
-    /// Who manages the key, for people to see
+    /// Name of the tool or team that manages the key (informational)
     #[arg(long, value_name = "TEXT")]
     managed_by: Option<String>,
 }
@@ -70,7 +70,7 @@ pub(super) async fn history(args: HistoryArgs, target: &Target) -> Result<(), Fa
     let mut whole: Option<ConfigHistory> = None;
     loop {
         let page = target.client().config_history(&target.namespace, &key, &query).await;
-        let what = format!("look at the history of {}", place(target, &key));
+        let what = format!("get the history of {}", place(target, &key));
         let mut page = page.map_err(|error| target.failed(&what, &error))?.value;
         query.cursor = page.next_cursor.take();
         match &mut whole {
@@ -126,7 +126,7 @@ fn diff_text(diff: &ConfigDiff) -> String {
             None => format!("at {revision}: no value\n"),
         };
         let sides = side(diff.from, &diff.from_sha256) + &side(diff.to, &diff.to_sha256);
-        return format!("the values differ, and are not text that could be compared\n{sides}");
+        return format!("the values differ but cannot be shown as a text diff\n{sides}");
     };
     // Others write the values: on a terminal they must not drive it, in a file they stay as they are.
     let terminal = std::io::stdout().is_terminal();
@@ -171,7 +171,7 @@ pub(super) async fn rollback(args: RollbackArgs, target: &Target) -> Result<(), 
     output::answer(target.output, &written, |written| {
         let key = printable(&written.key);
         output::line(&format!(
-            "{key} has the value of revision {to} again, at revision {}",
+            "{key} rolled back to the value of revision {to}, at revision {}",
             written.mod_revision
         ))
     })
@@ -202,7 +202,7 @@ mod tests {
             from_sha256: None,
             to_sha256: Some("ab".to_owned()),
         };
-        let expected = "the values differ, and are not text that could be compared\n\
+        let expected = "the values differ but cannot be shown as a text diff\n\
             at 3: no value\nat 9: sha256 ab\n";
         assert_eq!(diff_text(&diff), expected);
         assert_eq!(diff_text(&ConfigDiff { equal: true, ..diff }), "");

@@ -23,22 +23,22 @@ const TROUBLE_TOLD_AFTER: Duration = Duration::from_secs(3);
 /// The flags of `holdfast config watch`.
 #[derive(Debug, Args)]
 pub(super) struct WatchArgs {
-    /// Only keys that begin with one of these
+    /// Watch only keys that start with one of these prefixes
     #[arg(value_name = "PREFIX")]
     prefix: Vec<String>,
-    /// The first revision that is wanted [default: what comes after the command began]
+    /// Start at this revision, inclusive [default: only new changes]
     #[arg(long, value_name = "REV", conflicts_with = "initial")]
     from: Option<u64>,
-    /// Begin with the keys that are there
+    /// Report the existing keys first, then the changes
     #[arg(long)]
     initial: bool,
-    /// Run the command after -- for each change instead of printing it
+    /// Run CMD, given after --, for each change instead of printing it
     #[arg(long, requires = "command")]
     exec: bool,
-    /// End with the first command that fails
+    /// Exit as soon as CMD fails
     #[arg(long, requires = "exec")]
     exit_on_error: bool,
-    /// The command and its arguments
+    /// Command to run, with its arguments
     #[arg(last = true, requires = "exec", value_name = "CMD")]
     command: Vec<String>,
 }
@@ -74,13 +74,13 @@ async fn next(
             () = stop.received() => return Ok(None),
             item = Box::pin(watch.next()) => {
                 if told && item.is_ok() {
-                    output::complaint("connected again, nothing is missed");
+                    output::complaint("reconnected; no changes were missed");
                 }
                 return item.map(Some).map_err(|error| failed(target, error));
             }
             () = tokio::time::sleep(TROUBLE_TOLD_AFTER), if !told => {
                 if let Some(trouble) = watch.trouble() {
-                    output::complaint(&format!("no connection, trying on: {trouble}"));
+                    output::complaint(&format!("not connected, retrying: {trouble}"));
                     told = true;
                 }
             }
@@ -89,14 +89,15 @@ async fn next(
 }
 
 fn failed(target: &Target, error: WatchError) -> Fatal {
-    let what = format!("watch the keys of namespace {}", target.namespace);
+    let what = format!("watch keys in namespace {}", target.namespace);
     match error {
         WatchError::Compacted(problem) => {
             let oldest = problem
                 .revision
-                .map(|revision| format!("--from {revision} begins with the oldest change that is left, "));
+                .map(|revision| format!("--from {revision} starts at the oldest retained change; "));
             let mut fatal = target.failed(&what, &ClientError::Problem(problem));
-            let advice = format!("\n  next:  {}--initial with what is there", oldest.unwrap_or_default());
+            let advice =
+                format!("\n  next:  {}--initial starts from the current state", oldest.unwrap_or_default());
             fatal.reason.push_str(&advice);
             fatal
         }
@@ -223,11 +224,14 @@ impl Handler {
         };
         let failure = match outcome {
             Ok(status) if status.success() => return Ok(Went::On),
-            Ok(status) => format!("ended with {status}"),
-            Err(error) => format!("could not be run: {error}"),
+            Ok(status) => format!("{status}"),
+            Err(error) => format!("cannot run the command: {error}"),
         };
-        let told =
-            format!("{} at {op} of {} in revision {revision}: {failure}", printable(program), printable(key));
+        let told = format!(
+            "{} failed on {op} of {} at revision {revision}: {failure}",
+            printable(program),
+            printable(key)
+        );
         if self.exit_on_error {
             return Err(Fatal::new(Ending::Refused, told));
         }

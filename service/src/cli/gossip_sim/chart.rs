@@ -95,7 +95,7 @@ fn axes(svg: &mut String, rounds: usize) {
     push(
         svg,
         format_args!(
-            "<text class=\"middle\" transform=\"translate(18 {middle}) rotate(-90)\">nodes that know it</text>\n"
+            "<text class=\"middle\" transform=\"translate(18 {middle}) rotate(-90)\">nodes reached</text>\n"
         ),
     );
 }

@@ -34,22 +34,23 @@ const THREADS_MAX: usize = 4;
 /// The flags of `holdfast gossip-sim`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct GossipSimArgs {
-    /// How many nodes, from 2 to 1000 [default: several numbers from 3 to 1000]
+    /// Number of nodes, from 2 to 1000 [default: several sizes from 3 to 1000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(2..=1_000))]
     nodes: Option<u16>,
-    /// How many of a hundred datagrams are lost, up to 90 [default: 0, then 10, and 30 for health]
+    /// Packet loss in percent, up to 90 [default: 0 and 10, and also 30 for failure detection]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=90))]
     loss: Option<u8>,
-    /// Only this way of gossip
+    /// Simulate only this gossip mode [default: all modes]
     #[arg(long, value_name = "MODE", value_enum)]
     mode: Option<ModeName>,
-    /// How many others a node tells a rumor each round, from 1 to 16 [default: 1, 2 and 3]
+    /// Number of peers that a node sends a rumor to per round, from 1 to 16
+    /// [default: 1, 2 and 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16))]
     fanout: Option<u8>,
-    /// What decides about all that is random: the same number, the same output
+    /// Random seed; the same seed gives the same output
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     seed: u64,
-    /// Draw into this file how a change spreads, round by round, among the largest number of nodes
+    /// Write an SVG chart of the nodes reached per round, for the largest cluster size
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
 }
@@ -57,15 +58,15 @@ pub(super) struct GossipSimArgs {
 /// The ways of gossip by their names on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ModeName {
-    /// Anti-entropy: a node gives another one what that lacks
+    /// Anti-entropy: a node sends the updates that a peer lacks
     Push,
-    /// Anti-entropy: a node takes from another one what it lacks itself
+    /// Anti-entropy: a node fetches the updates that it lacks from a peer
     Pull,
-    /// Anti-entropy: both
+    /// Anti-entropy in both directions
     PushPull,
-    /// Rumor mongering: a node tells some others what is news to it
+    /// Rumor mongering: a node forwards new updates to a few peers
     Rumors,
-    /// Rumors, and push-pull once a second, as nodes do it
+    /// Rumor mongering plus push-pull once per second, as in real nodes
     Both,
 }
 
@@ -107,8 +108,8 @@ fn label(mode: Mode) -> String {
 /// How many datagrams are lost, in words.
 fn losses(loss_percent: u64) -> String {
     match loss_percent {
-        0 => "no datagram lost".to_owned(),
-        _ => format!("{loss_percent} % of the datagrams lost"),
+        0 => "no packet loss".to_owned(),
+        _ => format!("{loss_percent} % packet loss"),
     }
 }
 
@@ -159,7 +160,7 @@ fn health(args: &GossipSimArgs) -> String {
     let sizes = args.nodes.map_or(HEALTH_NODES.to_vec(), |nodes| vec![usize::from(nodes)]);
     if sizes.iter().any(|nodes| SLOW_NODES < *nodes) {
         output::complaint(
-            "how so many nodes judge each other's health takes minutes to simulate; Ctrl-C ends it",
+            "simulating failure detection for this many nodes takes minutes; press Ctrl-C to stop",
         );
     }
     let losses = args.loss.map_or(HEALTH_LOSSES.to_vec(), |loss| vec![u64::from(loss)]);
@@ -178,7 +179,7 @@ fn draw(path: &Path, modes: &[Mode], spreads: &[Spread], loss_percent: u64) -> R
         shares: (0..=rounds).map(|round| spread.reach_after(round)).collect(),
     });
     let nodes = spreads.first().map_or(0, |spread| spread.nodes);
-    let title = format!("How a change spreads among {nodes} nodes, {}", losses(loss_percent));
+    let title = format!("Propagation of a change among {nodes} nodes, {}", losses(loss_percent));
     let svg = chart::draw(&title, &lines.collect::<Vec<_>>());
     std::fs::write(path, svg)
         .map_err(|error| Fatal::new(Ending::Refused, format!("cannot write {}: {error}", path.display())))

@@ -19,8 +19,9 @@ pub(super) fn spreads(modes: &[Mode], spreads: &[Vec<Spread>], loss_percent: u64
         Some(bounds.into_iter().chain(row.iter().map(cell)).collect())
     });
     format!(
-        "Rounds until all nodes know a change, {}: in the median and at worst; where rumors missed some nodes, how many \
-         knew it in the end; in brackets the copies sent for each node. Seed {seed}.\n\n{}",
+        "Rounds until a change reaches all nodes, with {} (median–worst). A percentage is the share of \
+         nodes reached when rumors missed some. In parentheses: copies sent per node. \"Rumors to N\" is \
+         rumor mongering with fanout N. Seed {seed}.\n\n{}",
         losses(loss_percent),
         markdown(&headings, rows)
     )
@@ -47,7 +48,7 @@ pub(super) fn reports(reports: &[(HealthCase, HealthReport)], seed: u64) -> Stri
         "false deaths",
         "stopped node dead for all",
         "restarted node alive for all",
-        "halves whole again",
+        "partition healed",
     ];
     let rows = reports.iter().map(|(case, report)| {
         vec![
@@ -61,8 +62,9 @@ pub(super) fn reports(reports: &[(HealthCase, HealthReport)], seed: u64) -> Stri
         ]
     });
     format!(
-        "How nodes judge each other's health: false suspicions, and seconds until all agree after a fault, in the median \
-         and at worst of {FAULTS}; seed {seed}.\n\n{}",
+        "Failure detection by packet loss (\"lost\"). False suspicions and false deaths are counted while \
+         there is no fault. The last three columns give the time until all nodes agree after a node stops, \
+         a node restarts or a partition heals (median–worst of {FAULTS} runs). Seed {seed}.\n\n{}",
         markdown(&headings.map(ToOwned::to_owned), rows)
     )
 }
@@ -75,7 +77,7 @@ fn seconds(times_ms: &[u64]) -> String {
         (Some(median), Some(worst)) => {
             format!("{:.1}–{:.1} s", *median as f64 / 1_000.0, *worst as f64 / 1_000.0)
         }
-        (_, _) => "not always".to_owned(),
+        (_, _) => "timed out".to_owned(),
     }
 }
 
@@ -104,7 +106,7 @@ mod tests {
     #[test]
     fn times_are_told_only_when_every_fault_was_noticed() {
         assert_eq!(seconds(&[5_000, 1_000, 3_400]), "3.4–5.0 s");
-        assert_eq!(seconds(&[1_000; FAULTS - 1]), "not always");
+        assert_eq!(seconds(&[1_000; FAULTS - 1]), "timed out");
     }
 
     #[test]

@@ -49,16 +49,16 @@ const LOST_RELEASE_PATIENCE: Duration = Duration::from_secs(1);
 /// The exit codes, for the help.
 const EXIT_CODES: &str = "\
 Exit codes:
-  the command's own, or 128 + N when signal N ended it; else
-  2    the command line is wrong
-  120  not granted within --wait
-  121  lost: the command was ended
-  122  no answer from the cluster, or it has no majority
-  123  not allowed
-  125  something else went wrong, and the command did not run or was ended
-  126  the command cannot be executed
-  127  the command was not found
-  128 + N  signal N came while waiting";
+  the exit code of CMD, or 128 + N if signal N terminated it; otherwise:
+  2    invalid command line
+  120  not acquired within --wait
+  121  the lock or leadership was lost, and CMD was terminated
+  122  the cluster is unreachable or has no quorum
+  123  permission denied
+  125  any other error; CMD did not run or was terminated
+  126  CMD cannot be executed
+  127  CMD was not found
+  128 + N  interrupted by signal N while waiting";
 
 /// What the help says after the flags.
 pub(super) fn notes(examples: &str) -> String {
@@ -68,22 +68,24 @@ pub(super) fn notes(examples: &str) -> String {
 /// The flags of `lock run` and `elect run`.
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {
-    /// Its name
+    /// Name of the lock or election
     #[arg(value_name = "NAME", value_parser = name)]
     name: String,
-    /// How long it stays taken when this process is lost: a dead holder blocks the next one for so long
+    /// Session TTL, from 1s to 1h. If this process dies, the next holder waits up to this long
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse)]
     ttl: Duration,
-    /// How long to wait for it: a time, 0 to try only once, or `forever`
+    /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
+    /// `forever`
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = wait)]
     wait: Wait,
-    /// How long the command may take to end after TERM [default: 5s, or a third of --ttl if less]
+    /// Grace period between SIGTERM and SIGKILL
+    /// [default: 5s, or a third of --ttl if that is less]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     kill_after: Option<Duration>,
-    /// What other people see beside it while it is held, and while this waits for it
+    /// Label that identifies this process in the list of holders and waiters
     #[arg(long, value_name = "TEXT")]
     label: Option<String>,
-    /// The command and its arguments; no shell reads them
+    /// Command to run, with its arguments; not interpreted by a shell
     #[arg(value_name = "CMD", last = true, required = true, num_args = 1..)]
     command: Vec<OsString>,
 }
@@ -91,13 +93,13 @@ pub(super) struct RunArgs {
 /// How `lock run` shares its lock.
 #[derive(Debug, Default, Args)]
 pub(super) struct ShareArgs {
-    /// Hold it together with others that hold it shared, and never while one holds it alone
+    /// Acquire in shared mode: alongside other shared holders, never alongside an exclusive one
     #[arg(long)]
     shared: bool,
-    /// Take it as a semaphore: so many of its permits
+    /// Number of semaphore permits to acquire [default: 1]
     #[arg(long, value_name = "N", requires = "of", conflicts_with = "shared")]
     permits: Option<u32>,
-    /// How many permits it has, the same for everybody who takes some
+    /// Use the lock as a semaphore with N permits in total. All clients must give the same N
     #[arg(long, value_name = "N", conflicts_with = "shared")]
     of: Option<u32>,
 }
@@ -218,7 +220,7 @@ struct Run<'a> {
 impl Run<'_> {
     /// How to see who has it.
     fn look_advice(&self) -> String {
-        format!("`{} {}` shows who has it", look_command(self.contest), self.name)
+        format!("`{} {}` shows the current holder", look_command(self.contest), self.name)
     }
 
     /// What is taken, for messages.
@@ -258,7 +260,7 @@ fn say(text: &str) {
 
 async fn carry_out(run: &Run<'_>) -> Result<u8, Failure> {
     let mut signals = Signals::catch()
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot catch signals: {error}")))?;
+        .map_err(|error| Failure::new(Exit::Failed, format!("cannot install signal handlers: {error}")))?;
     let (session, guard) = Box::pin(take::take(run, &mut signals)).await?;
     let held = Held { run, guard: &guard, session: session.id() };
     let end = Box::pin(held.run_command(&mut signals)).await;
@@ -267,7 +269,7 @@ async fn carry_out(run: &Run<'_>) -> Result<u8, Failure> {
         let_go(run, session, outcome.is_ok()).await;
     } else {
         say(&format!(
-            "a process of the command does not die, so {} is not released; it is free in {} at the latest",
+            "a process in the command's group survived SIGKILL, so {} was not released; it expires within {}",
             run.what(),
             brief(run.timing.ttl())
         ));
@@ -282,21 +284,19 @@ fn conclude(run: &Run<'_>, end: &HeldEnd) -> Result<u8, Failure> {
         HeldEnd::Command { code, .. } => Ok(*code),
         HeldEnd::Forced { lost, .. } => {
             let (why, advice) = match lost {
-                Some(Lost::SessionEnded) => ("somebody ended its session", run.look_advice()),
-                Some(Lost::ClaimEnded) => ("somebody took it away", run.look_advice()),
+                Some(Lost::SessionEnded) => ("its session was ended", run.look_advice()),
+                Some(Lost::ClaimEnded) => ("it was released by another client", run.look_advice()),
                 Some(Lost::LeaseRanOut | Lost::GivenUp) | None => (
-                    "no renewal was answered in time, or this process was stopped for too long",
-                    "`holdfast cluster status` shows whether the cluster has a majority".to_owned(),
+                    "no keepalive was acknowledged in time, or this process was suspended for too long",
+                    "`holdfast cluster status` shows whether the cluster has a quorum".to_owned(),
                 ),
             };
-            let reason = format!("lost {what}: {why}; the command was ended\n  next:  {advice}");
+            let reason = format!("lost {what}: {why}; the command was terminated\n  next:  {advice}");
             Err(Failure::new(Exit::Lost, reason))
         }
         HeldEnd::GuardDied { .. } => Err(Failure::new(
             Exit::Failed,
-            format!(
-                "the guard process of {what} died, and the command with it; `holdfast` itself is unharmed"
-            ),
+            format!("the guard process for {what} exited unexpectedly, so the command was killed"),
         )),
         HeldEnd::NotStarted { reason } => {
             Err(Failure::new(Exit::Failed, format!("cannot start the command: {reason}")))
@@ -310,7 +310,7 @@ async fn let_go(run: &Run<'_>, session: Session, held_to_the_end: bool) {
     let released = tokio::time::timeout(patience, Box::pin(session.end())).await;
     if held_to_the_end && !matches!(released, Ok(Ok(()))) {
         say(&format!(
-            "the release of {} was not answered; it is free in {} at the latest",
+            "the release of {} was not confirmed; it expires within {}",
             run.what(),
             brief(run.timing.ttl())
         ));

@@ -50,7 +50,7 @@ pub(super) fn argument<T: std::str::FromStr>(args: &mut impl Iterator<Item = OsS
     parsed.ok_or_else(|| {
         io::Error::new(
             ErrorKind::InvalidInput,
-            "this is a part of `holdfast lock run`, which calls it itself",
+            "internal subcommand of `holdfast lock run`; do not run it directly",
         )
     })
 }
@@ -63,7 +63,7 @@ fn become_command(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCo
     let guard: i32 = argument(&mut args)?;
     set_parent_process_death_signal(Some(Signal::KILL))?;
     if getppid() != Pid::from_raw(guard) {
-        return Err(io::Error::other("the guard is gone"));
+        return Err(io::Error::other("the guard process has exited"));
     }
     let stdin = receive_descriptor(io::stdin().as_fd())?;
     let Some(program) = args.next() else { return Err(ErrorKind::InvalidInput.into()) };

@@ -78,13 +78,14 @@ async fn asked_to_end(signals: &mut Signals) -> Relayed {
 }
 
 fn signalled(run: &Run<'_>, signal: Relayed) -> Failure {
-    let reason = format!("a signal to end came before {} was granted; the command did not run", run.what());
+    let reason =
+        format!("interrupted by a signal before {} was granted; the command did not run", run.what());
     Failure::new(Exit::Signalled(signal), reason)
 }
 
 /// What a refusal, or no answer, means for the run.
 fn refused(run: &Run<'_>, error: &ClientError) -> Failure {
-    let reason = run.target.failed(&format!("take {}", run.what()), error).reason;
+    let reason = run.target.failed(&format!("acquire {}", run.what()), error).reason;
     Failure::new(exit_of(error), reason)
 }
 
@@ -227,7 +228,7 @@ impl Contender<'_> {
                 Ok(Ok(ClaimView::Held(_))) => return Ok(()),
                 Ok(Ok(ClaimView::Queued(view))) => line.show(&view),
                 Ok(Ok(ClaimView::Released(_) | ClaimView::Lost(_))) => {
-                    let reason = format!("the claim on {} was ended by somebody else", self.run.what());
+                    let reason = format!("the claim on {} was ended by another client", self.run.what());
                     return Err(Failure::new(Exit::NotAcquired, reason));
                 }
                 // As long as the session lives, so does the place in the queue.
@@ -290,15 +291,13 @@ impl Contender<'_> {
         match lost {
             Lost::SessionEnded | Lost::ClaimEnded => Failure::new(
                 Exit::NotAcquired,
-                format!(
-                    "the session that waited for {what} was ended by somebody else; the command did not run"
-                ),
+                format!("the session was ended while waiting for {what}; the command did not run"),
             ),
             Lost::LeaseRanOut | Lost::GivenUp => Failure::new(
                 Exit::Unreachable,
                 format!(
-                    "the cluster has not answered for {} while this waited for {what}; the command did not run\n  next:  \
-                     `holdfast cluster status` shows whether it has a majority",
+                    "no response from the cluster for {} while waiting for {what}; the command did not \
+                     run\n  next:  `holdfast cluster status` shows whether the cluster has a quorum",
                     brief(self.run.timing.ttl())
                 ),
             ),
@@ -308,11 +307,11 @@ impl Contender<'_> {
     fn waited_in_vain(&self, line: &WaitingLine) -> Failure {
         let wait = match self.run.wait {
             Wait::For(wait) => brief(wait),
-            Wait::Forever => "ever".to_owned(),
+            Wait::Forever => "an unlimited wait".to_owned(),
         };
         let what = self.run.what();
         let reason = format!(
-            "{what} was not granted within {wait}: {}; the command did not run\n  next:  a longer --wait; {}",
+            "{what} was not granted within {wait}: {}; the command did not run\n  next:  increase --wait; {}",
             line.last_seen(),
             self.run.look_advice()
         );

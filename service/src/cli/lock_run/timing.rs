@@ -48,9 +48,10 @@ pub(super) enum TimingError {
     },
     /// The command would be ended before a renewal could come in time.
     #[error(
-        "--kill-after {kill_after_ms}ms does not fit into --ttl {ttl_ms}ms: a renewal may come as late as {renewed_ms} ms \
-         after the one before, and {margin_ms} ms before the lease ends at {lease_ms} ms the command must be dead; give \
-         --kill-after {kill_after_ms_max}ms or less, or --ttl {ttl_ms_min}ms or more"
+        "--kill-after {kill_after_ms}ms is too long for --ttl {ttl_ms}ms: a lease renewal can take until \
+         {renewed_ms} ms after the previous one, and the command must be killed {margin_ms} ms before the \
+         lease ends at {lease_ms} ms; use --kill-after {kill_after_ms_max}ms or less, or --ttl \
+         {ttl_ms_min}ms or more"
     )]
     KillAfter {
         /// The time asked for between TERM and KILL.
@@ -278,9 +279,9 @@ mod tests {
         let error = Timing::new(seconds(6), Some(seconds(5))).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "--kill-after 5000ms does not fit into --ttl 6000ms: a renewal may come as late as 3000 ms after the one \
-             before, and 300 ms before the lease ends at 5930 ms the command must be dead; give --kill-after 2630ms or \
-             less, or --ttl 11400ms or more"
+            "--kill-after 5000ms is too long for --ttl 6000ms: a lease renewal can take until 3000 ms after \
+             the previous one, and the command must be killed 300 ms before the lease ends at 5930 ms; use \
+             --kill-after 2630ms or less, or --ttl 11400ms or more"
         );
         assert!(Timing::new(seconds(6), Some(Duration::from_millis(2_630))).is_ok());
         assert!(Timing::new(Duration::from_millis(11_400), Some(seconds(5))).is_ok());

@@ -29,7 +29,7 @@ impl WaitingLine {
         let line = ProgressBar::new_spinner();
         let style = ProgressStyle::with_template("{spinner} waiting {elapsed} for {msg}");
         line.set_style(style.expect("the template names known fields"));
-        Self { line, what: what.to_owned(), shown: None, text: "nothing was seen of its queue".to_owned() }
+        Self { line, what: what.to_owned(), shown: None, text: "queue position unknown".to_owned() }
     }
 
     /// Shows where the claim stands.
@@ -72,9 +72,9 @@ pub(super) fn held_by(holders: &[HolderView], delay_remaining_ms: Option<u64>) -
     match (each.is_empty(), delay_remaining_ms) {
         (false, _) => format!("held by {}", each.join(", ")),
         (true, Some(delay_ms)) => {
-            format!("held by nobody, but kept free for {}", duration::brief(delay_ms))
+            format!("not held, but in its lock delay for another {}", duration::brief(delay_ms))
         }
-        (true, None) => "held by nobody at the moment".to_owned(),
+        (true, None) => "currently not held".to_owned(),
     }
 }
 
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_lock_without_holder_says_why_it_is_not_granted() {
-        assert_eq!(held_by(&[], Some(2_500)), "held by nobody, but kept free for 2s");
-        assert_eq!(held_by(&[], None), "held by nobody at the moment");
+        assert_eq!(held_by(&[], Some(2_500)), "not held, but in its lock delay for another 2s");
+        assert_eq!(held_by(&[], None), "currently not held");
     }
 }
