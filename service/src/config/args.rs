@@ -90,9 +90,9 @@ pub(crate) struct ServeArgs {
     /// to 86400000). Lower it to enforce the retention limits more promptly [default: 60000]
     #[arg(long, env = "HOLDFAST_COMPACTION_PERIOD_MS", value_name = "MS")]
     pub(crate) compaction_period_ms: Option<u64>,
-    /// Maximum number of concurrent watch streams on this node; further ones are rejected with
-    /// 429. Each stream uses one connection, so raise the open file limit along with it
-    /// [default: 10000]
+    /// Maximum number of concurrent watch streams on this node; further ones fail with
+    /// `overloaded`. Each stream uses one connection, so raise the open file limit along with
+    /// it [default: 10000]
     #[arg(long, env = "HOLDFAST_STREAMS_MAX", value_name = "N")]
     pub(crate) streams_max: Option<usize>,
     /// Total rate at which this node sends snapshots to new or lagging members, in megabytes
