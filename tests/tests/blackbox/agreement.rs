@@ -164,7 +164,7 @@ async fn lose_on_the_leader(cluster: &mut Cluster) -> Result<()> {
     others.remove(wrong);
     let name = cluster.nodes()[wrong].name();
     let done = Shell::at(&others)?.text(&["cluster", "rebuild", name])?;
-    ensure!(done.contains("has the state of the leader"), "{done}");
+    ensure!(done.contains("was rebuilt from the leader's state"), "{done}");
     check_rebuilt(cluster, wrong).await?;
     let written = writer.finish().await?;
     ensure!(50 <= written, "{written} writes prove nothing");

@@ -147,7 +147,7 @@ async fn without_quorum(cluster: &mut Cluster, folder: &Path, revision: u64) -> 
     ensure!(taken["stale"] == true && taken["applied_index"].is_u64() && taken["term"].is_u64(), "{taken}");
     ensure!(Some(revision) <= taken["revision"].as_u64(), "{taken}");
     let checked = Shell::anywhere()?.text(&["backup", "verify", utf8(&file)?])?;
-    ensure!(checked.contains("what that node had"), "{checked}");
+    ensure!(checked.contains("that node's local state (may be stale)"), "{checked}");
     Ok(())
 }
 

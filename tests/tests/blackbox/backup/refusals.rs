@@ -73,16 +73,16 @@ async fn data_is_replaced_only_on_demand_and_kept() -> Result<()> {
     let dir = cluster.nodes()[0].data_dir().to_owned();
     let restore = ["restore", file, "--data-dir", utf8(&dir)?];
     let forced = [&restore[..], &["--force"]].concat();
-    complains(&shell.refusal(CONFLICT, &restore)?, "it holds the data of node ")?;
+    complains(&shell.refusal(CONFLICT, &restore)?, "it contains the data of node ")?;
     complains(&shell.refusal(DATA_IN_USE, &forced)?, "in use")?;
     ensure!(shell.text(&["config", "get", "app/color"])? == "green", "the node goes on");
 
     cluster.node_mut(0).stop().await?;
     complains(&shell.refusal(CONFLICT, &restore)?, "--force")?;
     let kept = format!("{}.before-restore-1", dir.display());
-    complains(&shell.text(&forced)?, ".before-restore-1, which was there before")?;
+    complains(&shell.text(&forced)?, ".before-restore-1 (the previous data)")?;
     ensure!(Path::new(&kept).join("identity").exists(), "the old data is gone");
-    complains(&shell.text(&restore)?, "has this backup already")?;
+    complains(&shell.text(&restore)?, "was already restored from this backup")?;
 
     cluster.node_mut(0).start()?;
     cluster.wait_node_serving(0).await?;
@@ -91,5 +91,5 @@ async fn data_is_replaced_only_on_demand_and_kept() -> Result<()> {
     cluster.wait_node_serving(0).await?;
     ensure!(shell.text(&["config", "get", "app/color"])? == "blue", "it is lost with the first restart");
     cluster.node_mut(0).stop().await?;
-    complains(&shell.refusal(CONFLICT, &restore)?, "it holds the data of node ")
+    complains(&shell.refusal(CONFLICT, &restore)?, "it contains the data of node ")
 }

@@ -66,11 +66,14 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
     ensure!(waiting.contains("phase     waiting") && waiting.contains("cluster bootstrap"), "{waiting}");
     ensure!(shell.json(&["status"])?["phase"] == "waiting");
     let complaint = shell.refusal(UNAVAILABLE, &["add", &endpoints[1]])?;
-    ensure!(complaint.contains("belongs to no cluster") && complaint.contains(&endpoints[0]), "{complaint}");
+    ensure!(
+        complaint.contains("is not in a cluster yet") && complaint.contains(&endpoints[0]),
+        "{complaint}"
+    );
 
     // One node begins it; the same again is a success, another one is refused.
     let begun = shell.table(&["bootstrap", "--cluster-id", "tour"])?;
-    ensure!(begun.contains("cluster tour begins with n0") && begun.contains(n0.as_str()), "{begun}");
+    ensure!(begun.contains("cluster tour bootstrapped with n0") && begun.contains(n0.as_str()), "{begun}");
     let again = shell.json(&["bootstrap", "--cluster-id", "tour"])?;
     ensure!(again["cluster_id"] == "tour" && again["node_id"] == n0.as_str(), "{again}");
     let complaint = shell.refusal(CONFLICT, &["bootstrap", "--cluster-id", "other"])?;
@@ -85,11 +88,11 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
     let bare = endpoints[2].trim_start_matches("http://");
     let output = shell.0.run(&["cluster", "add", "--wait", bare])?;
     let (text, progress) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
-    ensure!(output.status.success() && text == format!("n2 ({n2}) votes\n"), "{text}{progress}");
+    ensure!(output.status.success() && text == format!("n2 ({n2}) is a voter\n"), "{text}{progress}");
     ensure!(progress.contains("n2: "), "the progress is told: {progress}");
     // On a terminal the same words change in one line, which is gone at the end.
     let screen = shell.0.screen(&["cluster", "add", "--wait", &endpoints[3]])?;
-    ensure!(screen.contains("n3: ") && screen.ends_with(&format!("n3 ({n3}) votes\n")), "{screen:?}");
+    ensure!(screen.contains("n3: ") && screen.ends_with(&format!("n3 ({n3}) is a voter\n")), "{screen:?}");
     let again = shell.json(&["add", "--wait", bare])?;
     ensure!(role(&again, n2) == "voter", "{again}");
 
@@ -103,7 +106,7 @@ fn promote_once_caught_up(shell: &ClusterShell, learner: &str) -> Result<()> {
         let output = shell.0.run(&["cluster", "promote", "n1"])?;
         let (text, complaint) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
         if output.status.success() {
-            ensure!(text.contains(&format!("n1 ({learner}) votes")), "{text}");
+            ensure!(text.contains(&format!("n1 ({learner}) is a voter")), "{text}");
             // By its id, as JSON, and without an effect.
             ensure!(role(&shell.json(&["promote", learner])?, learner) == "voter");
             return Ok(());
@@ -127,7 +130,7 @@ fn show_and_hand_over(shell: &ClusterShell, endpoints: &[String], n1: &str, n2: 
     ensure!(view["node_id"] == n1 && view["members"][0]["health"] == "ok", "{view}");
 
     let handed = shell.table(&["transfer", "--to", "n1"])?;
-    ensure!(handed.contains(&format!("n1 ({n1}) leads in term ")), "{handed}");
+    ensure!(handed.contains(&format!("n1 ({n1}) is the leader in term ")), "{handed}");
     let handed = shell.json(&["transfer", "--to", n2])?;
     ensure!(handed["leader"] == n2, "{handed}");
     let handed = shell.json(&["transfer"])?;

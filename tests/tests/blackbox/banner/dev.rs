@@ -90,7 +90,7 @@ impl Dev {
     }
 
     fn leader(&self) -> Result<&str> {
-        let leads = self.banner.lines().next().and_then(|line| line.strip_suffix(" leads."));
+        let leads = self.banner.lines().next().and_then(|line| line.strip_suffix(" is the leader."));
         leads.and_then(|line| line.rsplit(' ').next()).context("the banner names the leader")
     }
 

@@ -40,7 +40,7 @@ async fn the_leader_of_an_election_is_shown_and_nobody_is_not_found() -> Result<
     let client = Client::new(cluster.endpoints())?;
     let shell = Shell::at(&cluster.endpoints())?;
     let complaint = shell.refusal(NOT_FOUND, &["elect", "leader", "scheduler"])?;
-    ensure!(complaint.contains("nobody leads, and nobody wants to"), "{complaint}");
+    ensure!(complaint.contains("no leader and no candidates"), "{complaint}");
     // For programs the answer is there, and the exit code too.
     let output = shell.run(&["elect", "leader", "scheduler", "-o", "json"])?;
     ensure!(output.status.code() == Some(NOT_FOUND), "{output:?}");

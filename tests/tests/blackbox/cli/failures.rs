@@ -46,10 +46,7 @@ fn refused(problem: &Problem, code: i32) -> Result<String> {
     let shell = Shell::at(&[refuser.address.to_string()])?;
     let complaint = shell.refusal(code, &["lock", "get", "nightly"])?;
     refuser.finish()?;
-    ensure!(
-        complaint.starts_with("error: cannot look at lock nightly of namespace default: "),
-        "{complaint}"
-    );
+    ensure!(complaint.starts_with("error: cannot get lock nightly in namespace default: "), "{complaint}");
     ensure!(complaint.contains(problem.title()) && complaint.contains(&problem.detail), "{complaint}");
     Ok(complaint)
 }

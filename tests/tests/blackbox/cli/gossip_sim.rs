@@ -48,7 +48,7 @@ fn the_drawing_names_its_axes_and_every_line_and_needs_nothing_else() -> Result<
     let text = shell.text(&["gossip-sim", "--nodes", "20", "--loss", "5", "--svg", path])?;
     let drawing = std::fs::read_to_string(&file)?;
     ensure!(drawing.starts_with("<svg ") && drawing.ends_with("</svg>\n"), "{drawing}");
-    for part in ["among 20 nodes, 5 %", "rounds since the change", "nodes that know it", "dark"] {
+    for part in ["among 20 nodes, 5 %", "rounds since the change", "nodes reached", "dark"] {
         ensure!(drawing.contains(part), "{part}: {drawing}");
     }
     let tables = tables(&text);
@@ -73,7 +73,7 @@ fn what_cannot_be_simulated_is_refused() -> Result<()> {
         (&["--nodes", "1001"], "2..=1000"),
         (&["--loss", "91"], "0..=90"),
         (&["--mode", "shout"], "push-pull"),
-        (&["--endpoint", "127.0.0.1:7700"], "takes no --endpoint"),
+        (&["--endpoint", "127.0.0.1:7700"], "does not accept --endpoint"),
     ] {
         let complaint = shell.refusal(USAGE, &[&["gossip-sim"], args].concat())?;
         ensure!(complaint.contains(explanation), "{args:?}: {complaint}");

@@ -177,7 +177,7 @@ async fn the_session_commands_show_what_a_session_owns_and_end_it() -> Result<()
     ensure!(view["claims"][0]["state"] == "queued", "{view}");
 
     let screen = shell.screen(&["session", "end", "alice"])?;
-    ensure!(screen.contains("session alice is ended"), "{screen}");
+    ensure!(screen.contains("session alice ended"), "{screen}");
     ensure!(shell.json(&["lock", "get", "nightly"])?["holders"][0]["session"] == "bob");
     // The API answers with nothing, and so does the command.
     ensure!(shell.text(&["session", "end", "bob", "-o", "json"])?.is_empty());
@@ -195,8 +195,8 @@ async fn the_namespace_commands_create_show_and_delete_namespaces() -> Result<()
     let shell = Shell::at(&cluster.endpoints())?;
 
     let screen = shell.screen(&["namespace", "create", "team-a"])?;
-    ensure!(screen == "namespace team-a is created\n", "{screen:?}");
-    ensure!(shell.text(&["namespace", "create", "team-a"])? == "namespace team-a exists already\n");
+    ensure!(screen == "namespace team-a created\n", "{screen:?}");
+    ensure!(shell.text(&["namespace", "create", "team-a"])? == "namespace team-a already exists\n");
     let created = data(&shell, &["namespace", "create", "team-b"])?;
     ensure!(created["name"] == "team-b", "{created}");
 
@@ -225,7 +225,7 @@ async fn the_namespace_commands_create_show_and_delete_namespaces() -> Result<()
     let complaint = shell.refusal(CONFLICT, &["namespace", "delete", "team-a"])?;
     ensure!(complaint.contains("namespace-not-empty"), "{complaint}");
     let screen = shell.screen(&["namespace", "delete", "team-b"])?;
-    ensure!(screen == "namespace team-b is deleted\n", "{screen:?}");
+    ensure!(screen == "namespace team-b deleted\n", "{screen:?}");
     shell.refusal(NOT_FOUND, &["namespace", "delete", "team-b"])?;
     shell.refusal(NOT_FOUND, &["namespace", "get", "team-b"])?;
     Ok(())

@@ -124,7 +124,7 @@ fn help_has_colours_on_a_terminal_unless_no_color_is_set() -> Result<()> {
     let plain = shell.clone().with_env("NO_COLOR", "1");
     ensure!(!plain.screen(&["--help"])?.contains('\u{1b}'), "colours in spite of NO_COLOR");
     ensure!(!shell.text(&["--help"])?.contains('\u{1b}'), "colours in a pipe");
-    ensure!(shell.text(&["--help"])?.contains("\nExit codes:\n  0  done\n"));
+    ensure!(shell.text(&["--help"])?.contains("\nExit codes:\n  0  success\n"));
     Ok(())
 }
 
@@ -136,9 +136,9 @@ fn a_wrong_command_line_says_what_is_wrong_with_it() -> Result<()> {
         (&["lock", "get"], "<NAME>"),
         (&["lock", "force-release", "x", "--token", "ten", "--reason", "y"], "ten"),
         (&["lock", "list", "-o", "xml"], "table, json, yaml"),
-        (&["dev", "--endpoint", "127.0.0.1:7700"], "takes no --endpoint"),
-        (&["-o", "json", "serve"], "takes no --output"),
-        (&["man", "lock", "fly"], "it has: run, list, get"),
+        (&["dev", "--endpoint", "127.0.0.1:7700"], "does not accept --endpoint"),
+        (&["-o", "json", "serve"], "does not accept --output"),
+        (&["man", "lock", "fly"], "available: run, list, get"),
         (&["lock", "list", "--endpoint", "ftp://127.0.0.1"], "ftp://127.0.0.1"),
         (&["lock", "list", "--token-file", "/nonexistent/token"], "/nonexistent/token"),
     ] {

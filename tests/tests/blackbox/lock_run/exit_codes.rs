@@ -92,8 +92,8 @@ async fn a_lock_that_is_taken_away_is_121_and_the_command_is_dead() -> Result<()
     Client::new(cluster.endpoints())?.force_release("default", "lost", &request).await?;
     ensure!(run.exit_code().await? == 121);
     command.died_at().await?;
-    run.complaint("lost lock lost: somebody took it away; the command was ended").await?;
-    run.complaint("`holdfast lock get lost` shows who has it").await?;
+    run.complaint("lost lock lost: it was released by another client; the command was terminated").await?;
+    run.complaint("`holdfast lock get lost` shows the current holder").await?;
     Ok(())
 }
 
@@ -112,8 +112,8 @@ async fn a_cluster_that_does_not_answer_is_122() -> Result<()> {
     {
         let (out, complaints) = texts(&output);
         ensure!(output.status.code() == Some(122) && out.is_empty(), "{output:?}");
-        ensure!(complaints.contains("cannot take lock any") && complaints.contains(why), "{complaints}");
-        ensure!(complaints.contains("asked: ") && complaints.contains("next: "), "{complaints}");
+        ensure!(complaints.contains("cannot acquire lock any") && complaints.contains(why), "{complaints}");
+        ensure!(complaints.contains("tried: ") && complaints.contains("next: "), "{complaints}");
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ async fn what_is_saved_in_the_editor_is_written() -> Result<()> {
     shell.text(&["config", "put", "app/page", "<p>", "--content-type", "text/html"])?;
     let screen =
         editing(&shell, &scratch, "printf '</p>' >> \"$1\"")?.screen(&["config", "edit", "app/page"])?;
-    ensure!(screen.starts_with("app/page is written at revision "), "{screen}");
+    ensure!(screen.starts_with("app/page written at revision "), "{screen}");
     let item = shell.json(&["config", "get", "app/page"])?;
     ensure!(item["value"] == "<p></p>" && item["content_type"] == "text/html", "{item}");
 
@@ -52,11 +52,11 @@ async fn nothing_is_sent_when_nothing_is_changed_or_the_editor_fails() -> Result
     let revision = put(&shell, "app/color", "blue")?;
     for key in ["app/color", "app/none"] {
         let screen = editing(&shell, &scratch, "true")?.screen(&["config", "edit", key])?;
-        ensure!(screen == format!("{key} is unchanged, nothing is sent\n"), "{screen}");
+        ensure!(screen == format!("{key} unchanged; nothing was written\n"), "{screen}");
     }
     let failing = editing(&shell, &scratch, "echo red > \"$1\"; exit 3")?;
     let complaint = failing.refusal(REFUSED, &["config", "edit", "app/color"])?;
-    ensure!(complaint.contains("nothing is changed"), "{complaint}");
+    ensure!(complaint.contains("nothing was changed"), "{complaint}");
     let list = shell.json(&["config", "list"])?;
     ensure!(list["items"][0]["mod_revision"] == revision && list["items"][1].is_null(), "{list}");
     ensure!(drafts(&scratch)?.is_empty(), "{:?}", drafts(&scratch)?);

@@ -14,7 +14,7 @@ async fn a_value_comes_back_byte_for_byte() -> Result<()> {
     std::fs::write(&file, &icon)?;
 
     let screen = shell.screen(&["config", "put", "app/icon", "-f", text(&file)?])?;
-    ensure!(screen.starts_with("app/icon is created at revision "), "{screen}");
+    ensure!(screen.starts_with("app/icon created at revision "), "{screen}");
     ensure!(bytes(&shell, &["config", "get", "app/icon"])? == icon);
     let item = shell.json(&["config", "get", "app/icon"])?;
     ensure!(item["content_type"] == "image/png" && item["value_base64"].is_string(), "{item}");
@@ -66,7 +66,7 @@ async fn a_write_happens_only_under_its_conditions() -> Result<()> {
     shell.refusal(CONFLICT, &["config", "rm", "app/color", "--if-match", &first])?;
     let second = second["mod_revision"].to_string();
     let screen = shell.screen(&["config", "rm", "app/color", "--if-match", &second])?;
-    ensure!(screen == "app/color is deleted\n", "{screen}");
+    ensure!(screen == "app/color deleted\n", "{screen}");
     ensure!(shell.text(&["config", "rm", "app/color", "-o", "json"])?.is_empty());
     shell.refusal(NOT_FOUND, &["config", "get", "app/color"])?;
     Ok(())

@@ -53,7 +53,7 @@ async fn a_rollback_writes_an_earlier_value_again() -> Result<()> {
     shell.text(&["config", "rm", "app/color"])?;
     let screen = shell.screen(&["config", "rollback", "app/color", "--to", &blue])?;
     ensure!(
-        screen.starts_with(&format!("app/color has the value of revision {blue} again, at revision ")),
+        screen.starts_with(&format!("app/color rolled back to the value of revision {blue}, at revision ")),
         "{screen}"
     );
     ensure!(shell.text(&["config", "get", "app/color"])? == "blue");

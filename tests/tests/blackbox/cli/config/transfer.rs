@@ -57,10 +57,7 @@ async fn an_import_of_an_export_gives_an_equal_store() -> Result<()> {
     let dry = ["config", "import", text(&file)?, "-n", "copy", "--dry-run"];
     let screen = shell.screen(&dry)?;
     ensure!(screen.contains("create  app/color\n"), "{screen}");
-    ensure!(
-        screen.ends_with("nothing is written: 6 created, 0 updated, 0 deleted, 0 unchanged\n"),
-        "{screen}"
-    );
+    ensure!(screen.ends_with("dry run: 6 created, 0 updated, 0 deleted, 0 unchanged\n"), "{screen}");
     ensure!(store(&shell, "copy")?.is_empty());
     let report = shell.json(&dry[..5])?;
     ensure!(report["created"].as_array().map_or(0, Vec::len) == 6 && report["dry_run"] == false, "{report}");
@@ -121,7 +118,7 @@ async fn a_malformed_file_writes_nothing() -> Result<()> {
         let output = with_input(&shell, &["config", "import", "-n", "copy"], text.as_bytes())?;
         let complaint = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.code() == Some(USAGE) && complaint.contains(place), "{place}: {complaint}");
-        ensure!(complaint.contains("nothing is written"), "{complaint}");
+        ensure!(complaint.contains("nothing was written"), "{complaint}");
     }
     ensure!(store(&shell, "copy")?.is_empty());
     Ok(())
@@ -142,7 +139,7 @@ async fn keys_of_sessions_are_left_out_unless_they_are_to_stay() -> Result<()> {
     let output = shell.run(&args)?;
     let (told, notice) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
     ensure!(
-        told.contains("1 left out") && notice.contains("up/alice belonged to a session"),
+        told.contains("1 skipped") && notice.contains("up/alice belonged to a session"),
         "{told}{notice}"
     );
     ensure!(store(&shell, "copy")?.is_empty());
