@@ -10,11 +10,10 @@ IN_ENV := .ci/in-build-env
 # All commands select the whole workspace: a smaller selection can change the features of shared dependencies, and
 # so compile them again.
 SELECTION := --workspace --locked
-# Whatever is shipped or measured links RocksDB statically, and has none of the features that only tests turn on.
+# Whatever is shipped or measured links RocksDB statically.
 IN_RELEASE_ENV := env HOLDFAST_ROCKSDB=source $(IN_ENV)
-RELEASE_BUILD := .ci/build --release --locked --package holdfast --package holdfast-operator
 
-.PHONY: bench dist e2e e2e-kind help image run schemathesis soak test verify
+.PHONY: bench dist e2e e2e-kind help image release-build run schemathesis soak test verify
 
 help:
 	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
@@ -44,14 +43,18 @@ bench:
 
 image:
 ifeq ($(PROFILE),release)
-	@$(IN_RELEASE_ENV) $(RELEASE_BUILD)
+	@$(MAKE) --no-print-directory release-build
 else
 	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast --bin holdfast-operator
 endif
 	@$(IN_ENV) env PROFILE=$(PROFILE) .ci/make-image $(TAG)
 
-dist:
-	@$(IN_RELEASE_ENV) $(RELEASE_BUILD)
+# One package at a time, so that each gets the same features as from `cargo install`.
+release-build:
+	@$(IN_RELEASE_ENV) .ci/build --release --locked --package holdfast
+	@$(IN_RELEASE_ENV) .ci/build --release --locked --package holdfast-operator
+
+dist: release-build
 	@$(IN_RELEASE_ENV) .ci/make-dist
 
 schemathesis:

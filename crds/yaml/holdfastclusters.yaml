@@ -47,25 +47,27 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A cluster of Holdfast nodes: locks, elections and configuration over REST.'
+        description: A Holdfast cluster, which serves locks, leader elections and configuration over REST.
         properties:
           spec:
-            description: 'A cluster of Holdfast nodes: locks, elections and configuration over REST.'
+            description: A Holdfast cluster, which serves locks, leader elections and configuration over REST.
             properties:
               bootstrap:
-                description: What the cluster begins with, if not empty. It cannot change afterwards.
+                description: Initial data of the cluster. If omitted, the cluster starts empty. Immutable.
                 nullable: true
                 properties:
                   fromBackup:
-                    description: A backup. Keys come back with their past; sessions and locks do not, and no fencing token is given out again.
+                    description: |-
+                      Backup to restore. Keys are restored with their history; sessions and locks
+                      are not. No fencing token is issued a second time.
                     properties:
                       claimName:
-                        description: The claim with the backup, in the same namespace.
+                        description: Name of the PVC that holds the backup, in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       file:
-                        description: The file, as `status.file` of the `HoldfastBackup` names it.
+                        description: Name of the backup file, from `status.file` of the HoldfastBackup.
                         pattern: ^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$
                         type: string
                     required:
@@ -77,20 +79,23 @@ spec:
                 type: object
               hibernate:
                 default: false
-                description: Stop all nodes and keep their data.
+                description: Stops all members and keeps their data.
                 type: boolean
               image:
                 default:
                   pullSecrets: []
-                description: The image of the nodes. What is left out comes from the operator's own image, and stays as it was when the cluster was made.
+                description: |-
+                  Container image of the members. Omitted fields default to the operator's
+                  image at the time the cluster was created (see `status.image`), so an
+                  operator upgrade restarts no pod.
                 properties:
                   digest:
-                    description: The digest. It wins over the tag.
+                    description: Image digest. Takes precedence over the tag.
                     nullable: true
                     pattern: ^sha256:[a-f0-9]{64}$
                     type: string
                   pullPolicy:
-                    description: When a node fetches an image.
+                    description: Image pull policy.
                     enum:
                     - Always
                     - IfNotPresent
@@ -99,12 +104,12 @@ spec:
                     type: string
                   pullSecrets:
                     default: []
-                    description: Secrets to fetch it with.
+                    description: Image pull Secrets in the cluster's namespace.
                     items:
-                      description: A Secret by which an image is fetched.
+                      description: Reference to an image pull Secret.
                       properties:
                         name:
-                          description: Its name.
+                          description: Name of the Secret.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -114,16 +119,16 @@ spec:
                     maxItems: 8
                     type: array
                   repository:
-                    description: The repository, without a tag.
+                    description: Image repository, without a tag or digest.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: 'the repository has neither tag nor digest: those are fields of their own'
+                    - message: repository must not include a tag or digest; use the tag and digest fields
                       rule: '!self.contains(''@'') && !self.matches('':[^/]*$'')'
                   tag:
-                    description: The tag.
+                    description: Image tag.
                     nullable: true
                     pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$
                     type: string
@@ -132,18 +137,18 @@ spec:
                 default:
                   format: Json
                   level: info
-                description: What the nodes log.
+                description: Logging of the members.
                 properties:
                   format:
                     default: Json
-                    description: In which form.
+                    description: 'Log format: `Json` (one object per line) or `Text`.'
                     enum:
                     - Json
                     - Text
                     type: string
                   level:
                     default: info
-                    description: How much.
+                    description: 'Log level: `error`, `warn`, `info`, `debug` or `trace`.'
                     enum:
                     - error
                     - warn
@@ -155,42 +160,42 @@ spec:
               monitoring:
                 default:
                   serviceMonitor: false
-                description: What Prometheus is told.
+                description: Prometheus integration.
                 properties:
                   serviceMonitor:
                     default: false
-                    description: Make a ServiceMonitor for the nodes, where there is that kind of resource.
+                    description: Creates a ServiceMonitor for the members, if the ServiceMonitor CRD is installed.
                     type: boolean
                 type: object
               paused:
                 default: false
-                description: Let the operator change nothing. It still tells how the cluster does.
+                description: Stops the operator from changing the cluster. It still updates the status.
                 type: boolean
               podTemplate:
                 default:
                   annotations: {}
                   labels: {}
-                description: Labels and annotations of the pods.
+                description: Additional labels and annotations of the pods.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
                     default: {}
-                    description: Annotations.
+                    description: Additional pod annotations. The prefix `holdfast.dev/` is reserved.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: annotations of holdfast.dev are the operator's
+                    - message: annotation prefix holdfast.dev/ is reserved for the operator
                       rule: self.all(key, !key.startsWith('holdfast.dev/'))
                   labels:
                     additionalProperties:
                       type: string
                     default: {}
-                    description: Labels.
+                    description: Additional pod labels. The prefixes `holdfast.dev/` and `app.kubernetes.io/` are reserved.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
-                    - message: labels of holdfast.dev and app.kubernetes.io are the operator's
+                    - message: label prefixes holdfast.dev/ and app.kubernetes.io/ are reserved for the operator
                       rule: self.all(key, !key.startsWith('holdfast.dev/') && !key.startsWith('app.kubernetes.io/'))
                 type: object
               raft:
@@ -198,59 +203,69 @@ spec:
                   electionTimeoutMaxMilliseconds: 800
                   electionTimeoutMinMilliseconds: 400
                   heartbeatMilliseconds: 100
-                description: Timing of the consensus, for slow disks and networks.
+                description: Raft timing. Increase the values for slow disks or networks.
                 properties:
                   electionTimeoutMaxMilliseconds:
                     default: 800
-                    description: How long it waits at most.
+                    description: |-
+                      Upper bound of the election timeout, in milliseconds. At least the lower
+                      bound plus one heartbeat interval.
                     format: int32
                     maximum: 60000.0
                     minimum: 80.0
                     type: integer
                   electionTimeoutMinMilliseconds:
                     default: 400
-                    description: How long a node waits for that at least before it wants to lead itself.
+                    description: |-
+                      Lower bound of the election timeout, in milliseconds: the time without a
+                      heartbeat after which a follower starts an election. At least three
+                      heartbeat intervals.
                     format: int32
                     maximum: 30000.0
                     minimum: 60.0
                     type: integer
                   heartbeatMilliseconds:
                     default: 100
-                    description: How often the leader tells that it lives.
+                    description: Interval between the leader's heartbeats, in milliseconds.
                     format: int32
                     maximum: 5000.0
                     minimum: 20.0
                     type: integer
                 type: object
                 x-kubernetes-validations:
-                - message: an election may begin after three heartbeats at the earliest
+                - message: electionTimeoutMinMilliseconds must be at least 3 * heartbeatMilliseconds
                   rule: self.electionTimeoutMinMilliseconds >= 3 * self.heartbeatMilliseconds
-                - message: the longest election timeout is at least a heartbeat longer than the shortest
+                - message: electionTimeoutMaxMilliseconds must exceed the minimum by at least heartbeatMilliseconds
                   rule: self.electionTimeoutMaxMilliseconds >= self.electionTimeoutMinMilliseconds + self.heartbeatMilliseconds
               repair:
                 default:
                   graceSeconds: 600
                   mode: Auto
                   replacementsPerHourMax: 2
-                description: What the operator does about members that are lost.
+                description: Replacement of members that lost their data.
                 properties:
                   graceSeconds:
                     default: 600
-                    description: How long a member has to be lost for all who could know before it is replaced. A node that restarts takes less.
+                    description: |-
+                      Seconds that a member with lost data must have been down, according to Raft,
+                      gossip and Kubernetes, before it is replaced. Keep it longer than a restart
+                      takes.
                     format: int32
                     maximum: 86400.0
                     minimum: 60.0
                     type: integer
                   mode:
                     default: Auto
-                    description: Whether it replaces them by itself.
+                    description: |-
+                      `Auto` replaces such members automatically. `Manual` only reports the needed
+                      replacement and deletes no data.
                     enum:
                     - Auto
                     - Manual
                     type: string
                   replacementsPerHourMax:
                     default: 2
-                    description: How many members it replaces in an hour at most.
+                    description: Maximum number of members replaced per hour.
                     format: int32
                     maximum: 10.0
                     minimum: 1.0
@@ -258,7 +273,9 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: 'How many nodes vote: 1, 3, 5 or 7. Three survive the loss of one, five of two.'
+                description: |-
+                  Number of voting members: 1, 3, 5 or 7. Three members tolerate one failure,
+                  five tolerate two and seven tolerate three.
                 enum:
                 - 1
                 - 3
@@ -273,14 +290,14 @@ spec:
                   requests:
                     cpu: 250m
                     memory: 512Mi
-                description: What each node may use.
+                description: Compute resources of each member.
                 properties:
                   limits:
                     additionalProperties:
                       x-kubernetes-int-or-string: true
                     default:
                       memory: 1Gi
-                    description: What it may have at most.
+                    description: Resource limits of the member's container. A memory limit must be at least `256Mi`.
                     maxProperties: 16
                     type: object
                   requests:
@@ -289,7 +306,7 @@ spec:
                     default:
                       cpu: 250m
                       memory: 512Mi
-                    description: What it is sure to have.
+                    description: Resource requests of the member's container.
                     maxProperties: 16
                     type: object
                 type: object
@@ -299,24 +316,27 @@ spec:
                   spreadNodes: Preferred
                   spreadZones: Preferred
                   tolerations: []
-                description: Where the pods run.
+                description: Scheduling constraints of the pods.
                 properties:
                   nodeSelector:
                     additionalProperties:
                       type: string
                     default: {}
-                    description: Labels that a machine needs.
+                    description: Labels that a Kubernetes node must have to run a member.
                     maxProperties: 64
                     type: object
                   priorityClassName:
-                    description: The priority class of the pods.
+                    description: PriorityClass of the pods.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   spreadNodes:
                     default: Preferred
-                    description: Whether each pod needs a machine of its own.
+                    description: |-
+                      Pod anti-affinity across Kubernetes nodes. `Required` allows one member per
+                      Kubernetes node, `Preferred` separates members where possible, and `None`
+                      sets no anti-affinity.
                     enum:
                     - Required
                     - Preferred
@@ -324,7 +344,9 @@ spec:
                     type: string
                   spreadZones:
                     default: Preferred
-                    description: Whether the pods are to be spread over zones.
+                    description: |-
+                      Even spread across zones. `Required` leaves a pod Pending rather than spread
+                      unevenly, `Preferred` spreads where possible, and `None` sets no constraint.
                     enum:
                     - Required
                     - Preferred
@@ -332,7 +354,10 @@ spec:
                     type: string
                   tolerations:
                     default: []
-                    description: 'What is tolerated besides machines that do not answer: data is bound to them, so pods wait for them.'
+                    description: |-
+                      Additional tolerations. The pods always tolerate the `not-ready` and
+                      `unreachable` taints without a time limit, because their data may be bound
+                      to their Kubernetes node.
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                       properties:
@@ -360,18 +385,18 @@ spec:
                 default:
                   annotations: {}
                   type: ClusterIP
-                description: The Service for clients.
+                description: The Service that clients connect to.
                 properties:
                   annotations:
                     additionalProperties:
                       type: string
                     default: {}
-                    description: Its annotations.
+                    description: Annotations of the Service.
                     maxProperties: 64
                     type: object
                   type:
                     default: ClusterIP
-                    description: How it can be reached.
+                    description: 'Service type: `ClusterIP`, `NodePort` or `LoadBalancer`.'
                     enum:
                     - ClusterIP
                     - NodePort
@@ -380,7 +405,7 @@ spec:
                 type: object
               snapshotMegabytesPerSecond:
                 default: 100
-                description: Megabytes per second at which a node sends its state to nodes that join, to all of them together.
+                description: Rate limit in MB/s at which a member sends snapshots, shared by all receiving members.
                 format: int32
                 maximum: 10000.0
                 minimum: 1.0
@@ -391,59 +416,186 @@ spec:
                   onClusterDelete: Retain
                   onScaleIn: Delete
                   size: 10Gi
-                description: The volume of each node.
+                description: Persistent volume of each member.
                 properties:
                   adoptExisting:
                     default: false
-                    description: Take over volumes that another resource of this name left behind. Without it they are reported, and nothing is started.
+                    description: |-
+                      Adopts the PVCs left by an earlier HoldfastCluster of the same name. If
+                      false, the operator reports such PVCs as `ForeignData` and starts no pod.
                     type: boolean
                   className:
-                    description: The storage class; the default one of the Kubernetes cluster when left out.
+                    description: Storage class of the volumes. Defaults to the Kubernetes cluster's default class. Immutable.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   onClusterDelete:
                     default: Retain
-                    description: What becomes of the volumes when this resource is deleted.
+                    description: 'Policy for the PVCs when this resource is deleted: `Retain` keeps them, `Delete` deletes them.'
                     enum:
                     - Retain
                     - Delete
                     type: string
                   onScaleIn:
                     default: Delete
-                    description: What becomes of the volume of a node that is no longer wanted.
+                    description: |-
+                      Policy for the volume of a member removed by scaling in. Its PVC is always
+                      deleted. `Delete` leaves the PersistentVolume to its reclaim policy;
+                      `RetainVolume` keeps it.
                     enum:
                     - Delete
                     - RetainVolume
                     type: string
                   size:
                     default: 10Gi
-                    description: 'How large it is. Volumes grow to it if their class allows that, and never shrink: less is for those that are made later.'
+                    description: |-
+                      Size of each volume, at least `1Gi`. Increasing it expands the existing
+                      volumes if their storage class allows expansion. Volumes never shrink: a
+                      smaller size applies only to new ones.
                     maxLength: 32
                     minLength: 1
                     type: string
                     x-kubernetes-validations:
-                    - message: a node needs a volume of at least 1Gi
+                    - message: must be a quantity of at least 1Gi
                       rule: isQuantity(self) && quantity(self).compareTo(quantity('1Gi')) >= 0
                 type: object
                 x-kubernetes-validations:
-                - message: the storage class cannot change
+                - message: className is immutable
                   rule: has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className == oldSelf.className)
             type: object
             x-kubernetes-validations:
-            - message: 'a cluster begins once: bootstrap cannot change afterwards'
+            - message: bootstrap is immutable
               rule: has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)
           status:
-            description: What the operator tells of a cluster. `clusterId`, `grant`, `intent`, `image`, `members` and `pastSteps` are also its memory.
+            description: |-
+              Observed state of the cluster. The operator also keeps its own state between
+              reconciles in `clusterId`, `grant`, `intent`, `image`, `members` and
+              `pastSteps`.
             nullable: true
             properties:
               clusterId:
-                description: The id of the Holdfast cluster, once it has begun. It never changes.
+                description: ID of the Holdfast cluster. Set at bootstrap and never changed.
                 nullable: true
                 type: string
               conditions:
-                description: The usual conditions. `Ready`, `Reconciling` and `Stalled` are what Helm and `kubectl wait` look at.
+                description: |-
+                  Conditions of the cluster. Helm and `kubectl wait` use `Ready`,
+                  `Reconciling` and `Stalled`.
+
+                  Each type is listed below with its reasons and the status that goes with
+                  each reason. For activities, see `status.phase`; for guards, see
+                  `status.plan.blockedBy.guard`.
+
+                  `Ready`: The cluster is available and matches the spec.
+                  - `AsDesired` (True): All desired voters are healthy and up to date.
+                  - `Scaling` (False): The number of voters differs from `spec.replicas`.
+                  - `Updating` (False): Some pods have an outdated pod template.
+                  - `StepUnderWay` (False): The operator is executing a step.
+                  - any reason of `Available` (False): `Available` is not True.
+                  - any guard (False): The guard blocks the next step. `Paused` and
+                    `VolumeExpansion` alone leave the cluster Ready.
+
+                  `Reconciling`: The operator is working toward the spec and needs no user
+                  action.
+                  - any activity, or `Reconciling` (True): The operator is executing a step.
+                  - any guard (True): The next step waits for a guard that clears by itself.
+                  - `Settled` (False): There is nothing to do.
+                  - `Held` (False): The operator is paused, or the next step needs user
+                    action.
+
+                  `Stalled`: The operator cannot continue without user action.
+                  - any guard (True): The guard needs user action. `VolumeExpansion` is
+                    reported by `StorageReady` instead.
+                  - `NotStalled` (False): No user action is needed.
+
+                  `Available`: The cluster has a leader and serves locks and writes.
+                  - `QuorumHealthy` (True): The quorum survives another voter failure, or the
+                    cluster has a single voter.
+                  - `QuorumDegraded` (True): One more voter failure would lose the quorum.
+                  - `QuorumLost` (False): There is no quorum. The message names the missing
+                    members and the recovery steps.
+                  - `AllDataLost` (False): The cluster was bootstrapped, but all of its data
+                    is gone.
+                  - `ForeignData` (False): A PVC or the StatefulSet belongs to another cluster
+                    or resource.
+                  - `Hibernated` (False): All members are stopped by `spec.hibernate`.
+                  - `NoLeader` (False): No member is the leader.
+                  - any activity (False): There is no leader during this activity.
+                  - `Unreachable` (Unknown): The operator cannot reach enough members. If
+                    their pods are Ready, check NetworkPolicies.
+
+                  `Progressing`: A change is in progress.
+                  - any activity, or `Reconciling` (True): The operator is executing a step or
+                    waiting for its result.
+                  - `Reconciled` (False): There is nothing to do.
+                  - `Paused` (False): `spec.paused` is set.
+                  - `Blocked` (False): The next step needs user action.
+                  - `Waiting` (False): No change is in progress, and the operator waits for a
+                    guard to clear.
+
+                  `Degraded`: A fault reduces the cluster's fault tolerance or capacity.
+                  - `MultipleMembersDown` (True): More than one voter is `Down` or `DataLost`.
+                  - `MemberDataLost` (True): A voter's data is lost or corrupt.
+                  - `MemberDown` (True): A voter is not running.
+                  - `MemberSuspect` (True): The health signals for a voter disagree.
+                  - `DiskAlmostFull` (True): A member's volume is full or almost full.
+                    Increase `spec.storage.size`.
+                  - `QuorumOnOneNode` (True): A quorum of the voters runs on one Kubernetes
+                    node, so its failure would stop the cluster.
+                  - `AsExpected` (False): All voters are healthy.
+                  - `Hibernated` (False): `spec.hibernate` is set.
+                  - `NotObserved` (Unknown): The state of every voter is unknown.
+
+                  `MembersUpToDate`: All pods have the current pod template.
+                  - `AllUpdated` (True): No pod is outdated.
+                  - `UpdatePending` (False): Outdated pods have yet to be restarted.
+                  - `WaitingForQuorumMargin` (False): The next restart waits until the other
+                    voters are healthy.
+                  - `UpdateStalled` (False): A pod does not become Ready. Fix or revert the
+                    spec.
+
+                  `ClusterIdConsistent`: All reachable members belong to the same cluster.
+                  - `Consistent` (True): They all report the same cluster ID.
+                  - `Mismatch` (False): A member reports a different cluster ID.
+                  - `DuplicateNodeId` (False): Two pods report the same node ID: one volume is
+                    a copy of the other.
+                  - `NotObserved` (Unknown): No member reports a cluster ID.
+
+                  `StorageReady`: Every data PVC has its volume.
+                  - `Bound` (True): All PVCs are bound.
+                  - `Pending` (False): A PVC is waiting for a volume.
+                  - `Lost` (False): The volume of a PVC no longer exists.
+                  - `MachineGone` (False): A volume is on a Kubernetes node that was deleted.
+                  - `ClaimTerminating` (False): A PVC is being deleted. Its pod or a finalizer
+                    may delay that.
+                  - `Expanding` (False): The volumes are being expanded to
+                    `spec.storage.size`.
+                  - `ExpansionUnsupported` (False): The storage class does not allow volume
+                    expansion.
+                  - `NotObserved` (Unknown): No PVC exists yet.
+
+                  `RepairAllowed`: The operator would replace a member that lost its data.
+                  - `Allowed` (True): Nothing prevents a replacement.
+                  - `Paused` (False): `spec.paused` is set.
+                  - `ManualMode` (False): `spec.repair.mode` is `Manual`.
+                  - `RateLimited` (False): `spec.repair.replacementsPerHourMax` is reached.
+                  - `NoLeader` (False): No leader has reported the membership yet, or the
+                    cluster is stopped.
+                  - `QuorumLost` (False): There is no quorum.
+                  - `MultipleMembersDown` (False): More than one voter is unhealthy, so the
+                    operator deletes no data.
+
+                  `Secured`: Always False in this release, because clients are not
+                  authenticated.
+                  - `ClientsOpen` (False): Members authenticate each other and admin requests
+                    need a token, but clients are not authenticated and only gossip is
+                    encrypted. Restrict port 7700 with a NetworkPolicy.
+                  - `KeysMissing` (False): The Secret `NAME-keys` is missing or lacks a key.
+
+                  `Paused`: The operator makes no changes to the cluster.
+                  - `BySpec` (True): `spec.paused` is set.
+                  - `NotPaused` (False): The operator reconciles the cluster.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -480,22 +632,24 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               grant:
-                description: Which node may begin the cluster. Written before that node is told.
+                description: |-
+                  Authorization for one member to bootstrap the cluster. Recorded before the
+                  bootstrap request is sent, so that the cluster is bootstrapped only once.
                 nullable: true
                 properties:
                   claimUid:
-                    description: The claim that holds its data, once there is one.
+                    description: UID of the member's PVC, once it exists.
                     nullable: true
                     type: string
                   clusterId:
-                    description: The id that the cluster is to have.
+                    description: ID that the cluster will have.
                     type: string
                   nodeId:
-                    description: The id of the node, once it was read.
+                    description: Node ID of the member, once the operator has read it.
                     nullable: true
                     type: string
                   slot:
-                    description: The slot of that node.
+                    description: Slot of the authorized member.
                     format: int32
                     type: integer
                 required:
@@ -503,16 +657,18 @@ spec:
                 - slot
                 type: object
               image:
-                description: What the resource left out of its image, as the operator filled it in when the cluster was made.
+                description: |-
+                  Defaults for the fields omitted from `spec.image`, recorded from the
+                  operator's image when the cluster was created.
                 nullable: true
                 properties:
                   digest:
-                    description: The digest. It wins over the tag.
+                    description: Image digest. Takes precedence over the tag.
                     nullable: true
                     pattern: ^sha256:[a-f0-9]{64}$
                     type: string
                   pullPolicy:
-                    description: When a node fetches an image.
+                    description: Image pull policy.
                     enum:
                     - Always
                     - IfNotPresent
@@ -521,12 +677,12 @@ spec:
                     type: string
                   pullSecrets:
                     default: []
-                    description: Secrets to fetch it with.
+                    description: Image pull Secrets in the cluster's namespace.
                     items:
-                      description: A Secret by which an image is fetched.
+                      description: Reference to an image pull Secret.
                       properties:
                         name:
-                          description: Its name.
+                          description: Name of the Secret.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -536,61 +692,92 @@ spec:
                     maxItems: 8
                     type: array
                   repository:
-                    description: The repository, without a tag.
+                    description: Image repository, without a tag or digest.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: 'the repository has neither tag nor digest: those are fields of their own'
+                    - message: repository must not include a tag or digest; use the tag and digest fields
                       rule: '!self.contains(''@'') && !self.matches('':[^/]*$'')'
                   tag:
-                    description: The tag.
+                    description: Image tag.
                     nullable: true
                     pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$
                     type: string
                 type: object
               intent:
-                description: The step that is being taken. Written before it is taken, so that another operator finishes it and begins no other.
+                description: |-
+                  The step in progress. Recorded before it is executed, so that after a
+                  restart or failover the operator finishes this step instead of starting
+                  another.
                 nullable: true
                 properties:
                   claimUid:
-                    description: The claim.
+                    description: UID of the PVC that the step applies to.
                     nullable: true
                     type: string
                   membershipLogId:
-                    description: The membership that a change starts from.
+                    description: Log ID of the membership that a membership change starts from.
                     nullable: true
                     type: string
                   nodeId:
-                    description: The node.
+                    description: Node ID of the member that the step applies to.
                     nullable: true
                     type: string
                   podUid:
-                    description: The pod.
+                    description: UID of the pod that the step applies to.
                     nullable: true
                     type: string
                   reason:
-                    description: Why, in a few words.
+                    description: Activity that the step is part of (see `status.phase`), or `Idle` if there is none.
                     type: string
                   since:
-                    description: Since when.
+                    description: Time at which the step started.
                     format: date-time
                     type: string
                   slot:
-                    description: The slot that it is about.
+                    description: Slot that the step applies to.
                     format: int32
                     nullable: true
                     type: integer
                   statefulSetUid:
-                    description: The StatefulSet.
+                    description: UID of the StatefulSet that the step applies to.
                     nullable: true
                     type: string
                   step:
-                    description: The name of the step.
+                    description: |-
+                      Name of the step.
+
+                      Steps:
+                      - `Grant`: Choose the cluster ID and authorize slot 0 to bootstrap.
+                      - `Restore`: Create the first PVC and the Job that restores the backup into
+                        it.
+                      - `DeleteRestoreJob`: Delete the completed restore Job.
+                      - `CreateStatefulSet`: Create the StatefulSet.
+                      - `BindGrant`: Record the PVC and node ID of the authorized member in
+                        `status.grant`.
+                      - `Bootstrap`: Bootstrap the cluster on the authorized member.
+                      - `Latch`: Record the cluster ID in the status, on the StatefulSet and on
+                        the PVCs.
+                      - `SetReplicas`: Scale the StatefulSet.
+                      - `UpdateTemplate`: Update the StatefulSet's pod template. This alone
+                        restarts no pod.
+                      - `OrphanStatefulSet`: Delete the StatefulSet but not its pods, to recreate
+                        it with a new PVC template.
+                      - `GrowClaim`: Expand a PVC.
+                      - `AddMember`: Add a new member as a learner.
+                      - `Promote`: Promote a learner that has caught up to voter.
+                      - `RemoveMember`: Remove a member permanently.
+                      - `TransferLeader`: Transfer leadership to another voter.
+                      - `DeletePod`: Evict or delete a pod. `target` gives the cause: `Outdated`
+                        (old pod template), `Stuck` (does not come up), `Replaced` (its member is
+                        being replaced) or `ClaimMissing` (its PVC is gone).
+                      - `DeleteClaim`: Delete the PVC of a removed or lost member.
+                      - `Release`: Remove the finalizer from the resource.
                     type: string
                   target:
-                    description: What it leads to, such as a number of pods, the size of a volume or another leader.
+                    description: Argument of the step, such as a replica count, a volume size or the new leader's node ID.
                     nullable: true
                     type: string
                 required:
@@ -598,17 +785,17 @@ spec:
                 - step
                 type: object
               leader:
-                description: Who leads.
+                description: The current Raft leader. Absent while there is none.
                 nullable: true
                 properties:
                   member:
-                    description: Its name, which is that of its pod.
+                    description: Name of the leader, which is also its pod name.
                     type: string
                   nodeId:
-                    description: Its id.
+                    description: Node ID of the leader.
                     type: string
                   term:
-                    description: The Raft term in which it leads.
+                    description: Raft term of the leader.
                     format: int64
                     type: integer
                 required:
@@ -618,37 +805,42 @@ spec:
                 type: object
               members:
                 default: []
-                description: Each slot with a pod, a claim or a member.
+                description: One entry for each slot (StatefulSet ordinal) that has a pod, a PVC or a member.
                 items:
-                  description: 'One slot: a pod, its claim, and the member that is in it.'
+                  description: 'One slot: a pod, its PVC and the member that runs in it.'
                   properties:
                     name:
-                      description: The name of the pod and the node.
+                      description: Name of the pod and the member.
                       type: string
                     node:
-                      description: The machine that its pod is on.
+                      description: Kubernetes node that the pod runs on.
                       nullable: true
                       type: string
                     nodeId:
-                      description: The id of the node in it, as far as known.
+                      description: Node ID of the member, if known.
                       nullable: true
                       type: string
                     reason:
-                      description: Why, in a few words.
+                      description: Short explanation of the state.
                       type: string
                     role:
-                      description: '`voter`, `learner` or `none`.'
+                      description: 'Raft role: `voter`, `learner`, `observer`, or `none` if it is not in the membership.'
                       type: string
                     since:
-                      description: Since when it has been so.
+                      description: Time at which the member entered this state.
                       format: date-time
                       type: string
                     slot:
-                      description: Its number.
+                      description: StatefulSet ordinal of the pod.
                       format: int32
                       type: integer
                     state:
-                      description: How it does.
+                      description: |-
+                        Health of the member. `Alive`: it responds to the leader. `Suspect`: the
+                        health signals disagree. `Down`: Raft, gossip and Kubernetes agree that it
+                        is not running; its data may be intact. `DataLost`: its data is lost or
+                        corrupt, so it can only return as a new member. `Unknown`: there is no
+                        leader, or the operator reaches too few members.
                       enum:
                       - Alive
                       - Suspect
@@ -666,67 +858,69 @@ spec:
                 maxItems: 16
                 type: array
               membership:
-                description: Who belongs to the cluster, as its leader says.
+                description: Raft membership, as last reported by a leader.
                 nullable: true
                 properties:
                   joint:
                     default: false
-                    description: Whether a change is half done.
+                    description: True while a membership change is in progress (joint consensus).
                     type: boolean
                   learners:
                     default: []
-                    description: Those who do not.
+                    description: 'Node IDs of the non-voting members: learners and observers.'
                     items:
                       type: string
                     maxItems: 64
                     type: array
                   logId:
-                    description: Names this membership, `<term>-<node id>-<index>`.
+                    description: ID of the log entry that set this membership, as `<term>-<node id>-<index>`.
                     type: string
                   removed:
                     default: []
-                    description: The last that were removed, 20 at most.
+                    description: Node IDs of the most recently removed members, at most 20.
                     items:
                       type: string
                     maxItems: 20
                     type: array
                   voters:
                     default: []
-                    description: Those who vote.
+                    description: Node IDs of the voters.
                     items:
                       type: string
                     maxItems: 64
                     type: array
                 type: object
               observedGeneration:
-                description: The generation of the resource that all below is about.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               pastSteps:
                 default: []
-                description: The last steps, newest first.
+                description: The most recent steps, newest first.
                 items:
-                  description: A step that was taken.
+                  description: A finished step.
                   properties:
                     about:
-                      description: What it was about, such as a pod.
+                      description: Subject of the step, such as a pod name.
                       type: string
                     ended:
-                      description: When it ended.
+                      description: Time at which the step ended.
                       format: date-time
                       type: string
                     outcome:
-                      description: How it ended.
+                      description: |-
+                        `Done` if the step took effect. `Void` if it was abandoned because the
+                        objects that it applied to changed or another step superseded it.
                       enum:
                       - Done
                       - Void
                       type: string
                     reason:
-                      description: Why it was taken, in a few words.
+                      description: Activity that the step was part of (see `status.phase`), or `Idle` if there was none.
                       type: string
                     step:
-                      description: The name of the step.
+                      description: Name of the step (see `status.intent.step`).
                       type: string
                   required:
                   - ended
@@ -736,28 +930,87 @@ spec:
                 maxItems: 10
                 type: array
               phase:
-                description: All of it in one word, for people.
+                description: |-
+                  One-word summary for display: `Running`, `Hibernated`, `Unavailable` (no
+                  leader), the current activity, or one of the guards `Paused`, `InvalidSpec`,
+                  `AllDataLost`, `ForeignData`, `QuorumLost` and `Unreachable`. Use
+                  `conditions` in automation.
+
+                  Activities:
+                  - `Founding`: The cluster is being bootstrapped.
+                  - `Restoring`: The cluster is being bootstrapped from a backup.
+                  - `ScalingOut`: Voters are being added.
+                  - `ScalingIn`: Voters are being removed.
+                  - `RollingUpdate`: Pods are being restarted with a new pod template.
+                  - `Replacing`: A member that lost its data is being replaced.
+                  - `Restarting`: A member is starting or being restarted.
+                  - `GrowingVolumes`: Volumes are being expanded.
+                  - `Hibernating`: All members are being stopped.
+                  - `Waking`: Members are starting after hibernation.
+                  - `Deleting`: The resource is being deleted.
                 nullable: true
                 type: string
               plan:
                 default:
                   blockedBy: []
-                description: What comes next, and what keeps it from happening.
+                description: The next step and the guards that block it.
                 properties:
                   blockedBy:
                     default: []
-                    description: What keeps it from being taken.
+                    description: Guards that block the next step.
                     items:
-                      description: Something that keeps a step from being taken.
+                      description: A guard that blocks the next step.
                       properties:
                         guard:
-                          description: The guard that says no.
+                          description: |-
+                            Name of the guard, the safety check that blocks the step.
+
+                            Guards that need user action:
+                            - `InvalidSpec`: The spec is invalid. The message lists the fields to fix.
+                            - `OwnedByOtherOperator`: Another operator installation owns the cluster.
+                              Reported only as an event and in `holdfast_operator_holds`.
+                            - `KeysMissing`: The Secret `NAME-keys` is missing or incomplete while pods
+                              exist. Restore it, or hibernate the cluster to get new keys.
+                            - `ForeignData`: A PVC holds data of another cluster or an earlier resource,
+                              or an unrelated StatefulSet has the cluster's name. Delete it, or set
+                              `spec.storage.adoptExisting` to adopt an earlier resource's PVCs.
+                            - `AllDataLost`: The cluster was bootstrapped, but all of its data is gone.
+                              Create a new cluster from a backup.
+                            - `QuorumLost`: There is no quorum. Bring the missing members back, or
+                              create a new cluster from a backup.
+                            - `UpdateStalled`: A pod does not become Ready with its pod template. Fix or
+                              revert the spec.
+                            - `ManualRepair`: A member must be replaced and `spec.repair.mode` is
+                              `Manual`. Delete its PVC and pod, or set the mode to `Auto`.
+                            - `ClaimTerminating`: A PVC deletion is blocked by a finalizer or would
+                              destroy the only copy of the data, or a leftover PVC is in the way.
+                            - `VolumeExpansion`: The storage class does not allow volume expansion. Set
+                              its `allowVolumeExpansion`, or revert `spec.storage.size`. Other changes
+                              continue.
+                            - `RestoreFailed`: The backup could not be restored. Check the log of the
+                              restore Job, then delete the Job to retry.
+
+                            Guards under which the operator waits:
+                            - `Paused`: `spec.paused` is set.
+                            - `Unreachable`: The operator reaches too few members to decide.
+                            - `InFlight`: An election, a membership change or an earlier step has not
+                              finished.
+                            - `QuorumMargin`: The step would leave too few healthy voters for a quorum.
+                            - `VoterNotHealthy`: A voter is unhealthy or has no pod.
+                            - `CatchingUp`: A member is starting or has not caught up with the Raft log.
+                            - `Evidence`: The member may still return with its data: its loss is not
+                              confirmed, or `spec.repair.graceSeconds` has not elapsed.
+                            - `ReplacementRate`: `spec.repair.replacementsPerHourMax` is reached.
+                            - `MachineUnreachable`: A pod's Kubernetes node is unreachable. If it is
+                              permanently gone, delete its Node object.
+                            - `EarlierResource`: A StatefulSet of this name is still being deleted, or
+                              was left by an earlier resource.
                           type: string
                         reason:
-                          description: Why, and what helps.
+                          description: Cause of the block and, where there is one, the remedy.
                           type: string
                         since:
-                          description: Since when.
+                          description: Time since which this guard has blocked progress.
                           format: date-time
                           type: string
                       required:
@@ -768,57 +1021,57 @@ spec:
                     maxItems: 16
                     type: array
                   nextStep:
-                    description: The next step; absent when there is nothing to do.
+                    description: Description of the next step. Absent when there is nothing to do.
                     type: string
                 type: object
               quorum:
-                description: What the voters can still lose.
+                description: Quorum size and remaining fault tolerance.
                 nullable: true
                 properties:
                   healthyVoters:
                     default: 0
-                    description: How many of them acknowledge.
+                    description: Number of voters that respond to the leader or, while there is no leader, to the operator.
                     format: int32
                     type: integer
                   margin:
                     default: 0
-                    description: How many more may fail; negative when too many have.
+                    description: Number of further voter failures that the quorum survives. Negative when the quorum is lost.
                     format: int32
                     type: integer
                   size:
                     default: 0
-                    description: How many of them are needed.
+                    description: Number of voters needed for a quorum.
                     format: int32
                     type: integer
                   voters:
                     default: 0
-                    description: How many nodes vote.
+                    description: Number of voters.
                     format: int32
                     type: integer
                 type: object
               readyReplicas:
                 default: 0
-                description: Pods that take requests.
+                description: Number of Ready pods.
                 format: int32
                 type: integer
               replicas:
                 default: 0
-                description: Pods that there should be at this moment.
+                description: Current replica count of the StatefulSet.
                 format: int32
                 type: integer
               selector:
-                description: Selects the pods.
+                description: Label selector of the pods, for the scale subresource.
                 nullable: true
                 type: string
               version:
-                description: The versions that members run.
+                description: Range of Holdfast versions that the members run.
                 nullable: true
                 properties:
                   highest:
-                    description: The newest.
+                    description: Newest version.
                     type: string
                   lowest:
-                    description: The oldest.
+                    description: Oldest version.
                     type: string
                 required:
                 - highest
@@ -830,9 +1083,9 @@ spec:
         title: HoldfastCluster
         type: object
         x-kubernetes-validations:
-        - message: the name may have 40 characters, so that those of pods and labels fit
+        - message: name must be at most 40 characters, so that derived pod names and labels fit
           rule: size(self.metadata.name) <= 40
-        - message: 'the name is also that of a Service: it begins with a letter and has no dots'
+        - message: 'name must be a valid Service name: it must start with a letter and contain no dots'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
     served: true
     storage: true

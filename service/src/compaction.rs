@@ -74,7 +74,7 @@ async fn compact(handle: &Handle, metrics: &Metrics, due: Compact) {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 async fn propose(handle: &Handle, due: Compact) -> Result<Slice, CompactError> {
     let applied = handle.propose(Command::Compact(due), None).await?;
     match applied.outcome.map_err(CompactError::Refused)? {

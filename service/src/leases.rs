@@ -221,7 +221,7 @@ impl Leases {
             let mut followed = self.inner.followed.subscribe();
             let settled = followed.borrow_and_update().settled;
             if seeded_bugs::active(SeededBug::KeepaliveFromMemory) {
-                tracing::trace!("answering a keepalive without a leadership round");
+                tracing::trace!("acknowledging a keepalive without a leadership round");
             } else {
                 // A round that began after the keepalive came: only a leader that still leads may promise more time.
                 handle.confirm_unbroken_leadership().await?;
@@ -415,7 +415,7 @@ fn tell_grants(events: &[Event]) {
 }
 
 /// A request that waits for a queued claim.
-#[must_use = "dropping it says that nobody waits"]
+#[must_use = "dropping it ends the wait"]
 pub(crate) struct OpenWait {
     leases: Leases,
     claim: ClaimRef,

@@ -16,6 +16,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand};
 use tokio_util::sync::CancellationToken;
 
+use crate::harness::description::description;
 use crate::harness::{Seen, Workload, WorkloadOptions, poll_every};
 use crate::history::{Header, Ledger, Recording};
 
@@ -93,6 +94,8 @@ pub async fn main(options: Options) -> Result<()> {
 }
 
 async fn run(args: RunArgs, folder: &Path) -> Result<()> {
+    // Compiling the schemas takes a while. At the first response, that would count as an outage.
+    description();
     let work = Workload::new(workload(args.seed, &args.scope), args.endpoint);
     let stop = CancellationToken::new();
     let order = async {

@@ -12,7 +12,7 @@ metadata:
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
-# The operator's pods mount it themselves; others that use the account by mistake get no rights.
+# The operator's pods mount the token explicitly. Other pods that use this account by mistake get no token.
 automountServiceAccountToken: false
 
 ---
@@ -29,7 +29,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
 rules:
-  # A finalizer is a patch of the resource itself.
+  # `patch` is needed to add and remove finalizers.
   - apiGroups: [holdfast.dev]
     resources: [holdfastclusters, holdfastconfigs]
     verbs: [get, list, watch, patch]
@@ -57,8 +57,8 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch]
-  # The keys of a cluster are made once, and never changed. Values of HoldfastConfigs are read by the names that those give; without
-  # a watch, a changed Secret is noticed within a minute.
+  # A cluster's keys Secret is created once and never updated. Secrets that HoldfastConfigs refer to are read by name
+  # and polled, not watched, so a change is picked up within a minute.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create]
@@ -95,7 +95,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list]
-  # Patched only to keep the volume of a node that left, where a cluster asks for that.
+  # `patch` is used only to retain a removed member's volume (`spec.storage.onScaleIn: RetainVolume`).
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [get, patch]
@@ -105,7 +105,7 @@ rules:
 
 ---
 # Source: holdfast/templates/roles-for-people.yaml
-# Kubernetes adds these rules to its own roles `view`, `edit` and `admin`.
+# Kubernetes aggregates these rules into the built-in `view`, `edit` and `admin` ClusterRoles.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -191,7 +191,7 @@ subjects:
 
 ---
 # Source: holdfast/templates/rbac.yaml
-# What concerns the operator itself: which copy acts, and the first cluster.
+# Permissions in the operator's own namespace: leader election and the initial cluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -290,12 +290,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # A cluster belongs to one installation: this name is written on it.
+            # Identifies this installation. Each cluster is annotated with the installation that owns it.
             - name: HOLDFAST_OPERATOR_ID
               value: "holdfast-system/holdfast"
             - name: HOLDFAST_OPERATOR_LEASE
               value: holdfast-operator
-            # What a cluster runs that names no image of its own.
+            # Default image for clusters that do not set `spec.image`.
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: "local/holdfast"
             - name: HOLDFAST_IMAGE_TAG

@@ -43,12 +43,12 @@ spec:
       app.kubernetes.io/name: holdfast-node
   policyTypes: [Ingress]
   ingress:
-    # Nodes reach each other on all ports.
+    # Members reach each other on all ports.
     - from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: holdfast-node
-    # Jobs that take backups, the operator, and `helm test`.
+    # Backup Jobs, the operator and `helm test`.
     - from:
         - podSelector:
             matchLabels:
@@ -111,12 +111,13 @@ metadata:
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
-# The operator's pods mount it themselves; others that use the account by mistake get no rights.
+# The operator's pods mount the token explicitly. Other pods that use this account by mistake get no token.
 automountServiceAccountToken: false
 
 ---
 # Source: holdfast/templates/first-cluster.yaml
-# Not the resource itself: a release cannot have both a resource and its definition. The operator makes it from this.
+# The operator creates the initial HoldfastCluster from this ConfigMap, because a Helm release cannot install both a
+# CRD and a resource of that kind.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -155,7 +156,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
 rules:
-  # A finalizer is a patch of the resource itself.
+  # `patch` is needed to add and remove finalizers.
   - apiGroups: [holdfast.dev]
     resources: [holdfastclusters, holdfastconfigs]
     verbs: [get, list, watch, patch]
@@ -183,8 +184,8 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch]
-  # The keys of a cluster are made once, and never changed. Values of HoldfastConfigs are read by the names that those give; without
-  # a watch, a changed Secret is noticed within a minute.
+  # A cluster's keys Secret is created once and never updated. Secrets that HoldfastConfigs refer to are read by name
+  # and polled, not watched, so a change is picked up within a minute.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create]
@@ -221,7 +222,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list]
-  # Patched only to keep the volume of a node that left, where a cluster asks for that.
+  # `patch` is used only to retain a removed member's volume (`spec.storage.onScaleIn: RetainVolume`).
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [get, patch]
@@ -231,7 +232,7 @@ rules:
 
 ---
 # Source: holdfast/templates/roles-for-people.yaml
-# Kubernetes adds these rules to its own roles `view`, `edit` and `admin`.
+# Kubernetes aggregates these rules into the built-in `view`, `edit` and `admin` ClusterRoles.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -317,7 +318,7 @@ subjects:
 
 ---
 # Source: holdfast/templates/rbac.yaml
-# What concerns the operator itself: which copy acts, and the first cluster.
+# Permissions in the operator's own namespace: leader election and the initial cluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -338,7 +339,7 @@ rules:
     resources: [leases]
     resourceNames: [holdfast-operator]
     verbs: [get, update]
-  # The operator notes there that it has applied it.
+  # The operator annotates this ConfigMap after applying the initial cluster.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [holdfast-operator-first-cluster]
@@ -385,7 +386,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
 spec:
-  # Each operator has metrics of its own, and all are asked.
+  # Headless: every operator replica has its own metrics and is scraped.
   clusterIP: None
   selector:
     app.kubernetes.io/name: holdfast-operator
@@ -454,14 +455,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # A cluster belongs to one installation: this name is written on it.
+            # Identifies this installation. Each cluster is annotated with the installation that owns it.
             - name: HOLDFAST_OPERATOR_ID
               value: "holdfast-system/holdfast"
             - name: HOLDFAST_OPERATOR_LEASE
               value: holdfast-operator
             - name: HOLDFAST_OPERATOR_FIRST_CLUSTER
               value: holdfast-operator-first-cluster
-            # What a cluster runs that names no image of its own.
+            # Default image for clusters that do not set `spec.image`.
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: "registry.example:5000/holdfast"
             - name: HOLDFAST_IMAGE_TAG
@@ -534,8 +535,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
 spec:
-  # What the PrometheusRule says, apart from the template because both use braces. The metrics of nodes come from clusters with
-  # `spec.monitoring.serviceMonitor`, those of the operator with the chart's `serviceMonitor`.
+  # The rules of the PrometheusRule, kept out of the template because Helm and Prometheus both use double braces. Member
+  # metrics need `spec.monitoring.serviceMonitor` in the cluster; operator metrics need the chart's `serviceMonitor`.
   groups:
     - name: holdfast-nodes
       rules:
@@ -546,22 +547,22 @@ spec:
             severity: critical
           annotations:
             summary: "{{ $labels.namespace }}/{{ $labels.pod }} has had no leader for two minutes."
-            description: "It answers nothing but stale reads. `kubectl holdfast status` shows which members are missing."
+            description: "The member serves only stale reads. `kubectl holdfast status` shows which members are missing."
         - alert: HoldfastStateDiffers
           expr: holdfast_state_differs == 1
           labels:
             severity: warning
           annotations:
-            summary: "{{ $labels.namespace }}/{{ $labels.pod }} has another state than the majority."
-            description: "It is out of service. `holdfast cluster rebuild {{ $labels.pod }}` gives it the state of the leader."
+            summary: "{{ $labels.namespace }}/{{ $labels.pod }} has a state that differs from the quorum's."
+            description: "The member failed the consistency check and is out of service. Run `holdfast cluster rebuild {{ $labels.pod }}` to replace its state with the leader's."
         - alert: HoldfastDiskFull
           expr: holdfast_disk_is_full == 1
           for: 1m
           labels:
             severity: critical
           annotations:
-            summary: "The disk of {{ $labels.namespace }}/{{ $labels.pod }} is full, and it leads: writes that add data are refused."
-            description: "Delete values, or raise `spec.storage.size`."
+            summary: "The disk of the leader {{ $labels.namespace }}/{{ $labels.pod }} is full."
+            description: "Writes that add data are rejected. Delete keys or increase `spec.storage.size`."
     - name: holdfast-clusters
       rules:
         - alert: HoldfastQuorumLost
@@ -570,10 +571,10 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "The cluster {{ $labels.namespace }}/{{ $labels.cluster }} has lost its majority."
-            description: "Nothing is granted or written. Its condition `Available` says who is missing and what can be done."
+            summary: "Cluster {{ $labels.namespace }}/{{ $labels.cluster }} has lost its quorum."
+            description: "The cluster grants no locks and accepts no writes. Its `Available` condition names the missing members and the recovery steps."
         - alert: HoldfastNoSpareVoter
-          # A cluster of one node never has one.
+          # Single-member clusters are excluded: they never have a spare voter.
           expr: >-
             holdfast_cluster_quorum_margin == 0
             and on (namespace, cluster) sum by (namespace, cluster) (holdfast_cluster_members) > 1
@@ -581,8 +582,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "The cluster {{ $labels.namespace }}/{{ $labels.cluster }} cannot lose another node."
-            description: "`kubectl holdfast status` shows which member is not well, and how that is known."
+            summary: "Cluster {{ $labels.namespace }}/{{ $labels.cluster }} will lose its quorum if another voter fails."
+            description: "`kubectl holdfast status` shows which member is unhealthy and why."
         - alert: HoldfastNeedsSomebody
           expr: >-
             holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed"}
@@ -591,15 +592,15 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "Clusters that the operator cannot go on with: {{ $value }} ({{ $labels.guard }})."
-            description: "`kubectl get holdfastclusters -A -o wide` shows them, and `kubectl holdfast why` what helps."
+            summary: "The guard {{ $labels.guard }} blocks at least one cluster and needs user action (occurrences: {{ $value }})."
+            description: "`kubectl get holdfastclusters -A -o wide` lists the clusters. `kubectl holdfast why` shows the cause and the remedy."
         - alert: HoldfastStepTakesLong
           expr: holdfast_cluster_step_age_seconds > 1800
           labels:
             severity: warning
           annotations:
-            summary: "A step for the cluster {{ $labels.namespace }}/{{ $labels.cluster }} has been under way for half an hour."
-            description: "`kubectl holdfast why` shows which, and what it waits for."
+            summary: "An operator step for cluster {{ $labels.namespace }}/{{ $labels.cluster }} has been in progress for over 30 minutes."
+            description: "`kubectl holdfast why` shows the step and what it is waiting for."
     - name: holdfast-operator
       rules:
         - alert: HoldfastOperatorAway
@@ -608,8 +609,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "No operator of Holdfast has acted for ten minutes."
-            description: "Clusters work on. What they need is not done: repairs, changes and backups."
+            summary: "No Holdfast operator replica has been active for ten minutes."
+            description: "Clusters keep serving requests, but repairs, spec changes and backups wait until the operator is back."
 
 ---
 # Source: holdfast/templates/servicemonitor.yaml
@@ -634,11 +635,11 @@ spec:
   endpoints:
     - port: http
       path: /metrics
-      # The metrics are about clusters in other namespaces, and name them.
+      # Keep the `namespace` label of the metrics, which names the cluster's namespace and not the operator's.
       honorLabels: true
 ---
 # Source: holdfast/templates/tests/lock.yaml
-# Takes a lock, shows who holds it, and lets it go. `helm test --logs` prints that.
+# Acquires a lock, prints its holder and releases it. `helm test --logs` shows the output.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -650,7 +651,7 @@ metadata:
     app.kubernetes.io/part-of: holdfast
   annotations:
     helm.sh/hook: test
-    # Not after success: `--logs` comes later.
+    # Keep the pod after success, so that `--logs` can read its log.
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   restartPolicy: Never

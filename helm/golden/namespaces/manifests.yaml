@@ -43,12 +43,12 @@ spec:
       app.kubernetes.io/name: holdfast-node
   policyTypes: [Ingress]
   ingress:
-    # Nodes reach each other on all ports.
+    # Members reach each other on all ports.
     - from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: holdfast-node
-    # Jobs that take backups, the operator, and `helm test`.
+    # Backup Jobs, the operator and `helm test`.
     - from:
         - podSelector:
             matchLabels:
@@ -92,12 +92,12 @@ spec:
       app.kubernetes.io/name: holdfast-node
   policyTypes: [Ingress]
   ingress:
-    # Nodes reach each other on all ports.
+    # Members reach each other on all ports.
     - from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: holdfast-node
-    # Jobs that take backups, the operator, and `helm test`.
+    # Backup Jobs, the operator and `helm test`.
     - from:
         - podSelector:
             matchLabels:
@@ -135,7 +135,7 @@ metadata:
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
-# The operator's pods mount it themselves; others that use the account by mistake get no rights.
+# The operator's pods mount the token explicitly. Other pods that use this account by mistake get no token.
 automountServiceAccountToken: false
 
 ---
@@ -153,7 +153,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
 rules:
-  # A finalizer is a patch of the resource itself.
+  # `patch` is needed to add and remove finalizers.
   - apiGroups: [holdfast.dev]
     resources: [holdfastclusters, holdfastconfigs]
     verbs: [get, list, watch, patch]
@@ -181,8 +181,8 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch]
-  # The keys of a cluster are made once, and never changed. Values of HoldfastConfigs are read by the names that those give; without
-  # a watch, a changed Secret is noticed within a minute.
+  # A cluster's keys Secret is created once and never updated. Secrets that HoldfastConfigs refer to are read by name
+  # and polled, not watched, so a change is picked up within a minute.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create]
@@ -217,7 +217,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: holdfast-0.1.0
 rules:
-  # A finalizer is a patch of the resource itself.
+  # `patch` is needed to add and remove finalizers.
   - apiGroups: [holdfast.dev]
     resources: [holdfastclusters, holdfastconfigs]
     verbs: [get, list, watch, patch]
@@ -245,8 +245,8 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch]
-  # The keys of a cluster are made once, and never changed. Values of HoldfastConfigs are read by the names that those give; without
-  # a watch, a changed Secret is noticed within a minute.
+  # A cluster's keys Secret is created once and never updated. Secrets that HoldfastConfigs refer to are read by name
+  # and polled, not watched, so a change is picked up within a minute.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create]
@@ -268,7 +268,7 @@ rules:
 
 ---
 # Source: holdfast/templates/rbac.yaml
-# What concerns the operator itself: which copy acts, and the first cluster.
+# Permissions in the operator's own namespace: leader election and the initial cluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -413,14 +413,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # A cluster belongs to one installation: this name is written on it.
+            # Identifies this installation. Each cluster is annotated with the installation that owns it.
             - name: HOLDFAST_OPERATOR_ID
               value: "holdfast-system/holdfast"
             - name: HOLDFAST_OPERATOR_LEASE
               value: holdfast-operator
             - name: HOLDFAST_OPERATOR_NAMESPACES
               value: "team-a,team-b"
-            # What a cluster runs that names no image of its own.
+            # Default image for clusters that do not set `spec.image`.
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: "local/holdfast"
             - name: HOLDFAST_IMAGE_TAG
@@ -462,7 +462,7 @@ spec:
               memory: 64Mi
 ---
 # Source: holdfast/templates/tests/lock.yaml
-# Takes a lock, shows who holds it, and lets it go. `helm test --logs` prints that.
+# Acquires a lock, prints its holder and releases it. `helm test --logs` shows the output.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -474,7 +474,7 @@ metadata:
     app.kubernetes.io/part-of: holdfast
   annotations:
     helm.sh/hook: test
-    # Not after success: `--logs` comes later.
+    # Keep the pod after success, so that `--logs` can read its log.
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   restartPolicy: Never

@@ -168,7 +168,7 @@ pub(super) async fn acquire(
 }
 
 /// Where it stands by the answer of its entry, and whether that entry brought it there.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 fn stand_of(success: Success) -> Result<(Stand, bool), ApiError> {
     Ok(match success {
         Success::Held { token, session, granted } => {

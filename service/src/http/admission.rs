@@ -305,7 +305,7 @@ async fn discard(request: Request) {
 
 /// An admitted request's room, given back when it is dropped.
 #[derive(Debug)]
-#[must_use = "room that is dropped is given back"]
+#[must_use = "dropping it returns the capacity"]
 pub(crate) struct Pass {
     admission: Arc<Admission>,
     urgency: Urgency,

@@ -230,7 +230,7 @@ async fn delete(
 }
 
 /// Ends a claim, or a set as a whole.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(super) async fn release(app: &App, context: &Context, claim: &ClaimRef) -> Result<Response, ApiError> {
     let no_body = |_| Bytes::new();
     dispatch(app, Call::same(context, &no_body, true), || async {

@@ -38,7 +38,7 @@ pub(crate) fn etag(revision: Revision) -> HeaderValue {
 }
 
 /// `PUT …/config/{key…}`.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn put(
     State(app): State<Arc<App>>,
     path: Path<(String, String)>,

@@ -91,7 +91,7 @@ impl<'a> Call<'a> {
 }
 
 /// Carries a request out, here or on the leader.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other code is the final answer")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other code is the final response")]
 pub(crate) async fn dispatch<F, Fut>(app: &App, call: Call<'_>, serve: F) -> Result<Response, ApiError>
 where
     F: Fn() -> Fut,

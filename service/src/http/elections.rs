@@ -44,7 +44,7 @@ fn published(value: ElectionValueView) -> Published {
 }
 
 /// `PUT …/elections/{name}/value`: the leader publishes what others are to know of it.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn proclaim(
     State(app): State<Arc<App>>,
     Path((namespace, name)): Path<(String, String)>,

@@ -138,7 +138,7 @@ async fn compare(key: &ConfigKey, sides: Sides) -> Result<Response, ApiError> {
 }
 
 /// `POST …/rollback/{key…}`: writes again what the key had at a revision.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn rollback(
     State(app): State<Arc<App>>,
     path: Path<(String, String)>,

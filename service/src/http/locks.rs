@@ -126,7 +126,7 @@ pub(crate) async fn list(
 }
 
 /// `POST …/locks/{name}/force-release`.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn force_release(
     State(app): State<Arc<App>>,
     Path((namespace, lock)): Path<(String, String)>,

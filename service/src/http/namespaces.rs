@@ -19,7 +19,7 @@ use crate::http::request::{self, Context};
 use crate::http::respond;
 
 /// `PUT /v1/namespaces/{ns}`: create, or find it there.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn put(
     State(app): State<Arc<App>>,
     Path(name): Path<String>,

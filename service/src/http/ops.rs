@@ -25,7 +25,7 @@ use crate::http::server::serve;
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 /// The port of a node that starts. It is served from its making on.
-#[must_use = "it tells only of a start until it is told of the node"]
+#[must_use = "it reports a starting node until the node is attached"]
 pub(crate) struct OpsPort {
     app: Arc<OnceLock<Arc<App>>>,
     ended: oneshot::Receiver<()>,

@@ -30,7 +30,7 @@ pub(super) const BODY_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 3 * 4 + (256 
 const _: () = assert!(limits::VALUE_BYTES_MAX.div_ceil(3) * 4 < BODY_BYTES_MAX);
 
 /// `POST …/txn`.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and told as one")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn post(
     State(app): State<Arc<App>>,
     Path(namespace): Path<String>,

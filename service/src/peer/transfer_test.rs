@@ -152,7 +152,7 @@ async fn a_file_that_was_sent_wrong_is_not_gone_on_with() {
     send(&mut link, FrameType::TransferFileEnd, &encode_file_end(crc32c::crc32c(b"01234"))).await;
     send(&mut link, FrameType::TransferChunk, b"012").await;
     send(&mut link, FrameType::TransferFileEnd, &encode_file_end(0)).await;
-    assert_eq!(failure(&mut link).await, "file \"b\" ends 2 bytes early");
+    assert_eq!(failure(&mut link).await, "file \"b\" is 2 bytes shorter than announced");
     drop(link);
     node.service.until(|seen| seen.aborted == 1).await;
     let files = BTreeMap::from([("a".to_owned(), b"01234".to_vec()), ("b".to_owned(), b"56789".to_vec())]);

@@ -69,10 +69,13 @@ fn texts(file: &SourceFile) -> Vec<(usize, &str)> {
     sentences.map(|literal| (literal.line, literal.text)).collect()
 }
 
-/// The words of a text in lower case, without code spans, flags and `{placeholders}`, where released names may stand.
+/// The words of a text in lower case, without code spans and quoted names, which may be released ones.
 fn words(text: &str) -> Vec<String> {
     let prose = text.split('`').step_by(2).flat_map(str::split_whitespace);
-    let words = prose.map(|word| word.trim_matches(|c: char| "\"'*.,:;!?()[]|\\".contains(c)));
+    let is_name = |word: &str| word.starts_with('"') && word.trim_end_matches([',', ':']).ends_with('"');
+    let words = prose
+        .filter(|word| !is_name(word))
+        .map(|word| word.trim_matches(|c: char| "\"'*.,:;!?()[]|\\".contains(c)));
     words.map(str::to_lowercase).collect()
 }
 

@@ -33,24 +33,24 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A backup of a Holdfast cluster in a volume, verified after it was written. It happens once.
+        description: A one-time backup of a Holdfast cluster, written to a PVC and then verified.
         properties:
           spec:
-            description: A backup of a Holdfast cluster in a volume, verified after it was written. It happens once.
+            description: A one-time backup of a Holdfast cluster, written to a PVC and then verified.
             properties:
               claimName:
-                description: The claim of the volume that the file is written to, in this namespace.
+                description: Name of the PVC to write the backup file to, in the same namespace. Immutable.
                 maxLength: 253
                 minLength: 1
                 type: string
               clusterRef:
-                description: The `HoldfastCluster` in this namespace.
+                description: Name of the HoldfastCluster to back up, in the same namespace. Immutable.
                 maxLength: 40
                 minLength: 1
                 type: string
               deadlineSeconds:
                 default: 3600
-                description: How long it may take.
+                description: Time limit of the backup Job, in seconds. Immutable.
                 format: int32
                 maximum: 86400.0
                 minimum: 10.0
@@ -60,23 +60,40 @@ spec:
             - clusterRef
             type: object
             x-kubernetes-validations:
-            - message: 'a backup happens once: make another resource'
+            - message: spec is immutable; create a new HoldfastBackup
               rule: self == oldSelf
           status:
-            description: What the operator tells of a backup.
+            description: Observed state of the backup.
             nullable: true
             properties:
               bytes:
-                description: Its size.
+                description: Size of the backup file, in bytes.
                 format: int64
                 nullable: true
                 type: integer
               clusterId:
-                description: The cluster that it is of.
+                description: ID of the cluster that was backed up.
                 nullable: true
                 type: string
               conditions:
-                description: '`Ready`, and `Stalled` when it failed.'
+                description: |-
+                  Conditions of the backup. `Ready` is True once it has completed. If it
+                  fails, `Stalled` is added with the status True and the same reason.
+
+                  Reasons, with the phase that goes with each:
+                  - `ClusterNotFound` (Pending): The HoldfastCluster does not exist or is
+                    being deleted.
+                  - `ClusterHibernating` (Pending): The cluster is hibernating. Unset its
+                    `spec.hibernate`.
+                  - `ImageUnknown` (Pending): The operator was started without
+                    `HOLDFAST_IMAGE_REPOSITORY`.
+                  - `ClaimNotFound` (Pending): The PVC does not exist.
+                  - `ClaimBusy` (Pending): Another backup is being written to the same PVC.
+                  - `Running` (Running): A Job is writing the backup.
+                  - `Completed` (Completed): The backup was written and verified.
+                  - `JobFailed` (Failed): The Job failed. The message gives the cause.
+                  - `JobGone` (Failed): The Job disappeared without a result, and the deadline
+                    has passed.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -113,22 +130,25 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               ended:
-                description: When it was done, or given up.
+                description: Time at which the backup completed or failed.
                 format: date-time
                 nullable: true
                 type: string
               file:
-                description: The file in the volume, `<cluster id>-<revision>`.
+                description: Name of the backup file in the volume, `<cluster id>-<revision>`.
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the resource that all below is about.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               phase:
                 default: Pending
-                description: Where it stands.
+                description: |-
+                  `Pending` (waiting for the cluster, the PVC or another backup to the same
+                  PVC), `Running`, `Completed` (written and verified) or `Failed` (see
+                  `conditions`).
                 enum:
                 - Pending
                 - Running
@@ -136,12 +156,12 @@ spec:
                 - Failed
                 type: string
               revision:
-                description: The revision of the store that it has.
+                description: Store revision that the backup contains.
                 format: int64
                 nullable: true
                 type: integer
               started:
-                description: When it was begun.
+                description: Time at which the backup started.
                 format: date-time
                 nullable: true
                 type: string

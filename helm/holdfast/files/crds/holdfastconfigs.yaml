@@ -37,76 +37,84 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A configuration value in a Holdfast cluster, kept as this resource says.
+        description: A configuration key in a Holdfast cluster whose value the operator keeps in sync with this resource.
         properties:
           spec:
-            description: A configuration value in a Holdfast cluster, kept as this resource says.
+            description: A configuration key in a Holdfast cluster whose value the operator keeps in sync with this resource.
             properties:
               clusterRef:
-                description: The `HoldfastCluster` in this namespace whose store it is.
+                description: Name of the HoldfastCluster, in the same Kubernetes namespace. Immutable.
                 maxLength: 40
                 minLength: 1
                 type: string
               conflictPolicy:
                 default: Fail
-                description: What happens when the key exists already and nobody wrote it for this resource.
+                description: |-
+                  Policy for a key that already has a different value that was not written for
+                  this resource. `Fail` leaves it unchanged and reports `Conflict`;
+                  `Overwrite` replaces the value.
                 enum:
                 - Fail
                 - Overwrite
                 type: string
               contentType:
                 default: text/plain; charset=utf-8
-                description: What kind of value it is.
+                description: Media type of the value.
                 maxLength: 256
                 minLength: 1
                 type: string
               deletionPolicy:
                 default: Delete
-                description: What becomes of the value when this resource is deleted.
+                description: |-
+                  Policy for the key when this resource is deleted. `Delete` deletes it,
+                  unless another client has changed it or the cluster was restored since;
+                  `Retain` keeps it.
                 enum:
                 - Retain
                 - Delete
                 type: string
               driftPolicy:
                 default: Correct
-                description: What happens when somebody else changes the value.
+                description: |-
+                  Policy for a key that another client changes or deletes. `Correct` writes
+                  the value again; `Report` leaves it unchanged and reports `Drifted`.
                 enum:
                 - Correct
                 - Report
                 type: string
               key:
-                description: The key, as in `app/color`.
+                description: Key to write, such as `app/color`. Immutable.
                 maxLength: 1024
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
-                - message: a key consists of segments that are not empty
+                - message: key must not start or end with '/' or contain '//'
                   rule: '!self.startsWith(''/'') && !self.endsWith(''/'') && !self.contains(''//'')'
               namespace:
                 default: default
-                description: The Holdfast namespace. It has to exist.
+                description: Holdfast namespace of the key. It must already exist. Immutable.
                 pattern: ^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$
                 type: string
               value:
-                description: The value as text.
+                description: The value, as text. Set exactly one of `value` and `valueFrom`.
                 maxLength: 1048576
                 nullable: true
                 type: string
               valueFrom:
-                description: Where the value is.
+                description: ConfigMap or Secret key to read the value from. Set exactly one of `value` and `valueFrom`.
                 nullable: true
                 properties:
                   configMapKeyRef:
-                    description: In a ConfigMap.
+                    description: Key of a ConfigMap in the same namespace.
                     nullable: true
                     properties:
                       key:
-                        description: The key in it.
+                        description: Key in the object's data.
                         maxLength: 253
                         minLength: 1
                         type: string
                       name:
-                        description: The name of the object.
+                        description: Name of the object.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -115,16 +123,18 @@ spec:
                     - name
                     type: object
                   secretKeyRef:
-                    description: In a Secret. Everybody who can reach the cluster can read it there.
+                    description: |-
+                      Key of a Secret in the same namespace. Once written, the value is readable
+                      by every client that can reach the Holdfast cluster.
                     nullable: true
                     properties:
                       key:
-                        description: The key in it.
+                        description: Key in the object's data.
                         maxLength: 253
                         minLength: 1
                         type: string
                       name:
-                        description: The name of the object.
+                        description: Name of the object.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -134,23 +144,49 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: give either configMapKeyRef or secretKeyRef
+                - message: exactly one of configMapKeyRef and secretKeyRef must be set
                   rule: has(self.configMapKeyRef) != has(self.secretKeyRef)
             required:
             - clusterRef
             - key
             type: object
             x-kubernetes-validations:
-            - message: give either value or valueFrom
+            - message: exactly one of value and valueFrom must be set
               rule: has(self.value) != has(self.valueFrom)
-            - message: 'the cluster, namespace and key cannot change: make another resource'
+            - message: clusterRef, namespace and key are immutable; create a new HoldfastConfig
               rule: self.clusterRef == oldSelf.clusterRef && self.__namespace__ == oldSelf.__namespace__ && self.key == oldSelf.key
           status:
-            description: What the operator tells of a value.
+            description: Observed state of the key.
             nullable: true
             properties:
               conditions:
-                description: '`Synced`, and `Ready`, which is the same for those who wait for it.'
+                description: |-
+                  Conditions of the key. `Synced` is True when the key has the desired value.
+                  `Ready` is identical, for tools that wait for it.
+
+                  Reasons, with the status that goes with each:
+                  - `Synced` (True): The key has the desired value.
+                  - `Conflict` (False): The key already existed with another value, and
+                    `conflictPolicy` is `Fail`.
+                  - `Drifted` (False): The key was changed or deleted outside this resource.
+                    Either `driftPolicy` is `Report`, or the key changes so often that
+                    corrections are delayed.
+                  - `Duplicate` (False): An older HoldfastConfig manages the same key. Delete
+                    one of the two.
+                  - `InvalidSpec` (False): The spec is invalid.
+                  - `SourceMissing` (False): The ConfigMap or Secret in `valueFrom`, or the
+                    key in it, does not exist or cannot be read.
+                  - `ClusterNotFound` (False): The HoldfastCluster does not exist or is being
+                    deleted.
+                  - `NamespaceNotFound` (False): The Holdfast namespace does not exist. Create
+                    it with `holdfast namespace create`.
+                  - `Refused` (False): The cluster rejected the request. The message gives the
+                    cause.
+                  - `ClusterUnavailable` (Unknown): The cluster does not respond.
+
+                  Each write emits an event with the reason `Created` (the key did not exist),
+                  `Updated` (the desired value changed), `Corrected` (drift was reverted) or
+                  `TakenOver` (another writer's value was overwritten).
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -187,36 +223,38 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               historyId:
-                description: 'The past of the store in which the value was written: a restored cluster has another one.'
+                description: ID of the revision history that `revision` belongs to. A restored cluster has a new history ID.
                 nullable: true
                 type: string
               lastSyncedTime:
-                description: When it was last found or made as it should be.
+                description: |-
+                  Time at which the value was last written or confirmed to be in sync.
+                  Refreshed at most hourly while nothing changes.
                 format: date-time
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the resource that all below is about.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               revision:
-                description: The revision at which the value was written last.
+                description: Revision at which the value was last written.
                 format: int64
                 nullable: true
                 type: integer
               target:
-                description: Where the value was written. It is kept there, and deleted there.
+                description: Location where the value was written. Later updates and the deletion apply to this location.
                 nullable: true
                 properties:
                   clusterRef:
-                    description: The `HoldfastCluster`.
+                    description: Name of the HoldfastCluster.
                     type: string
                   key:
-                    description: The key.
+                    description: Key that was written.
                     type: string
                   namespace:
-                    description: The Holdfast namespace.
+                    description: Holdfast namespace of the key.
                     type: string
                 required:
                 - clusterRef
@@ -224,7 +262,7 @@ spec:
                 - namespace
                 type: object
               valueSha256:
-                description: The SHA-256 of the value, in hex.
+                description: SHA-256 of the value, in hex. Omitted for values from a Secret.
                 nullable: true
                 type: string
             type: object

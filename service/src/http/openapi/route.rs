@@ -265,7 +265,7 @@ impl Route {
 
     /// Headers that answers of a status have, besides those that all have.
     pub(super) fn with_headers(mut self, status: u16, headers: &[&'static str]) -> Self {
-        let answer = self.answers.get_mut(&status).expect("the answer is described before its headers");
+        let answer = self.answers.get_mut(&status).expect("a response is described before its headers");
         answer.headers.extend(headers);
         self
     }
