@@ -166,7 +166,8 @@ fn a_revision_that_is_asked_for_is_the_first() {
     let request = Request { revision_min, ..places.request() };
     assert_eq!(restore(&request, |_, _| ()).unwrap().revision, 1 << 52);
     let request = Request { revision_min: Revision::MAX, replace: true, ..places.request() };
-    assert!(matches!(restore(&request, |_, _| ()), Err(RestoreError::Exhausted(_))));
+    let restored = restore(&request, |_, _| ());
+    assert!(matches!(restored, Err(RestoreError::Exhausted(_))), "{restored:?}");
 }
 
 #[test]

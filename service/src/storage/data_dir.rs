@@ -170,7 +170,7 @@ pub(crate) struct DataDir {
     latch: Latch,
     space: watch::Sender<Space>,
     /// Held, not read.
-    _lock: File,
+    _lock: DirLock,
 }
 
 impl DataDir {
@@ -348,7 +348,7 @@ impl DataDir {
 }
 
 /// Takes the directory for this process; makes it if there is none.
-fn lock(root: &Path) -> Result<File, OpenError> {
+fn lock(root: &Path) -> Result<DirLock, OpenError> {
     let unwritable = |source| OpenError::Unwritable { path: root.to_owned(), source };
     let is_new = !root.exists();
     fs::create_dir_all(root).map_err(unwritable)?;
@@ -361,9 +361,20 @@ fn lock(root: &Path) -> Result<File, OpenError> {
     let options = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
     let file = options.map_err(unwritable)?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(DirLock(file)),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(OpenError::InUse { path: root.to_owned() }),
         Err(error) => Err(io_error("lock", &path, error.into())),
+    }
+}
+
+/// The lock on a data directory, held until it is dropped.
+#[derive(Debug)]
+struct DirLock(File);
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that another thread is starting shares the file until its exec.
+        let _ = rustix::fs::flock(&self.0, FlockOperation::Unlock);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::storage::record::Kind;
 use crate::storage::reserve::RESERVE;
 use rustix::fs::{CWD, RenameFlags};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ pub(crate) struct NewDirectory {
     /// Whether it stays.
     complete: bool,
     /// Of this directory and of the one that it replaces. Held, not read.
-    _locks: Vec<File>,
+    _locks: Vec<super::DirLock>,
 }
 
 impl NewDirectory {
@@ -93,7 +93,7 @@ impl NewDirectory {
         }
     }
 
-    fn make(root: PathBuf, replaces: Option<PathBuf>, locks: Vec<File>) -> Result<Self, OpenError> {
+    fn make(root: PathBuf, replaces: Option<PathBuf>, locks: Vec<super::DirLock>) -> Result<Self, OpenError> {
         let mut new = Self { root, state: String::new(), replaces, complete: false, _locks: locks };
         new.state = lay_out(&new.root)?;
         Ok(new)
