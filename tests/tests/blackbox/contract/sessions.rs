@@ -7,7 +7,7 @@ use holdfast_tests::harness::{Cluster, Seen, poll};
 use tokio::task::JoinSet;
 
 use crate::contract::api::{Api, Reply, SETTLE_LIMIT};
-use crate::contract::trial::{Verdict, breach, caught, kept, vacuous};
+use crate::contract::trial::{Failure, Verdict, breach, caught, kept, vacuous};
 
 /// The shortest TTL that the service grants.
 const SHORT_TTL_MS: u64 = 1_000;
@@ -86,10 +86,15 @@ async fn l4_a_keepalive_answered_from_memory_is_caught() -> Result<()> {
 /// A keepalive that a leader reads after others took over and ended the session is not acknowledged.
 async fn l4(cluster: &mut Cluster) -> Verdict {
     lives_its_ttl(cluster).await?;
-    for round in 0..PAUSES {
-        paused_leader_promises_nothing(cluster, round).await?;
+    // A resumed leader may reject all keepalives with 503 before it looks at their sessions. Such a round proves nothing.
+    let mut judged = 0;
+    for round in 0..4 * PAUSES {
+        judged += u32::from(paused_leader_promises_nothing(cluster, round).await?);
+        if judged == PAUSES {
+            return Ok(());
+        }
     }
-    Ok(())
+    Err(vacuous(format!("keepalives got a definite answer in only {judged} rounds")))
 }
 
 /// Without any harm: keepalives carry a session far beyond its TTL, and it ends no earlier than one TTL after the last.
@@ -121,7 +126,7 @@ async fn stays_for_its_ttl(api: &Api, session: &str, renewed: Instant, ttl_ms: u
     Ok(())
 }
 
-async fn paused_leader_promises_nothing(cluster: &mut Cluster, round: u32) -> Verdict {
+async fn paused_leader_promises_nothing(cluster: &mut Cluster, round: u32) -> Result<bool, Failure> {
     let leader = cluster.wait_leader().await?;
     let old = Api::of(cluster, leader)?;
     let sessions: Vec<String> = (0..BURIED_KEEPALIVES).map(|one| format!("buried-{round}-{one}")).collect();
@@ -134,8 +139,13 @@ async fn paused_leader_promises_nothing(cluster: &mut Cluster, round: u32) -> Ve
     judged
 }
 
-/// Sends keepalives to the paused leader, waits until the others ended the sessions, and lets it go on.
-async fn keepalives_of_the_dead(cluster: &mut Cluster, paused: usize, sessions: &[String]) -> Verdict {
+/// Sends keepalives to the paused leader, waits until the others ended the sessions, and lets it go on. Returns whether a
+/// keepalive got a definite answer.
+async fn keepalives_of_the_dead(
+    cluster: &mut Cluster,
+    paused: usize,
+    sessions: &[String],
+) -> Result<bool, Failure> {
     let mut keepalives = JoinSet::new();
     for session in sessions {
         // A client each, and so a connection each: they are read side by side.
@@ -164,11 +174,7 @@ async fn keepalives_of_the_dead(cluster: &mut Cluster, paused: usize, sessions: 
     if let Some(promise) = answers.iter().find(|answer| answer.status == 200) {
         return Err(breach(format!("a deposed leader renewed a session that had ended: {promise:?}")));
     }
-    let told = answers.iter().filter(|answer| answer.status == 410).count();
-    if told == 0 {
-        return Err(vacuous(format!("no keepalive got a definite answer: {answers:?}")));
-    }
-    Ok(())
+    Ok(answers.iter().any(|answer| answer.status == 410))
 }
 
 async fn wait_leader_but(cluster: &Cluster, index: usize) -> Result<usize> {
