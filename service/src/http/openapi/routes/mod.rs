@@ -18,9 +18,10 @@ use crate::http::openapi::parameters::Heeded;
 use crate::http::openapi::route::{Route, Schemas, reference};
 
 /// A golden file of a body: an example that is certainly one.
+// `api-examples` is a link to `api/tests/golden`, whose own folder belongs to another package.
 macro_rules! golden {
     ($name:literal) => {
-        ($name, include_str!(concat!("../../../../api/tests/golden/", $name, ".json")))
+        ($name, include_str!(concat!("../../../../api-examples/", $name, ".json")))
     };
 }
 use golden;
