@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Metrics, SentEvent};
+use holdfast_tests::harness::{Metrics, SentEvent, cpu};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
@@ -17,17 +17,21 @@ const WATCH: &str = "/v1/namespaces/default/watch";
 const VALUE_BYTES: usize = 64 << 10;
 /// Writes with and without the slow reader: together far more than the sockets and the queue hold.
 const WRITES: usize = 200;
-/// What the reader takes at a time while it is slow, and how long it pauses then.
+/// Bytes that the reader takes at a time while it is slow.
 const SIP_BYTES: usize = 4 << 10;
-const SIP_PAUSE: Duration = Duration::from_millis(50);
+/// Its pause before each read. The node takes a pause below 100 ms for a burst of writes, and lets the reader catch up.
+const SIP_PAUSE: Duration = Duration::from_millis(250);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_reader_is_let_go_with_where_to_resume_and_costs_writers_nothing() -> Result<()> {
+    // A stream that is starved of CPU falls behind, and only a stream that has caught up is ever ended as slow.
+    let _cpu = cpu::all().await;
     let nodes = Nodes::start(1, &[]).await?;
     let (_, without) = write(&nodes).await?;
     let address = nodes.cluster.nodes()[0].addresses().api;
     let (stop, stopped) = tokio::sync::oneshot::channel();
-    let reader = tokio::spawn(read_slowly(connect(address).await?, stopped));
+    let (stream, start) = connect(address).await?;
+    let reader = tokio::spawn(read_slowly(stream, start, stopped));
     let (written, with) = write(&nodes).await?;
     // On a slow machine the reader has come to the end by now.
     let _ = stop.send(());
@@ -95,24 +99,31 @@ async fn cuts(nodes: &Nodes) -> Result<f64> {
     metrics.value("holdfast_watch_ends", &[("reason", "slow_reader")]).context("no such metric")
 }
 
-/// A connection that takes little ahead, with its request sent.
-async fn connect(address: SocketAddr) -> Result<TcpStream> {
+/// A watch with a small receive buffer, and what it was sent up to its first progress event.
+async fn connect(address: SocketAddr) -> Result<(TcpStream, Vec<u8>)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(16 << 10)?;
     let mut stream = socket.connect(address).await?;
     let request = format!("GET {WATCH} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
-    Ok(stream)
+    let mut sent = Vec::new();
+    while !String::from_utf8_lossy(&sent).contains("event: progress") {
+        ensure!(tokio::time::timeout(SOON, stream.read_buf(&mut sent)).await?? > 0, "the watch ended");
+    }
+    Ok((stream, sent))
 }
 
 /// Takes sips until it is told to hurry, and then everything: all that it was sent.
 async fn read_slowly(
     mut stream: TcpStream,
+    mut sent: Vec<u8>,
     mut hurry: tokio::sync::oneshot::Receiver<()>,
 ) -> Result<Vec<u8>> {
-    let mut sent = Vec::new();
     let mut sip = vec![0; SIP_BYTES];
-    while tokio::time::timeout(SIP_PAUSE, &mut hurry).await.is_err() {
+    let mut is_slow = true;
+    while is_slow {
+        is_slow = hurry.try_recv().is_err();
+        tokio::time::sleep(SIP_PAUSE).await;
         match stream.read(&mut sip).await? {
             0 => return Ok(sent),
             bytes => sent.extend_from_slice(&sip[..bytes]),
