@@ -4,6 +4,7 @@
 //! service grants the lock to the next one, whatever happens to the process, the cluster or the network.
 
 mod command;
+mod descendants;
 mod election;
 mod exit_codes;
 mod grants;

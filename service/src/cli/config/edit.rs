@@ -4,14 +4,16 @@ use std::io::Write;
 use std::path::Path;
 
 use clap::Args;
-use holdfast_api::client::{ClientError, WriteCondition, WriteOptions};
+use holdfast_api::client::{WriteCondition, WriteOptions};
 use holdfast_api::config::{ConfigItem, ETag};
 use holdfast_api::terminal::printable;
 use tempfile::{NamedTempFile, TempPath};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::StopSignal;
 use crate::cli::config::item::{find, place, tell_written};
 use crate::cli::config::value;
+use crate::cli::descendants::{Descendants, GRACE_DEFAULT};
 use crate::cli::output;
 use crate::cli::target::Target;
 use crate::exit::{Ending, Fatal};
@@ -38,8 +40,13 @@ pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
     let item = find(target, &key, None).await.map_err(|error| target.failed(&what, &error))?;
     let before = text_of(target, &what, item.as_ref())?;
     let draft = Draft::new(&key, &before).map_err(|error| cannot_keep(&what, &error))?;
-    open_editor(&what, draft.path()).await?;
+    let is_finished = open_editor(&what, draft.path()).await?;
     let after = draft.read().map_err(|error| cannot_keep(&what, &error))?;
+    let after = without_added_mark(&before, after);
+    if !is_finished {
+        let fatal = Fatal::new(Ending::Refused, format!("cannot {what}: terminated; nothing was changed"));
+        return Err(if after == before.as_bytes() { fatal } else { draft.kept(fatal, &key) });
+    }
     let same_type = content_type
         .as_deref()
         .is_none_or(|wanted| item.as_ref().is_none_or(|item| item.content_type == wanted));
@@ -61,7 +68,7 @@ pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
     };
     match target.client().put_config(&target.namespace, &key, after, &content_type, &options).await {
         Ok(answer) => tell_written(target, &key, answer.value.mod_revision, answer.value.created),
-        Err(error) => Err(draft.kept(target, &what, &key, &error)),
+        Err(error) => Err(draft.kept(target.failed(&what, &error), &key)),
     }
 }
 
@@ -73,6 +80,15 @@ fn text_of(target: &Target, what: &str, item: Option<&ConfigItem>) -> Result<Str
             "save it to a file with `holdfast config get`, then write it back with `holdfast config put -f`";
         target.refused(Ending::Refused, what, "the value is not UTF-8 text", advice)
     })
+}
+
+/// Removes the UTF-8 byte order mark that some editors add to every file they save.
+fn without_added_mark(before: &str, after: Vec<u8>) -> Vec<u8> {
+    const MARK: &str = "\u{feff}";
+    match after.strip_prefix(MARK.as_bytes()) {
+        Some(text) if !before.starts_with(MARK) => text.to_vec(),
+        Some(_) | None => after,
+    }
 }
 
 /// A value on its way through the editor, in a file that only this user can read.
@@ -100,8 +116,7 @@ impl Draft {
     }
 
     /// Keeps the user's text, and says where it is and what can be done with it.
-    fn kept(self, target: &Target, what: &str, key: &str, error: &ClientError) -> Fatal {
-        let mut fatal = target.failed(what, error);
+    fn kept(self, mut fatal: Fatal, key: &str) -> Fatal {
         match self.path.keep() {
             Ok(path) => fatal.reason.push_str(&kept_text(&path, key)),
             Err(error) => {
@@ -125,8 +140,10 @@ fn cannot_keep(what: &str, error: &std::io::Error) -> Fatal {
     Fatal::new(Ending::Refused, format!("cannot {what}: temporary file error: {error}"))
 }
 
-/// Runs the editor and waits for its end.
-async fn open_editor(what: &str, path: &Path) -> Result<(), Fatal> {
+/// Runs the editor until it exits; false if SIGTERM ended it first, together with all that it started.
+///
+/// An editor that exits by itself may leave a window or a server running.
+async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
     let editor = ["VISUAL", "EDITOR"]
         .into_iter()
         .find_map(|name| std::env::var(name).ok().filter(|editor| !editor.trim().is_empty()));
@@ -135,10 +152,21 @@ async fn open_editor(what: &str, path: &Path) -> Result<(), Fatal> {
     let program = words.next().unwrap_or(EDITOR_DEFAULT);
     // Ctrl-C in the editor is the editor's: it must not end this program and leave the draft behind.
     let _signals = StopSignal::catch()?;
-    let status = tokio::process::Command::new(program).args(words).arg(path).status().await;
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => {
+    let status = async {
+        let (descendants, mut terminate) = (Descendants::adopt()?, signal(SignalKind::terminate())?);
+        let mut child = tokio::process::Command::new(program).args(words).arg(path).spawn()?;
+        tokio::select! {
+            status = child.wait() => status.map(Some),
+            _ = terminate.recv() => {
+                descendants.terminate(GRACE_DEFAULT).await;
+                Ok(None)
+            }
+        }
+    };
+    match status.await {
+        Ok(None) => Ok(false),
+        Ok(Some(status)) if status.success() => Ok(true),
+        Ok(Some(status)) => {
             let reason = format!("cannot {what}: the editor {editor} failed ({status}); nothing was changed");
             Err(Fatal::new(Ending::Refused, reason))
         }

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_api::client::{ClientError, Watch, WatchError, WatchItem};
+use holdfast_api::duration;
 use holdfast_api::query::{Initial, WatchQuery};
 use holdfast_api::terminal::printable;
 use holdfast_api::watch::{Change, ChangeEvent, StateEvent};
 use tokio::io::AsyncWriteExt;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 use crate::cli::StopSignal;
 use crate::cli::config::value::preview;
+use crate::cli::descendants::{Descendants, GRACE_DEFAULT};
 use crate::cli::output;
 use crate::cli::target::Target;
 use crate::exit::{Ending, Fatal};
@@ -38,6 +40,14 @@ pub(super) struct WatchArgs {
     /// Exit as soon as CMD fails
     #[arg(long, requires = "exec")]
     exit_on_error: bool,
+    /// Grace period between SIGTERM and SIGKILL for CMD and its descendants when the watch ends
+    /// [default: 5s]
+    #[arg(long, value_name = "TIME", requires = "exec", value_parser = duration::parse)]
+    kill_after: Option<Duration>,
+    /// When the watch ends, leave the daemons running that CMD has started (processes in a
+    /// session of their own)
+    #[arg(long, requires = "exec")]
+    keep_daemons: bool,
     /// Command to run, with its arguments
     #[arg(last = true, requires = "exec", value_name = "CMD")]
     command: Vec<String>,
@@ -45,20 +55,38 @@ pub(super) struct WatchArgs {
 
 /// `holdfast config watch`.
 pub(super) async fn watch(args: WatchArgs, target: &Target) -> Result<(), Fatal> {
-    let WatchArgs { prefix, from, initial, exec: _, exit_on_error, command } = args;
+    let WatchArgs { prefix, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } = args;
     let initial = initial.then_some(Initial::State);
     let query = WatchQuery { prefix, from_revision: from, initial, consistency: None };
     let mut watch = target.client().watch_config(&target.namespace, &query);
     let mut stop = StopSignal::catch()?;
-    let handler = Handler { namespace: target.namespace.clone(), command, exit_on_error };
-    while let Some(item) = next(&mut watch, &mut stop, target).await? {
-        if handler.command.is_empty() {
+    if command.is_empty() {
+        while let Some(item) = next(&mut watch, &mut stop, target).await? {
             print(target, item)?;
-        } else if handler.handle(item, &mut stop).await? == Went::Stopped {
-            return Ok(());
         }
+        return Ok(());
     }
-    Ok(())
+    let mut descendants = Descendants::adopt()
+        .map_err(|error| Fatal::new(Ending::Refused, format!("cannot track child processes: {error}")))?;
+    let handler = Handler { namespace: target.namespace.clone(), command, exit_on_error };
+    let outcome = async {
+        while let Some(item) = next(&mut watch, &mut stop, target).await?
+            && handler.handle(item, &mut stop).await? == Went::On
+        {
+            descendants.reap();
+        }
+        Ok(())
+    }
+    .await;
+    if keep_daemons {
+        descendants.keep_daemons();
+    }
+    let grace = kill_after.unwrap_or(GRACE_DEFAULT);
+    // Without a signal nobody is in a hurry, and the output of a failed command may still be on its way through `tee`.
+    if outcome.is_ok() || !descendants.wait(grace).await {
+        descendants.terminate(grace).await;
+    }
+    outcome
 }
 
 /// The next item, or none when the command is to stop. Says when the stream is gone for long.
@@ -217,7 +245,7 @@ impl Handler {
                     biased;
                     status = child.wait() => status,
                     never = feed => match never {},
-                    () = stop.received() => return end(child).await,
+                    () = stop.received() => return Ok(Went::Stopped),
                 }
             }
             Err(error) => Err(error),
@@ -238,18 +266,6 @@ impl Handler {
         output::complaint(&told);
         Ok(Went::On)
     }
-}
-
-/// Asks a running command to end, and waits for it: no change is handled half when this program is told to stop.
-async fn end(mut child: Child) -> Result<Went, Fatal> {
-    let pid = child.id().and_then(|id| i32::try_from(id).ok()).and_then(rustix::process::Pid::from_raw);
-    if let Some(pid) = pid {
-        // It may have ended at this moment.
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-    }
-    // How it ends does not matter: the person has asked for the end.
-    let _ = child.wait().await;
-    Ok(Went::Stopped)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The guard: a process between main and the command that sees to it that the command does not outlive the lock.
 //!
 //! ```text
-//!   main ──── socket: go · lease until … · signal … ───▶ guard ──── TERM, KILL ────▶ process group of the command
+//!   main ──── socket: go · lease until … · signal … ───▶ guard ──── TERM, KILL ────▶ the command and its descendants
 //!        ◀─── started · stopped · ended ────────────────   │                            │
 //!   stopped: sends nothing more, so the lease runs out     └ dies: the kernel sends ────┘
 //!   dies:    the socket ends                                 KILL (the death signal)
@@ -20,6 +20,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitCode, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal as RawSignal, WaitId, WaitIdOptions, WaitIdStatus, getpid, waitid};
 use rustix::time::{
@@ -27,22 +28,26 @@ use rustix::time::{
 };
 use tokio::net::unix::pipe::Receiver;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep_until};
 
-use crate::cli::lock_run::group::Group;
+use crate::cli::descendants::Descendants;
 use crate::cli::lock_run::link::{Link, Order, Report, receive_descriptor, send_descriptor};
-use crate::cli::lock_run::signals::Signals;
+use crate::cli::lock_run::signals::{Relayed, Signals};
 use crate::cli::lock_run::step;
 use crate::cli::lock_run::terminal;
 use crate::cli::lock_run::timing::{Countdown, Due, boot_ms};
 use crate::seeded_bugs::{self, SeededBug};
 
-/// Runs the guard: its arguments are the time between TERM and KILL, the margin, the end of the lease, and the command.
+/// Runs the guard: its arguments are the time between TERM and KILL, the margin, the end of the lease, whether to keep
+/// daemons, and the command.
 ///
 /// # Errors
 /// When it cannot do its work; main sees that the socket ends.
 pub(super) fn run(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCode> {
     let (kill_after_ms, margin_ms) = (step::argument(&mut args)?, step::argument(&mut args)?);
     let countdown = Countdown::start(kill_after_ms, margin_ms, step::argument(&mut args)?);
+    let leftovers =
+        Leftovers { grace: Duration::from_millis(kill_after_ms), keep_daemons: step::argument(&mut args)? };
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let stdin = receive_descriptor(&socket)?;
     // A runtime on this thread alone.
@@ -52,9 +57,17 @@ pub(super) fn run(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCo
         let started = Started::new(args).inspect_err(|error| {
             link.tell(&Report::Failed { reason: error.to_string() });
         })?;
-        Guard::new(countdown, link, stdin, started).watch().await
+        Guard::new(countdown, leftovers, link, stdin, started).watch().await
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// How to treat processes that outlive the command.
+struct Leftovers {
+    /// How long they may run before SIGTERM, and again before SIGKILL. A `tee` that logs the command's output needs it.
+    grace: Duration,
+    /// Whether daemons stay. A command that is told to exit takes them with it.
+    keep_daemons: bool,
 }
 
 /// The command, which waits to begin, and what tells about it.
@@ -66,6 +79,7 @@ struct Started {
     timer: BootTimer,
     gate: UnixStream,
     child: Child,
+    descendants: Descendants,
 }
 
 impl Started {
@@ -75,8 +89,10 @@ impl Started {
         let changes = signal(SignalKind::child())?;
         let timer = BootTimer::new()?;
         let (gate, theirs) = UnixStream::pair()?;
+        let mut descendants = Descendants::adopt()?;
         let child = spawn(theirs, command)?;
-        Ok(Self { signals, changes, timer, gate, child })
+        descendants.set_leader(Pid::from_child(&child));
+        Ok(Self { signals, changes, timer, gate, child, descendants })
     }
 }
 
@@ -91,17 +107,17 @@ struct Guard {
     gate: Option<(UnixStream, OwnedFd)>,
     child: Child,
     changes: tokio::signal::unix::Signal,
-    group: Group,
+    descendants: Descendants,
+    leftovers: Leftovers,
     /// Where the terminal goes back to, while the command has it.
     terminal_home: Option<Pid>,
     _signals: Signals,
 }
 
 impl Guard {
-    fn new(countdown: Countdown, link: Link, stdin: OwnedFd, started: Started) -> Self {
-        let Started { signals, changes, timer, gate, child } = started;
-        let group = Group::led_by(Pid::from_child(&child));
-        link.tell(&Report::Started { pid: group.id().as_raw_nonzero().get() });
+    fn new(countdown: Countdown, leftovers: Leftovers, link: Link, stdin: OwnedFd, started: Started) -> Self {
+        let Started { signals, changes, timer, gate, child, descendants } = started;
+        link.tell(&Report::Started { pid: Pid::from_child(&child).as_raw_nonzero().get() });
         Self {
             countdown,
             timer,
@@ -110,34 +126,65 @@ impl Guard {
             gate: Some((gate, stdin)),
             child,
             changes,
-            group,
+            descendants,
+            leftovers,
             terminal_home: None,
             _signals: signals,
         }
     }
 
-    /// Watches over the command until it and its group are dead.
+    /// Supervises the command until it and its descendants are dead. The lease is enforced throughout.
     async fn watch(mut self) -> io::Result<()> {
-        loop {
-            self.do_what_is_due()?;
-            tokio::select! {
-                // Time first: whatever main says, it cannot put off what is due.
-                biased;
-                fired = self.timer.fired() => fired?,
-                _ = self.changes.recv() => {
-                    if let Some(code) = self.look()? {
-                        return self.finish(code).await;
-                    }
-                }
-                order = self.link.next(), if self.main_lives => match order {
-                    Some(order) => self.obey(order),
-                    None => self.main_is_gone(),
-                },
+        let code = loop {
+            self.step(None).await?;
+            if let Some(code) = self.look()? {
+                break code;
             }
+        };
+        if self.leftovers.keep_daemons && !self.countdown.is_over() {
+            self.descendants.keep_daemons();
         }
+        if !self.wait_for_leftovers().await? && !self.countdown.is_over() {
+            self.descendants.signal(RawSignal::TERM);
+            self.link.tell(&Report::Leftovers);
+            self.wait_for_leftovers().await?;
+        }
+        self.finish(code).await
     }
 
-    fn do_what_is_due(&mut self) -> io::Result<()> {
+    /// Waits for the grace period; true if no descendant is left. The last one to exit is a child, so it wakes the guard.
+    async fn wait_for_leftovers(&mut self) -> io::Result<bool> {
+        let deadline = Instant::now() + self.leftovers.grace;
+        while !self.descendants.reap() {
+            if deadline <= Instant::now() {
+                return Ok(false);
+            }
+            self.step(Some(deadline)).await?;
+        }
+        Ok(true)
+    }
+
+    /// Waits for the next event or the deadline, and handles it.
+    async fn step(&mut self, deadline: Option<Instant>) -> io::Result<()> {
+        self.do_what_is_due().await?;
+        tokio::select! {
+            // Time first: whatever main says, it cannot put off what is due.
+            biased;
+            fired = self.timer.fired() => fired?,
+            // Orphans must not pile up as zombies while the command runs.
+            _ = self.changes.recv() => {
+                self.descendants.reap();
+            }
+            order = self.link.next(), if self.main_lives => match order {
+                Some(order) => self.obey(order),
+                None => self.main_is_gone(),
+            },
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
+        }
+        Ok(())
+    }
+
+    async fn do_what_is_due(&mut self) -> io::Result<()> {
         if seeded_bugs::active(SeededBug::GuardIgnoresDeadline) {
             return self.timer.disarm();
         }
@@ -146,10 +193,12 @@ impl Guard {
                 Due::NothingUntil(at_ms) => return self.timer.arm(at_ms),
                 Due::Nothing => return self.timer.disarm(),
                 Due::Terminate => {
-                    self.group.signal(RawSignal::TERM);
+                    self.descendants.signal(RawSignal::TERM);
                     self.link.tell(&Report::Ending);
                 }
-                Due::Kill => self.group.signal(RawSignal::KILL),
+                Due::Kill => {
+                    self.descendants.kill().await;
+                }
             }
         }
     }
@@ -164,10 +213,19 @@ impl Guard {
                 }
             }
             Order::Lease { end_ms } => self.countdown.renew(end_ms),
-            Order::Signal { signal } => self.group.signal(signal.raw()),
+            Order::Signal { signal } => {
+                self.leftovers.keep_daemons &=
+                    !matches!(signal, Relayed::Term | Relayed::Int | Relayed::Quit);
+                // The others go to one process group, as they would from a terminal.
+                if signal == Relayed::Term {
+                    self.descendants.signal(signal.raw());
+                } else {
+                    self.descendants.signal_group(signal.raw());
+                }
+            }
             Order::Continue { terminal_home } => {
                 self.terminal_home = terminal_home.and_then(Pid::from_raw).or(self.terminal_home);
-                self.group.signal(RawSignal::CONT);
+                self.descendants.signal_group(RawSignal::CONT);
             }
             Order::Kill => self.countdown.forfeit(boot_ms()),
         }
@@ -178,14 +236,15 @@ impl Guard {
         self.main_lives = false;
         if !self.countdown.is_over() {
             self.countdown.end(boot_ms());
-            self.group.signal(RawSignal::TERM);
+            self.descendants.signal(RawSignal::TERM);
         }
     }
 
     /// What has become of the command: its exit code when it is dead. It is not collected yet, so that its process id and
     /// its group stay its own.
     fn look(&self) -> io::Result<Option<u8>> {
-        let wait = |options| waitid(WaitId::Pid(self.group.id()), options | WaitIdOptions::NOHANG);
+        let wait =
+            |options| waitid(WaitId::Pid(Pid::from_child(&self.child)), options | WaitIdOptions::NOHANG);
         if let Some(status) = wait(WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)? {
             return Ok(Some(exit_code(&status)));
         }
@@ -197,13 +256,13 @@ impl Guard {
         Ok(None)
     }
 
-    /// The command is dead: nothing of its group may live on when main lets go of the lock.
+    /// The command is dead: none of its descendants may live on when main lets go of the lock.
     async fn finish(mut self, code: u8) -> io::Result<()> {
-        let group_gone = self.group.kill_and_wait().await;
+        let all_gone = self.descendants.kill().await;
         if let Some(home) = self.terminal_home {
-            terminal::return_from(self.group, home);
+            terminal::return_from(Pid::from_child(&self.child), home);
         }
-        self.link.tell(&Report::Ended { code, forced: self.countdown.is_over(), group_gone });
+        self.link.tell(&Report::Ended { code, forced: self.countdown.is_over(), all_gone });
         self.child.wait()?;
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use holdfast_api::client::{LockGuard, Lost};
 use rustix::process::{Pid, Signal as RawSignal, getpgrp};
 
-use crate::cli::lock_run::group::Group;
+use crate::cli::descendants::Descendants;
 use crate::cli::lock_run::link::{Link, Order, Report, send_descriptor};
 use crate::cli::lock_run::signals::{Relayed, Signals};
 use crate::cli::lock_run::terminal::{self, Terminal};
@@ -31,31 +31,31 @@ pub(super) struct Held<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HeldEnd {
     /// The command ended by itself.
-    Command { code: u8, group_gone: bool },
+    Command { code: u8, all_gone: bool },
     /// The guard ended the command, because the lock was lost or would have been.
-    Forced { lost: Option<Lost>, group_gone: bool },
+    Forced { lost: Option<Lost>, all_gone: bool },
     /// The guard is dead, and so is the command.
-    GuardDied { group_gone: bool },
+    GuardDied { all_gone: bool },
     /// The command never began.
     NotStarted { reason: String },
 }
 
 impl HeldEnd {
     /// What the guard saw. It may see the command dead by [`Watch::lose`] before it reads that the lock is lost.
-    fn seen(code: u8, forced: bool, group_gone: bool, lost: Option<Lost>) -> Self {
+    fn seen(code: u8, forced: bool, all_gone: bool, lost: Option<Lost>) -> Self {
         if forced || (lost.is_some() && code == KILLED) {
-            Self::Forced { lost, group_gone }
+            Self::Forced { lost, all_gone }
         } else {
-            Self::Command { code, group_gone }
+            Self::Command { code, all_gone }
         }
     }
 
     /// Whether it is certain that nothing of the command runs on.
     pub(super) const fn nothing_runs(&self) -> bool {
         match self {
-            Self::Command { group_gone, .. }
-            | Self::Forced { group_gone, .. }
-            | Self::GuardDied { group_gone } => *group_gone,
+            Self::Command { all_gone, .. } | Self::Forced { all_gone, .. } | Self::GuardDied { all_gone } => {
+                *all_gone
+            }
             Self::NotStarted { .. } => true,
         }
     }
@@ -64,14 +64,19 @@ impl HeldEnd {
 impl Held<'_> {
     /// Runs the command under a guard until it is dead.
     pub(super) async fn run_command(&self, signals: &mut Signals) -> HeldEnd {
-        let started = self.start_guard().and_then(|(socket, child)| Ok((Link::new(socket)?, child)));
-        let (link, mut child) = match started {
+        // Adopted here too, in case the guard dies.
+        let started = Descendants::adopt().and_then(|descendants| {
+            let (socket, child) = self.start_guard()?;
+            Ok((Link::new(socket)?, child, descendants))
+        });
+        let (link, mut child, descendants) = match started {
             Ok(started) => started,
             Err(error) => return HeldEnd::NotStarted { reason: error.to_string() },
         };
         let mut watch = Watch {
             held: self,
             link,
+            descendants,
             group: None,
             terminal: Terminal::controlling(),
             command_has_terminal: false,
@@ -92,6 +97,7 @@ impl Held<'_> {
             .arg(run.timing.kill_after_ms().to_string())
             .arg(run.timing.margin_ms().to_string())
             .arg(self.lease_end_ms().to_string())
+            .arg(run.keep_daemons.to_string())
             .args(&run.command)
             .env(name_variable(run.contest), &run.name)
             .env("HOLDFAST_NAMESPACE", &run.target.namespace)
@@ -118,8 +124,10 @@ impl Held<'_> {
 struct Watch<'a> {
     held: &'a Held<'a>,
     link: Link,
+    /// The guard, the command and all that it started.
+    descendants: Descendants,
     /// The command's process group, once it exists.
-    group: Option<Group>,
+    group: Option<Pid>,
     terminal: Option<Terminal>,
     /// Whether the terminal was handed to the command.
     command_has_terminal: bool,
@@ -155,7 +163,10 @@ impl Watch<'_> {
     fn take_in(&mut self, report: Report) -> Option<HeldEnd> {
         match report {
             Report::Started { pid } => {
-                self.group = Pid::from_raw(pid).map(Group::led_by);
+                self.group = Pid::from_raw(pid);
+                if let Some(leader) = self.group {
+                    self.descendants.set_leader(leader);
+                }
                 if terminal::is_for_the_command_alone() {
                     self.hand_over_terminal();
                 }
@@ -168,8 +179,13 @@ impl Watch<'_> {
                 self.held.run.what(),
                 brief(Duration::from_millis(self.held.run.timing.kill_after_ms()))
             )),
-            Report::Ended { code, forced, group_gone } => {
-                return Some(HeldEnd::seen(code, forced, group_gone, self.lost));
+            Report::Leftovers => say(&format!(
+                "processes that the command started were still running {} after it exited; sent SIGTERM \
+                 (see --kill-after and --keep-daemons)",
+                brief(Duration::from_millis(self.held.run.timing.kill_after_ms()))
+            )),
+            Report::Ended { code, forced, all_gone } => {
+                return Some(HeldEnd::seen(code, forced, all_gone, self.lost));
             }
         }
         None
@@ -179,9 +195,7 @@ impl Watch<'_> {
     fn lose(&mut self, reason: Lost) {
         self.lost = Some(reason);
         self.link.tell(&Order::Kill);
-        if let Some(group) = self.group {
-            group.signal(RawSignal::KILL);
-        }
+        self.descendants.kill_below_children();
     }
 
     fn relay(&mut self, signal: Relayed) {
@@ -226,13 +240,9 @@ impl Watch<'_> {
         self.command_has_terminal.then(|| getpgrp().as_raw_nonzero().get())
     }
 
-    /// The command got its death signal with the guard's end; the rest of its group gets it here.
+    /// The command got its death signal when the guard died; its descendants are killed here.
     async fn guard_died(&self) -> HeldEnd {
-        let group_gone = match self.group {
-            Some(group) => group.kill_and_wait().await,
-            None => true,
-        };
-        HeldEnd::GuardDied { group_gone }
+        HeldEnd::GuardDied { all_gone: self.descendants.kill().await }
     }
 }
 
@@ -242,12 +252,12 @@ mod tests {
 
     #[test]
     fn a_command_that_died_of_the_loss_counts_as_lost_whoever_was_faster() {
-        let (lost, group_gone) = (Some(Lost::ClaimEnded), true);
-        let forced = HeldEnd::Forced { lost, group_gone };
-        assert_eq!(HeldEnd::seen(KILLED, true, group_gone, lost), forced);
-        assert_eq!(HeldEnd::seen(KILLED, false, group_gone, lost), forced);
+        let (lost, all_gone) = (Some(Lost::ClaimEnded), true);
+        let forced = HeldEnd::Forced { lost, all_gone };
+        assert_eq!(HeldEnd::seen(KILLED, true, all_gone, lost), forced);
+        assert_eq!(HeldEnd::seen(KILLED, false, all_gone, lost), forced);
         for (code, lost) in [(KILLED, None), (0, None), (0, lost)] {
-            assert_eq!(HeldEnd::seen(code, false, group_gone, lost), HeldEnd::Command { code, group_gone });
+            assert_eq!(HeldEnd::seen(code, false, all_gone, lost), HeldEnd::Command { code, all_gone });
         }
     }
 }

@@ -67,14 +67,16 @@ pub(super) enum Report {
     },
     /// The lease is nearly over: the command was told to end.
     Ending,
+    /// Processes that outlived the command did not exit in time, and were sent SIGTERM.
+    Leftovers,
     /// The command is dead.
     Ended {
         /// Its exit code, or 128 + n when signal n ended it.
         code: u8,
         /// Whether the guard ended it.
         forced: bool,
-        /// Whether nothing of its process group is left.
-        group_gone: bool,
+        /// Whether none of its descendants is left.
+        all_gone: bool,
     },
 }
 

@@ -11,7 +11,6 @@
 //! What must never happen is that the command runs on after the service could have given the lock to somebody else. Main
 //! alone cannot see to that, because it may be stopped or killed: see [`guard`].
 
-mod group;
 mod guard;
 mod hold;
 mod link;
@@ -78,10 +77,15 @@ pub(super) struct RunArgs {
     /// `forever`
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = wait)]
     wait: Wait,
-    /// Grace period between SIGTERM and SIGKILL
+    /// Grace period between SIGTERM and SIGKILL. Processes that outlive CMD get the same time
+    /// to finish before SIGTERM
     /// [default: 5s, or a third of --ttl if that is less]
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     kill_after: Option<Duration>,
+    /// If CMD exits by itself, leave the daemons running that it has started (processes in a
+    /// session of their own). They then run without the lock
+    #[arg(long)]
+    keep_daemons: bool,
     /// Label that identifies this process in the list of holders and waiters
     #[arg(long, value_name = "TEXT")]
     label: Option<String>,
@@ -212,6 +216,7 @@ struct Run<'a> {
     name: String,
     timing: Timing,
     wait: Wait,
+    keep_daemons: bool,
     label: Option<String>,
     share: ShareArgs,
     command: Vec<OsString>,
@@ -239,10 +244,10 @@ pub(super) async fn run(
     contest: ContestKind,
     target: &Target,
 ) -> Result<ExitCode, Fatal> {
-    let RunArgs { name, ttl, wait, kill_after, label, command } = args;
+    let RunArgs { name, ttl, wait, kill_after, keep_daemons, label, command } = args;
     let timing =
         Timing::new(ttl, kill_after).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
-    let run = Run { target, contest, name, timing, wait, label, share, command };
+    let run = Run { target, contest, name, timing, wait, keep_daemons, label, share, command };
     let code = match Box::pin(carry_out(&run)).await {
         Ok(code) => code,
         Err(failure) => {
@@ -269,7 +274,7 @@ async fn carry_out(run: &Run<'_>) -> Result<u8, Failure> {
         let_go(run, session, outcome.is_ok()).await;
     } else {
         say(&format!(
-            "a process in the command's group survived SIGKILL, so {} was not released; it expires within {}",
+            "a process that the command started survived SIGKILL, so {} was not released; it expires within {}",
             run.what(),
             brief(run.timing.ttl())
         ));

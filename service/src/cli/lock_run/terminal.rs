@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, getpgrp, getpid, getsid, kill_current_process_group, kill_process};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
-use crate::cli::lock_run::group::Group;
 use crate::cli::lock_run::step;
 
 /// How long giving the terminal back may take.
@@ -44,8 +43,8 @@ impl Terminal {
     }
 
     /// Puts a process group in the foreground; false when this process is not there itself.
-    pub(super) fn hand_to(&self, group: Group) -> bool {
-        self.is_ours() && tcsetpgrp(&self.device, group.id()).is_ok()
+    pub(super) fn hand_to(&self, group: Pid) -> bool {
+        self.is_ours() && tcsetpgrp(&self.device, group).is_ok()
     }
 }
 
@@ -75,10 +74,10 @@ pub(super) fn stop_self() {
 
 /// Gives the terminal back from the command's group, whose dead leader has not been collected yet. Only a process in the
 /// foreground may do that, so a step is started in that very group.
-pub(super) fn return_from(group: Group, home: Pid) {
+pub(super) fn return_from(group: Pid, home: Pid) {
     let mut command = Command::new(step::PROGRAM);
     command.arg(step::RETURN_TERMINAL).arg(home.as_raw_nonzero().to_string());
-    command.process_group(group.id().as_raw_nonzero().get()).stdin(Stdio::null());
+    command.process_group(group.as_raw_nonzero().get()).stdin(Stdio::null());
     // Without it, the shell that waits for this job takes the terminal by itself.
     if let Ok(mut child) = command.spawn() {
         wait_briefly(&mut child);

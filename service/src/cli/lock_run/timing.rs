@@ -13,10 +13,10 @@ use std::time::Duration;
 use holdfast_core::limits;
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::cli::descendants::GRACE_DEFAULT;
+
 /// The shortest margin: a process that is due to run and a signal that is due to kill take this long on a busy machine.
 const MARGIN_MS_MIN: u64 = 100;
-/// The longest that the command gets between TERM and KILL unless the flag says otherwise.
-const KILL_AFTER_MS_DEFAULT: u64 = 5_000;
 
 /// `CLOCK_BOOTTIME` in milliseconds, rounded down.
 pub(super) fn boot_ms() -> u64 {
@@ -102,7 +102,7 @@ impl Timing {
         if !(limits::TTL_MS_MIN..=limits::TTL_MS_MAX).contains(&ttl_ms) {
             return Err(TimingError::Ttl { ttl_ms });
         }
-        let kill_after_ms = kill_after.map_or(KILL_AFTER_MS_DEFAULT.min(ttl_ms / 3), whole_ms);
+        let kill_after_ms = kill_after.map_or(whole_ms(GRACE_DEFAULT).min(ttl_ms / 3), whole_ms);
         let kill_after_ms_max = kill_after_ms_max(ttl_ms);
         if kill_after_ms_max < kill_after_ms {
             return Err(TimingError::KillAfter {

@@ -1,4 +1,4 @@
-//! What the command gets: its arguments, its standard streams, its environment; and what becomes of what it starts.
+//! What the command gets: its arguments, its standard streams, its environment.
 
 use std::ffi::OsString;
 use std::io::{Seek, SeekFrom, Write};
@@ -13,7 +13,6 @@ use holdfast_tests::harness::{Seen, poll};
 use tokio::io::AsyncWriteExt;
 
 use crate::lock_run::program::{one_node, texts};
-use crate::lock_run::watched::Watched;
 
 #[tokio::test]
 async fn arguments_reach_the_command_as_they_are_and_no_shell_reads_them() -> Result<()> {
@@ -90,21 +89,5 @@ async fn the_environment_says_what_is_held_and_by_which_token() -> Result<()> {
     ensure!(out == expected, "{out}{complaints}");
     ensure!(holder.label.as_deref() == Some("backup"), "{holder:?}");
     ensure!(holder.session_name.is_some_and(|name| name.contains(':')), "host and process id");
-    Ok(())
-}
-
-#[tokio::test]
-async fn what_the_command_leaves_behind_dies_with_it_and_the_lock_is_free_at_once() -> Result<()> {
-    let (_cluster, program) = one_node().await?;
-    let mut run =
-        program.start(["litter", "--", "sh", "-c", "sleep 1000 >/dev/null 2>&1 & echo $!; exit 3"])?;
-    let left_behind = Watched::new(&run.line().await?);
-    ensure!(run.exit_code().await? == 3);
-    // It may have been gone before it could be watched.
-    if let Ok(mut left_behind) = left_behind {
-        left_behind.died_at().await?;
-    }
-    let next = program.output(["litter", "--wait", "0", "--", "true"]).await?;
-    ensure!(next.status.success(), "{next:?}");
     Ok(())
 }

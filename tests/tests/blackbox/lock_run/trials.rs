@@ -29,8 +29,8 @@ const TTL: Duration = Duration::from_secs(5);
 const WAITER_TTL_MS: u64 = 600_000;
 /// What the runs are told: the command ignores TERM, so KILL is what ends it.
 const FLAGS: [&str; 4] = ["--ttl", "5s", "--kill-after", "500ms"];
-/// Says who it is and what it started, and stays.
-const STUBBORN: &str = "trap '' TERM; sleep 1000 & echo $$ $!; wait";
+/// Prints its process id and those of a child in its group and one in another session, and keeps running.
+const STUBBORN: &str = "trap '' TERM; sleep 1000 & first=$!; setsid sleep 1000 & echo $$ $first $!; wait";
 
 /// Rounds of a scenario.
 fn rounds() -> usize {
@@ -45,7 +45,7 @@ fn locks() -> usize {
 /// One lock with its holder and the claim that waits for it.
 struct Trial {
     run: Running,
-    /// The command and its child.
+    /// The command and its children.
     processes: Vec<Watched>,
     command: Pid,
     next_claim: String,

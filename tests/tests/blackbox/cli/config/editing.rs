@@ -41,6 +41,13 @@ async fn what_is_saved_in_the_editor_is_written() -> Result<()> {
     let written = editing(&shell, &scratch, editor)?.json(&["config", "edit", "app/new.json"])?;
     ensure!(written["created"] == true, "{written}");
     ensure!(shell.text(&["config", "get", "app/new.json"])? == "{}\n");
+    // An editor that adds a byte order mark.
+    editing(&shell, &scratch, "printf '\\357\\273\\277[]' > \"$1\"")?.text(&[
+        "config",
+        "edit",
+        "app/new.json",
+    ])?;
+    ensure!(shell.text(&["config", "get", "app/new.json"])? == "[]");
     ensure!(drafts(&scratch)?.is_empty(), "{:?}", drafts(&scratch)?);
     Ok(())
 }
@@ -78,5 +85,20 @@ async fn a_text_that_comes_too_late_is_kept() -> Result<()> {
     // What the complaint says helps.
     shell.text(&["config", "put", "app/color", "-f", text(&kept[0])?])?;
     ensure!(shell.text(&["config", "get", "app/color"])? == "green");
+    Ok(())
+}
+
+#[tokio::test]
+async fn sigterm_ends_the_editor_and_its_children_and_keeps_the_text() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    put(&shell, "app/color", "blue")?;
+    let editor = "setsid sleep 1000 & printf $! > \"$1\"; kill $PPID; wait";
+    let complaint = editing(&shell, &scratch, editor)?.refusal(REFUSED, &["config", "edit", "app/color"])?;
+    ensure!(shell.text(&["config", "get", "app/color"])? == "blue");
+    let kept = drafts(&scratch)?;
+    ensure!(kept.len() == 1 && complaint.contains(text(&kept[0])?), "{kept:?}: {complaint}");
+    let child = format!("/proc/{}", std::fs::read_to_string(&kept[0])?);
+    ensure!(!std::fs::exists(&child)?, "{child} outlives the edit");
     Ok(())
 }

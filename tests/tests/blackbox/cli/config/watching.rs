@@ -130,6 +130,22 @@ async fn a_command_that_takes_no_input_and_one_that_is_told_to_end_do_not_hang()
 }
 
 #[tokio::test]
+async fn descendants_of_a_command_get_sigterm_and_then_sigkill_when_the_watch_ends() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    put(&shell, "app/a", "1")?;
+    // The command exits at once. Its child, in another session, survives SIGTERM.
+    let child = "trap 'echo got TERM' TERM; echo $$; while :; do sleep 0.05 & wait $!; done";
+    let args = ["config", "watch", "--initial", "--exec", "--kill-after", "1s", "--"];
+    let watching = Watching::start(&shell, &[&args[..], &["setsid", "--fork", "sh", "-c", child]].concat())?;
+    let process = format!("/proc/{}", watching.line()?);
+    kill_process(Pid::from_child(&watching.child), Signal::TERM)?;
+    ensure!(watching.line()? == "got TERM");
+    watching.stop(Signal::TERM)?;
+    ensure!(!std::fs::exists(&process)?, "{process} outlives the watch");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_watch_that_cannot_begin_says_why() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let complaint = shell.refusal(super::NOT_FOUND, &["config", "watch", "-n", "nowhere"])?;
