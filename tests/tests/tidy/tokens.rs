@@ -21,7 +21,7 @@ pub(crate) fn literals(source: &str) -> Vec<Token<'_>> {
     scan(source, |written, token| (token == Some("\"\"")).then_some(written))
 }
 
-/// What `pick` makes of each piece of a source text and its token.
+/// The results of `pick` for each piece of a source text and its token.
 fn scan<'a>(source: &'a str, pick: fn(&'a str, Option<&'a str>) -> Option<&'a str>) -> Vec<Token<'a>> {
     let mut found = Vec::new();
     let mut rest = source;
