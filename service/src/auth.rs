@@ -9,7 +9,7 @@ use holdfast_core::domain::{ClaimRef, LockRef};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 use sha2::{Digest, Sha256};
 
-use crate::keys::{self, Secret, SecretError};
+use crate::keys::{Secret, SecretError};
 
 /// The shortest token: shorter ones can be guessed.
 const TOKEN_BYTES_MIN: usize = 16;
@@ -94,7 +94,7 @@ impl FromStr for AdminTokens {
                 Err(SecretError::NotAToken { line, min, max })
             }
         };
-        let tokens = keys::lines(text).map(token).collect::<Result<Vec<_>, _>>()?;
+        let tokens = holdfast_api::text::entries(text).map(token).collect::<Result<Vec<_>, _>>()?;
         if tokens.is_empty() { Err(SecretError::Empty) } else { Ok(Self(tokens)) }
     }
 }

@@ -10,6 +10,7 @@
 //! No message and no `Debug` text has anything of a secret.
 
 use std::fmt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_api::text;
 use sha2::{Digest, Sha256};
-use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -28,22 +29,17 @@ use crate::exit::{Ending, Fatal};
 const KEY_BYTES: usize = 32;
 /// Keys of a file: the one in use, and room for the one before it and the one after it.
 const KEYS_MAX: usize = 3;
-/// The largest file that is read: hundreds of tokens.
-const FILE_BYTES_MAX: u64 = 16 << 10;
 /// How often a file is looked at.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a file has no usable secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SecretError {
-    /// What the system says.
+    /// The file cannot be read as text.
     #[error("{reason}")]
     Unreadable { reason: String },
-    /// It is something else.
-    #[error("file is larger than {FILE_BYTES_MAX} bytes")]
-    TooLarge,
-    /// No line has anything.
-    #[error("file is empty")]
+    /// No line has a secret.
+    #[error("file is empty, apart from blank lines and # comments")]
     Empty,
     /// A line is no key.
     #[error(
@@ -100,18 +96,13 @@ impl FromStr for Keys {
                 STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
             bytes.map(Key).ok_or(SecretError::NotAKey { line })
         };
-        let keys = lines(text).map(key).collect::<Result<Vec<_>, _>>()?;
+        let keys = text::entries(text).map(key).collect::<Result<Vec<_>, _>>()?;
         match keys.len() {
             0 => Err(SecretError::Empty),
             1..=KEYS_MAX => Ok(Self(keys)),
             _ => Err(SecretError::TooManyKeys),
         }
     }
-}
-
-/// The lines that have something, each with its number.
-pub(crate) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty())
 }
 
 /// What a file says, or said when it was last usable. Clones see the same.
@@ -226,11 +217,11 @@ impl<T: FromStr<Err = SecretError>> SecretFile<T> {
 }
 
 async fn read(path: &Path) -> Result<String, SecretError> {
-    let unreadable = |error: std::io::Error| SecretError::Unreadable { reason: error.to_string() };
-    let file = tokio::fs::File::open(path).await.map_err(unreadable)?;
-    let mut text = String::new();
-    file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).await.map_err(unreadable)?;
-    if FILE_BYTES_MAX < text.len() as u64 { Err(SecretError::TooLarge) } else { Ok(text) }
+    let path = path.to_owned();
+    let read = move || text::read(std::fs::File::open(path)?, text::SECRET_BYTES_MAX);
+    let text =
+        tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(io::Error::from(error).into()));
+    text.map_err(|error| SecretError::Unreadable { reason: error.to_string() })
 }
 
 fn digest(text: &str) -> [u8; 32] {

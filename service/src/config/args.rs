@@ -3,13 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use serde::Deserialize;
 
 use crate::config::{FoundingArgs, RaftArgs};
 
 /// The format of log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
     /// Human-readable text.
     Text,
@@ -74,9 +72,8 @@ pub(crate) struct ServeArgs {
     /// changes
     #[arg(long, env = "HOLDFAST_ADMIN_TOKEN_FILE", value_name = "PATH")]
     pub(crate) admin_token_file: Option<PathBuf>,
-    /// YAML configuration file. Its keys are the flag names; --raft-X is X under `raft:` and
-    /// --found-X is X under `found:`. Unknown keys are rejected. Flags and environment
-    /// variables take precedence
+    /// YAML configuration file. Its keys are the flag names, and unknown keys are rejected.
+    /// Flags and environment variables take precedence
     #[arg(long, env = "HOLDFAST_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Log level: error, warn, info, debug or trace, or a filter such as info,holdfast=debug.

@@ -1,71 +1,209 @@
-//! The configuration file: YAML, the same names as the flags, unknown fields refused.
+//! The configuration file: YAML whose keys are the flags of `holdfast serve`.
+//!
+//! The file is turned into flags, so that both accept the same values. Each value is bounded as it is read, because YAML
+//! aliases can expand a small file without limit.
 
-use std::path::{Path, PathBuf};
+use std::any::TypeId;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::path::Path;
 
-use serde::Deserialize;
+use clap::{Arg, Args, Command, FromArgMatches};
+use holdfast_api::text;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-use crate::config::{ConfigError, FoundingFile, LogFormat, RaftFile};
+use crate::config::{ConfigError, ServeArgs};
 
-/// What a file may set; a flag or an environment variable wins over it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct FileConfig {
-    /// As `--name`.
-    pub(crate) name: Option<String>,
-    /// As `--data-dir`.
-    pub(crate) data_dir: Option<String>,
-    /// As `--api-addr`.
-    pub(crate) api_addr: Option<String>,
-    /// As `--peer-addr`.
-    pub(crate) peer_addr: Option<String>,
-    /// As `--gossip-addr`.
-    pub(crate) gossip_addr: Option<String>,
-    /// As `--gossip-seeds`, a list.
-    pub(crate) gossip_seeds: Option<Vec<String>>,
-    /// As `--gossip-key-file`.
-    pub(crate) gossip_key_file: Option<PathBuf>,
-    /// As `--ops-addr`.
-    pub(crate) ops_addr: Option<String>,
-    /// As `--advertise-host`.
-    pub(crate) advertise_host: Option<String>,
-    /// As `--cluster-id`.
-    pub(crate) cluster_id: Option<String>,
-    /// As `--peer-key-file`.
-    pub(crate) peer_key_file: Option<PathBuf>,
-    /// As `--admin-token-file`.
-    pub(crate) admin_token_file: Option<PathBuf>,
-    /// As the flags that begin with `--raft-`, without that beginning.
-    pub(crate) raft: Option<RaftFile>,
-    /// As the flags that begin with `--found-`, without that beginning.
-    pub(crate) found: Option<FoundingFile>,
-    /// As `--compaction-period-ms`.
-    pub(crate) compaction_period_ms: Option<u64>,
-    /// As `--streams-max`.
-    pub(crate) streams_max: Option<usize>,
-    /// As `--snapshot-mb-per-s`.
-    pub(crate) snapshot_mb_per_s: Option<u64>,
-    /// As `--disk-reserve-bytes`.
-    pub(crate) disk_reserve_bytes: Option<u64>,
-    /// As `--log-level`.
-    pub(crate) log_level: Option<String>,
-    /// As `--log-format`.
-    pub(crate) log_format: Option<LogFormat>,
+/// The largest file.
+const FILE_BYTES_MAX: u64 = 64 << 10;
+/// Keys that group the flags with this prefix.
+const SECTIONS: [&str; 2] = ["raft", "found"];
+
+/// Reads the settings of a file; without one, all are unset.
+///
+/// # Errors
+/// [`ConfigError::File`] with the key or line that is wrong.
+pub(super) fn read(path: Option<&Path>) -> Result<ServeArgs, ConfigError> {
+    let failed =
+        |error: String| ConfigError::File { path: path.map(Path::to_owned).unwrap_or_default(), error };
+    let read = |path| text::read(File::open(path)?, FILE_BYTES_MAX);
+    let yaml = path.map(read).transpose().map_err(|error| failed(error.to_string()))?;
+    parse(&yaml.unwrap_or_default()).map_err(failed)
 }
 
-impl FileConfig {
-    /// Reads a file.
-    ///
-    /// # Errors
-    /// [`ConfigError`] when the file cannot be read or is not of this form, with line and column.
-    pub(crate) fn read(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigError::FileUnreadable {
-            path: path.to_owned(),
-            error: error.to_string(),
-        })?;
-        if text.trim().is_empty() {
-            return Ok(Self::default());
+fn parse(yaml: &str) -> Result<ServeArgs, String> {
+    let command =
+        ServeArgs::augment_args(Command::new("")).no_binary_name(true).mut_args(|arg| arg.env(None));
+    let mut values = BTreeMap::new();
+    let settings = Settings { command: &command, prefix: String::new(), values: &mut values };
+    settings.deserialize(serde_yaml::Deserializer::from_str(yaml)).map_err(|error| error.to_string())?;
+    let flags = values.into_iter().filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)));
+    command.try_get_matches_from(flags).and_then(|matches| ServeArgs::from_arg_matches(&matches)).map_err(
+        |error| {
+            // The first paragraph has the cause and the choices; the rest is about the command line.
+            let text = error.render().to_string();
+            let cause = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+            cause.replace("\n  ", " ")
+        },
+    )
+}
+
+/// Collects a YAML mapping as values by flag.
+struct Settings<'a> {
+    command: &'a Command,
+    /// The start of the flags in this mapping.
+    prefix: String,
+    values: &'a mut BTreeMap<String, Option<String>>,
+}
+
+impl<'de> DeserializeSeed<'de> for Settings<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Settings<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("lines of the form `key: value`")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_none<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let Self { command, prefix, values } = self;
+        let flags = || command.get_arguments().filter(|arg| arg.get_id() != "config");
+        while let Some(key) = map.next_key::<String>()? {
+            let flag = format!("{prefix}{}", key.trim_start_matches("--").replace(['_', '.'], "-"));
+            if SECTIONS.contains(&flag.as_str()) {
+                map.next_value_seed(Settings { command, prefix: flag + "-", values })?;
+                continue;
+            }
+            let Some(arg) = flags().find(|arg| arg.get_long() == Some(&flag)) else {
+                let known: Vec<_> = flags().filter_map(|arg| arg.get_long()?.strip_prefix(&prefix)).collect();
+                return Err(Error::custom(format!(
+                    "unknown key {key:?}, expected one of {}",
+                    known.join(", ")
+                )));
+            };
+            let value = if arg.get_value_delimiter().is_some() {
+                map.next_value_seed(List)?
+            } else {
+                map.next_value::<Option<String>>()?.map(|value| as_argument(arg, value))
+            };
+            if values.insert(flag, value).is_some() {
+                return Err(Error::custom(format!("{key} is set twice")));
+            }
         }
-        serde_yaml::from_str(&text)
-            .map_err(|error| ConfigError::FileMalformed { path: path.to_owned(), error: error.to_string() })
+        Ok(())
+    }
+}
+
+/// Writes a whole number in decimal, however YAML spells it: templates render 1048576 as `1.048576e+06`.
+fn as_argument(arg: &Arg, value: String) -> String {
+    let parsed = arg.get_value_parser().type_id();
+    let is_number = parsed == TypeId::of::<u64>() || parsed == TypeId::of::<usize>();
+    match serde_yaml::from_str::<serde_yaml::Number>(&value) {
+        Ok(number) if is_number && number.is_f64() => {
+            number.as_f64().map_or(value, |float| float.to_string())
+        }
+        Ok(number) if is_number => number.to_string(),
+        Ok(_) | Err(_) => value,
+    }
+}
+
+/// Reads a YAML sequence, or text with commas, as the value of a flag that takes a list.
+struct List;
+
+impl<'de> DeserializeSeed<'de> for List {
+    type Value = Option<String>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for List {
+    type Value = Option<String>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list, or values separated by commas")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
+        let items: Vec<&str> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+        Ok((!items.is_empty()).then(|| items.join(",")))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+        let mut text = String::new();
+        while let Some(item) = items.next_element::<String>()? {
+            text += &(item + ",");
+            if text.len() as u64 > FILE_BYTES_MAX {
+                return Err(Error::custom(format!("the list expands to more than {FILE_BYTES_MAX} bytes")));
+            }
+        }
+        self.visit_str(&text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{parse, read};
+
+    fn settings(yaml: &str) -> String {
+        format!("{:?}", parse(yaml).unwrap_or_else(|error| panic!("{yaml}: {error}")))
+    }
+
+    #[test]
+    fn a_setting_may_be_written_as_its_flag_or_nested() {
+        let nested = "raft:\n  heartbeat-ms: 200\n";
+        assert_eq!(parse(nested).unwrap().raft.heartbeat_ms, Some(200));
+        for key in ["raft-heartbeat-ms", "--raft-heartbeat-ms", "raft.heartbeat-ms", "raft_heartbeat_ms"] {
+            for value in ["200", "'200'", "200.0", "2e+02", "0xc8"] {
+                assert_eq!(settings(&format!("---\n{key}: {value} # slow disks\n")), settings(nested));
+            }
+        }
+        assert_eq!(parse("gossip-seeds: a:1, b:2").unwrap().gossip_seeds.unwrap(), ["a:1", "b:2"]);
+        assert_eq!(settings("gossip-seeds: [a:1, b:2]"), settings("gossip-seeds: a:1,b:2"));
+        assert_eq!(parse("name: 0x10").unwrap().name.as_deref(), Some("0x10"));
+        for unset in ["# nothing\n", "---\n", "name:\nraft:\ngossip-seeds: []\n"] {
+            assert_eq!(settings(unset), settings(""));
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_key_and_the_choices() {
+        let aliases =
+            format!("name: &a {}\ngossip-seeds: [{}]", "x".repeat(30_000), ["*a"; 10_000].join(","));
+        for (yaml, cause) in [
+            ("nmae: x", "unknown key \"nmae\", expected one of name, data-dir, "),
+            ("raft: {beat: 1}", "unknown key \"beat\", expected one of heartbeat-ms, "),
+            ("config: other.yaml", "unknown key \"config\""),
+            ("raft-heartbeat-ms: 1\nraft: {heartbeat-ms: 2}", "heartbeat-ms is set twice"),
+            ("log-format: xml", "[possible values: text, json]"),
+            ("streams-max: 1.5", "invalid value '1.5' for '--streams-max"),
+            ("name=x", "expected lines of the form `key: value`"),
+            (&aliases, "gossip-seeds: the list expands to more than 65536 bytes"),
+        ] {
+            let error = parse(yaml).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+        let endless = read(Some("/dev/zero".as_ref())).unwrap_err();
+        assert_eq!(endless.to_string(), "--config /dev/zero: file is larger than 65536 bytes");
     }
 }

@@ -3,7 +3,6 @@
 
 use clap::Args;
 use holdfast_core::domain::Settings;
-use serde::Deserialize;
 
 use crate::config::ConfigError;
 
@@ -53,23 +52,11 @@ pub(crate) struct FoundingArgs {
     queue: Option<u64>,
 }
 
-/// The same in the file.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct FoundingFile {
-    history_versions: Option<u64>,
-    history_ms: Option<u64>,
-    history_bytes: Option<u64>,
-    events: Option<u64>,
-    events_ms: Option<u64>,
-    queue: Option<u64>,
-}
-
 /// The replicated settings with which this node founds a cluster.
 ///
 /// # Errors
 /// [`ConfigError`] names the flag.
-pub(super) fn resolve(args: FoundingArgs, file: FoundingFile) -> Result<Settings, ConfigError> {
+pub(super) fn resolve(args: FoundingArgs, file: FoundingArgs) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for (field, given, max, setting) in [
         (

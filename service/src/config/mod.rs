@@ -10,7 +10,6 @@ mod node;
 mod raft;
 
 pub(crate) use args::{LogFormat, ServeArgs};
-pub(crate) use file::FileConfig;
-pub(crate) use founding::{FoundingArgs, FoundingFile};
+pub(crate) use founding::FoundingArgs;
 pub(crate) use node::{ConfigError, NodeConfig, check_name};
-pub(crate) use raft::{RaftArgs, RaftConfig, RaftFile};
+pub(crate) use raft::{RaftArgs, RaftConfig};

@@ -8,22 +8,14 @@ use std::time::Duration;
 use holdfast_core::domain::Settings;
 use holdfast_core::{Member, Suffrage};
 
-use crate::config::{FileConfig, LogFormat, RaftConfig, ServeArgs, founding};
+use crate::config::{LogFormat, RaftConfig, ServeArgs, file, founding};
 
 /// Why a configuration is refused; the process exits with 2.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
-    /// The file cannot be read.
+    /// The file cannot be read, or is not a configuration.
     #[error("--config {path}: {error}", path = path.display())]
-    FileUnreadable {
-        /// The file.
-        path: PathBuf,
-        /// What the system said.
-        error: String,
-    },
-    /// The file is not a configuration.
-    #[error("--config {path}: {error}", path = path.display())]
-    FileMalformed {
+    File {
         /// The file.
         path: PathBuf,
         /// Where and why.
@@ -123,10 +115,7 @@ impl NodeConfig {
     /// # Errors
     /// [`ConfigError`] names the field.
     pub(crate) fn resolve(args: ServeArgs) -> Result<Self, ConfigError> {
-        let file = match &args.config {
-            Some(path) => FileConfig::read(path)?,
-            None => FileConfig::default(),
-        };
+        let file = file::read(args.config.as_deref())?;
         let host = args.advertise_host.or(file.advertise_host);
         if let Some(host) = &host {
             check_host("advertise-host", host)?;
@@ -148,10 +137,7 @@ impl NodeConfig {
             gossip_advertised: advertised("gossip-addr", gossip_addr)?,
             ops_advertised: advertised("ops-addr", ops_addr)?,
             name,
-            data_dir: args
-                .data_dir
-                .or_else(|| file.data_dir.map(PathBuf::from))
-                .unwrap_or_else(|| PathBuf::from("holdfast-data")),
+            data_dir: args.data_dir.or(file.data_dir).unwrap_or_else(|| PathBuf::from("holdfast-data")),
             cluster_id: args.cluster_id.or(file.cluster_id),
             api_addr,
             peer_addr,
@@ -161,8 +147,8 @@ impl NodeConfig {
             gossip_key_file: args.gossip_key_file.or(file.gossip_key_file),
             peer_key_file: args.peer_key_file.or(file.peer_key_file),
             admin_token_file: args.admin_token_file.or(file.admin_token_file),
-            raft: RaftConfig::resolve(args.raft, file.raft.unwrap_or_default())?,
-            founding: founding::resolve(args.founding, file.found.unwrap_or_default())?,
+            raft: RaftConfig::resolve(args.raft, file.raft)?,
+            founding: founding::resolve(args.founding, file.founding)?,
             compaction_period: compaction_period(args.compaction_period_ms.or(file.compaction_period_ms))?,
             streams_max: args.streams_max.or(file.streams_max).unwrap_or(STREAMS_MAX_DEFAULT),
             snapshot_bytes_per_second: snapshot_rate(args.snapshot_mb_per_s.or(file.snapshot_mb_per_s))?,
@@ -270,11 +256,11 @@ fn disk_reserve(bytes: Option<u64>) -> Result<Option<u64>, ConfigError> {
 }
 
 fn log_level(text: Option<String>) -> Result<String, ConfigError> {
-    let text = text.unwrap_or_else(|| "info".to_owned());
-    match text.parse::<tracing_subscriber::EnvFilter>() {
-        Ok(_) => Ok(text),
-        Err(error) => Err(invalid("log-level", &text, error.to_string())),
-    }
+    let text = text.unwrap_or_default();
+    let refused = |why: String| invalid("log-level", &text, why);
+    let filter = holdfast_api::log_level::parse(&text).map_err(|error| refused(error.to_string()))?;
+    filter.parse::<tracing_subscriber::EnvFilter>().map_err(|error| refused(error.to_string()))?;
+    Ok(filter)
 }
 
 /// The host's name, as a default label.
@@ -328,6 +314,7 @@ mod tests {
             (["--name", "a b"], "--name a b"),
             (["--log-level", "info,=="], "--log-level info,=="),
             (["--gossip-seeds", "db-0:7702,db-1"], "--gossip-seeds db-1"),
+            (["--log-level", "verbose"], "--log-level verbose: unknown level \"verbose\": expected error, "),
             (["--gossip-seeds", "db-0:0"], "--gossip-seeds db-0:0"),
             (["--gossip-seeds", "a b:7702"], "--gossip-seeds a b"),
         ] {

@@ -6,18 +6,25 @@
 //!   {"key":"app/icon","value_base64":"iVBORw==","content_type":"image/png","create_revision":9, …}
 //! ```
 //!
-//! The header counts the items, so that a file that lost its end is not taken for a smaller one.
+//! The header counts the items, so that a truncated file is not taken for a smaller one. People may add blank lines,
+//! `#` comments, and items with only a key and a value, in any order.
 
-use std::io::BufRead;
+use std::collections::BTreeMap;
+use std::io::Read;
 
 use holdfast_api::config::ConfigItem;
+use holdfast_api::text::{self, TextError};
 use holdfast_core::{ConfigKey, limits};
 use serde::{Deserialize, Serialize};
+
+use crate::cli::config::value;
 
 /// What the header calls the format.
 const FORMAT: &str = "holdfast-config";
 /// The version that is written, and the only one that is read.
 pub(crate) const VERSION: u64 = 1;
+const NO_HEADER: &str = "missing or invalid export header: expected the output of `holdfast config export`, with \
+    one JSON document per line; to store another file as one value, use `holdfast config put KEY -f FILE`";
 
 /// The first line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,21 +68,23 @@ pub(super) struct Archive {
 
 /// Why a file is not an export, and where.
 #[derive(Debug, thiserror::Error)]
-#[error("line {line}: {fault}")]
-pub(super) struct ArchiveError {
-    line: usize,
-    fault: Fault,
+pub(super) enum ArchiveError {
+    /// It cannot be read as text.
+    #[error(transparent)]
+    Text(#[from] TextError),
+    /// The line with this number is wrong.
+    #[error("line {0}: {1}")]
+    Line(usize, Fault),
 }
 
+/// Why a line is wrong.
 #[derive(Debug, thiserror::Error)]
-enum Fault {
-    #[error("read failed: {0}")]
-    Read(#[from] std::io::Error),
-    #[error("missing or invalid export header")]
+pub(super) enum Fault {
+    #[error("{NO_HEADER}")]
     NoHeader,
     #[error("unsupported export version {0}, expected version {VERSION}")]
     Version(u64),
-    #[error("{0}")]
+    #[error("{}", .0.to_string().replace(" at line 1 column ", " at column "))]
     Json(#[from] serde_json::Error),
     #[error("the item has no value")]
     NoValue,
@@ -83,15 +92,18 @@ enum Fault {
     Key(#[from] holdfast_core::InvalidName),
     #[error("the key does not start with the header's prefix {0:?}")]
     OutsidePrefix(String),
-    #[error("the key is out of order after {0:?}: keys must be sorted and unique")]
-    Order(String),
+    #[error("the key {0:?} occurs twice")]
+    Duplicate(String),
     #[error("the value is larger than {} bytes", limits::VALUE_BYTES_MAX)]
     ValueTooLarge,
     #[error("the content type is longer than {} bytes", limits::CONTENT_TYPE_BYTES_MAX)]
     ContentTypeTooLong,
     #[error("managed_by is longer than {} bytes", limits::LABEL_BYTES_MAX)]
     ManagerTooLong,
-    #[error("expected {expected} items but found {found}: the file is truncated or was modified")]
+    #[error(
+        "expected {expected} items but found {found}: the file is truncated; if you removed lines on purpose, \
+         set \"items\" in the header to {found}"
+    )]
     Count { expected: u64, found: u64 },
 }
 
@@ -102,33 +114,59 @@ struct Marker {
     version: u64,
 }
 
+/// An item that a person has added.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AddedItem {
+    key: String,
+    value: String,
+    content_type: Option<String>,
+    managed_by: Option<String>,
+}
+
+impl From<AddedItem> for ConfigItem {
+    fn from(AddedItem { key, value, content_type, managed_by }: AddedItem) -> Self {
+        let value = value.into_bytes();
+        let content_type =
+            content_type.unwrap_or_else(|| value::media_type([key.as_str()], &value).to_owned());
+        let (create_revision, mod_revision, version, session) = (0, 0, 0, None);
+        Self {
+            key,
+            value: Some(value),
+            content_type,
+            create_revision,
+            mod_revision,
+            version,
+            session,
+            managed_by,
+        }
+    }
+}
+
 impl Archive {
-    /// Reads and checks an export to its end.
+    /// Reads and checks a whole export of at most `bytes_max` bytes. The items are sorted by key.
     ///
     /// # Errors
     /// [`ArchiveError`] names the first line that is wrong.
-    pub(super) fn read(source: impl BufRead) -> Result<Self, ArchiveError> {
-        let at = |line: usize| move |fault: Fault| ArchiveError { line, fault };
-        let mut lines = source.lines().enumerate().map(|(index, line)| {
-            let number = index + 1;
-            line.map(|text| (number, text)).map_err(|error| at(number)(error.into()))
-        });
-        let Some((number, first)) = lines.next().transpose()? else { return Err(at(1)(Fault::NoHeader)) };
-        let header = read_header(&first).map_err(at(number))?;
-        let mut items: Vec<ConfigItem> = Vec::new();
-        let mut end = number;
+    pub(super) fn read(source: impl Read, bytes_max: u64) -> Result<Self, ArchiveError> {
+        let mut lines = text::Lines::new(source, bytes_max)?
+            .filter(|line| !line.as_ref().is_ok_and(|(_, line)| text::is_ignored(line)));
+        let (mut end, first) = lines.next().ok_or(ArchiveError::Line(1, Fault::NoHeader))??;
+        let header = read_header(&first).map_err(|fault| ArchiveError::Line(end, fault))?;
+        let mut items = BTreeMap::new();
         for line in lines {
             let (number, text) = line?;
-            let before = items.last().map(|item| item.key.as_str());
-            let item = read_item(&text, &header, before).map_err(at(number))?;
-            items.push(item);
+            let item = read_item(&text, &header).map_err(|fault| ArchiveError::Line(number, fault))?;
+            if let Some(earlier) = items.insert(item.key.clone(), item) {
+                return Err(ArchiveError::Line(number, Fault::Duplicate(earlier.key)));
+            }
             end = number;
         }
         let found = items.len() as u64;
-        if found != header.items {
-            return Err(at(end)(Fault::Count { expected: header.items, found }));
+        if found < header.items {
+            return Err(ArchiveError::Line(end, Fault::Count { expected: header.items, found }));
         }
-        Ok(Self { header, items })
+        Ok(Self { header, items: items.into_values().collect() })
     }
 }
 
@@ -143,16 +181,14 @@ fn read_header(text: &str) -> Result<Header, Fault> {
     Ok(serde_json::from_str(text)?)
 }
 
-fn read_item(text: &str, header: &Header, before: Option<&str>) -> Result<ConfigItem, Fault> {
-    let item: ConfigItem = serde_json::from_str(text)?;
+fn read_item(text: &str, header: &Header) -> Result<ConfigItem, Fault> {
+    let item: ConfigItem = match serde_json::from_str(text) {
+        Err(_) if !text.contains("\"mod_revision\"") => serde_json::from_str::<AddedItem>(text)?.into(),
+        exported => exported?,
+    };
     let key = ConfigKey::new(item.key.clone())?;
     if !key.as_str().starts_with(&header.prefix) {
         return Err(Fault::OutsidePrefix(header.prefix.clone()));
-    }
-    if let Some(before) = before
-        && item.key.as_str() <= before
-    {
-        return Err(Fault::Order(before.to_owned()));
     }
     let value_bytes = item.value.as_ref().ok_or(Fault::NoValue)?.len();
     if limits::VALUE_BYTES_MAX < value_bytes {
@@ -189,7 +225,7 @@ mod tests {
     }
 
     fn refusal(text: &str) -> String {
-        Archive::read(text.as_bytes()).unwrap_err().to_string()
+        Archive::read(text.as_bytes(), u64::MAX).unwrap_err().to_string()
     }
 
     fn header(items: u64) -> Header {
@@ -206,13 +242,25 @@ mod tests {
         let items = vec![item("app/a", b"two\nlines"), owned];
         let text = text(&header(2), &items);
         assert_eq!(text.lines().count(), 3);
-        assert_eq!(Archive::read(text.as_bytes()).unwrap(), Archive { header: header(2), items });
+        assert_eq!(Archive::read(text.as_bytes(), u64::MAX).unwrap(), Archive { header: header(2), items });
+    }
+
+    #[test]
+    fn an_export_that_was_edited_on_windows_is_read() {
+        let exported = text(&header(1), &[item("app/b", "größe".as_bytes())]);
+        let edited = format!("\u{feff}# staging\n{exported}\n{{\"key\":\"app/a.json\",\"value\":\"1\"}}\n\n");
+        let saved: Vec<u8> = edited.replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let items = Archive::read(saved.as_slice(), u64::MAX).unwrap().items;
+        let [added, kept] = items.as_slice() else { panic!("{items:?}") };
+        assert_eq!((added.key.as_str(), added.content_type.as_str()), ("app/a.json", "application/json"));
+        assert_eq!(added.value.as_deref(), Some(b"1".as_slice()));
+        assert_eq!(*kept, item("app/b", "größe".as_bytes()));
     }
 
     #[test]
     fn only_an_export_of_this_version_is_read() {
         for other in ["", "hello\n", "{}\n", "{\"format\":\"x\",\"version\":1}\n"] {
-            assert_eq!(refusal(other), "line 1: missing or invalid export header", "{other}");
+            assert_eq!(refusal(other), format!("line 1: {NO_HEADER}"), "{other}");
         }
         let newer = line(&Header { version: 2, ..header(0) });
         assert_eq!(refusal(&newer), "line 1: unsupported export version 2, expected version 1");
@@ -221,12 +269,12 @@ mod tests {
     #[test]
     fn a_malformed_line_is_told_by_its_number() {
         let good = text(&header(2), &[item("app/a", b"")]);
-        for bad in ["", "{", "{}", "[]", "{\"key\":\"app/b\"}"] {
+        for bad in ["{", "{}", "[]", r#"{"key":"app/b"}"#, r#"{"key":"app/b","value":"","type":"a/b"}"#] {
             let refusal = refusal(&format!("{good}{bad}\n"));
             assert!(refusal.starts_with("line 3: "), "{bad}: {refusal}");
         }
         let after = |next: ConfigItem| refusal(&(good.clone() + &line(&next)));
-        assert!(after(item("app/a", b"")).contains("sorted and unique"));
+        assert!(after(item("app/a", b"")).contains("\"app/a\" occurs twice"));
         assert!(after(item("other/a", b"")).contains("does not start with the header's prefix \"app/\""));
         assert!(after(item("app//b", b"")).starts_with("line 3: "));
         assert!(after(ConfigItem { value: None, ..item("app/b", b"") }).contains("no value"));
@@ -243,7 +291,7 @@ mod tests {
     fn a_file_that_lost_its_end_is_not_taken_for_a_smaller_one() {
         let whole = text(&header(2), &[item("app/a", b"1"), item("app/b", b"2")]);
         for cut in 0..whole.len() - 1 {
-            assert!(Archive::read(&whole.as_bytes()[..cut]).is_err(), "cut at {cut}");
+            assert!(Archive::read(&whole.as_bytes()[..cut], u64::MAX).is_err(), "cut at {cut}");
         }
     }
 }

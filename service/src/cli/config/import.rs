@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
@@ -17,11 +16,12 @@ use holdfast_api::config::{
 };
 use holdfast_api::query::ListQuery;
 use holdfast_api::terminal::printable;
+use holdfast_api::text::TextError;
 use holdfast_api::{ErrorCode, Problem};
 use http::HeaderValue;
 use serde::Serialize;
 
-use crate::cli::config::archive::Archive;
+use crate::cli::config::archive::{Archive, ArchiveError};
 use crate::cli::config::item::{cannot_read, list_all, place};
 use crate::cli::output;
 use crate::cli::progress::Progress;
@@ -30,6 +30,8 @@ use crate::exit::{Ending, Fatal};
 
 /// How many writes are under way at a time.
 const WRITES_AT_A_TIME: usize = 16;
+/// The largest file by default. It is held in memory, to be checked before anything is written.
+const FILE_BYTES_MAX_DEFAULT: u64 = 1 << 30;
 
 /// The flags of `holdfast config import`.
 #[derive(Debug, Args)]
@@ -46,6 +48,9 @@ pub(super) struct ImportArgs {
     /// How to handle ephemeral keys, which belonged to a session when exported
     #[arg(long, value_enum, value_name = "HOW", default_value_t = Ephemeral::Skip)]
     ephemeral: Ephemeral,
+    /// Refuse a larger file, because the whole file is held in memory
+    #[arg(long, value_name = "BYTES", default_value_t = FILE_BYTES_MAX_DEFAULT)]
+    max_bytes: u64,
 }
 
 /// What becomes of keys that belonged to a session.
@@ -102,8 +107,8 @@ struct Report {
 
 /// `holdfast config import`.
 pub(super) async fn import(args: ImportArgs, target: &Target) -> Result<(), Fatal> {
-    let ImportArgs { file, dry_run, prune, ephemeral } = args;
-    let Archive { header, items } = read(&file)?;
+    let ImportArgs { file, dry_run, prune, ephemeral, max_bytes } = args;
+    let Archive { header, items } = read(&file, max_bytes)?;
     let prefix = (!header.prefix.is_empty()).then(|| header.prefix.clone());
     let query = ListQuery { prefix, values: true, ..ListQuery::default() };
     let present = list_all(target, &query).await?;
@@ -126,16 +131,23 @@ pub(super) async fn import(args: ImportArgs, target: &Target) -> Result<(), Fata
     output::answer(target.output, &report, |report| output::line(&summary(report)))
 }
 
-fn read(file: &Path) -> Result<Archive, Fatal> {
+fn read(file: &Path, max_bytes: u64) -> Result<Archive, Fatal> {
     let name = file.display().to_string();
     let archive = if name == "-" {
-        Archive::read(std::io::stdin().lock())
+        Archive::read(std::io::stdin().lock(), max_bytes)
     } else {
-        Archive::read(BufReader::new(File::open(file).map_err(|error| cannot_read(&name, &error))?))
+        let file = File::open(file).map_err(|error| cannot_read(&name, &error))?;
+        if file.metadata().is_ok_and(|file| file.len() > max_bytes) {
+            Err(TextError::TooLarge(max_bytes).into())
+        } else {
+            Archive::read(file, max_bytes)
+        }
     };
     archive.map_err(|error| {
         let name = if name == "-" { "standard input" } else { &name };
-        Fatal::new(Ending::Usage, format!("cannot import {name}: {error}\n  nothing was written"))
+        let is_too_large = matches!(error, ArchiveError::Text(TextError::TooLarge(_)));
+        let advice = if is_too_large { "; raise --max-bytes, or export one prefix at a time" } else { "" };
+        Fatal::new(Ending::Usage, format!("cannot import {name}: {error}{advice}\n  nothing was written"))
     })
 }
 

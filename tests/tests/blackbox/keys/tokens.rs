@@ -12,6 +12,7 @@ use crate::rest::wire::{Reply, ask, exchange};
 
 const OLD: &str = "the-old-admin-token";
 const NEW: &str = "the-new-admin-token";
+const REVOKED: &str = "#a-revoked-admin-token";
 
 /// The exit code of what is not allowed.
 const DENIED: i32 = 6;
@@ -47,7 +48,9 @@ async fn all_answer(cluster: &Cluster, token: &str, status: u16) -> Result<()> {
 async fn who_administers_shows_a_token_and_nobody_else_needs_one() -> Result<()> {
     let scratch = Scratch::new()?;
     let file = scratch.path().join("admin.token");
-    std::fs::write(&file, OLD)?;
+    // As Notepad saves it, with a token that is commented out.
+    let saved = format!("\u{feff}{REVOKED}\r\n\r\n{OLD} # operations\r\n");
+    std::fs::write(&file, saved.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>())?;
     let cluster = Cluster::launch(2, &with_file("--admin-token-file", &file)?).await?;
     let endpoints = cluster.endpoints();
     let anybody = Shell::at(&endpoints[..1])?;
@@ -85,6 +88,7 @@ async fn who_administers_shows_a_token_and_nobody_else_needs_one() -> Result<()>
         ensure!(anybody.json(&["cluster", "status"])?["policy"] == "open");
     }
 
+    all_answer(&cluster, REVOKED, 401).await?;
     std::fs::write(&file, format!("{OLD}\n{NEW}\n"))?;
     all_answer(&cluster, NEW, 412).await?;
     all_answer(&cluster, OLD, 412).await?;
