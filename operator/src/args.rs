@@ -90,7 +90,13 @@ pub struct RunArgs {
     #[arg(long, env = "HOLDFAST_OPERATOR_FIRST_CLUSTER", value_name = "NAME")]
     first_cluster: Option<String>,
     /// Log level: error, warn, info, debug or trace, or a filter such as info,holdfast_operator=debug
-    #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
+    #[arg(
+        long,
+        env = "HOLDFAST_LOG_LEVEL",
+        value_name = "LEVEL",
+        default_value = "info",
+        value_parser = holdfast_api::log_level::parse
+    )]
     pub(crate) log_level: String,
     /// Log format
     #[arg(long, env = "HOLDFAST_LOG_FORMAT", value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]

@@ -84,12 +84,11 @@ pub async fn service_client(
     Ok(with_token(Client::builder([address]), keys.as_ref().and_then(admin_token).as_deref()).build()?)
 }
 
-/// The admin token in a Secret: its first line.
+/// The first admin token in a Secret, read as the nodes read it.
 #[must_use]
 pub(crate) fn admin_token(keys: &Secret) -> Option<String> {
     let bytes = &keys.data.as_ref()?.get(names::SECRET_ADMIN_TOKEN)?.0;
-    let line = std::str::from_utf8(bytes).ok()?.lines().next()?.trim();
-    (!line.is_empty()).then(|| line.to_owned())
+    holdfast_api::text::first_entry(bytes.as_slice()).ok()?
 }
 
 #[cfg(test)]
@@ -115,6 +114,7 @@ mod tests {
             Secret { data: Some(data.into()), ..Secret::default() }
         };
         assert_eq!(admin_token(&secret("secret-one\nsecret-two\n")), Some("secret-one".to_owned()));
+        assert_eq!(admin_token(&secret("\u{feff}# team\r\n\r\nsecret\r\n")), Some("secret".to_owned()));
         assert_eq!(admin_token(&secret("\n")), None);
         assert_eq!(admin_token(&Secret::default()), None);
         let members = Members::new(admin_token(&secret("secret-one")));

@@ -39,7 +39,9 @@ pub mod cluster;
 pub mod gossip;
 
 pub mod duration;
+pub mod log_level;
 pub mod terminal;
+pub mod text;
 
 #[cfg(feature = "schema")]
 mod schema;

@@ -43,7 +43,7 @@ pub(super) struct DevArgs {
     #[arg(long, value_name = "PORT", default_value_t = 7700, value_parser = clap::value_parser!(u16).range(1..=65_492))]
     base_port: u16,
     /// Log level: error, warn, info, debug or trace, or a filter such as warn,holdfast=debug
-    #[arg(long, value_name = "LEVEL", default_value = "warn")]
+    #[arg(long, value_name = "LEVEL", default_value = "warn", value_parser = holdfast_api::log_level::parse)]
     log_level: String,
 }
 

@@ -34,9 +34,10 @@ enum Command {
     ///
     /// CMD runs without a shell, in its own process group, and inherits standard input, output
     /// and error. The signals TERM, INT, HUP, QUIT, USR1, USR2, WINCH and TSTP are forwarded to
-    /// it. When CMD exits, any process left in its group is killed. holdfast cannot kill a
-    /// program that switches to another user, such as sudo: use `sudo holdfast lock run …`
-    /// instead.
+    /// that group, and TERM to all descendants of CMD. The lock is held until they have all
+    /// exited: those that outlive CMD get --kill-after to finish, then SIGTERM, then SIGKILL.
+    /// holdfast cannot kill a program that switches to another user, such as sudo: use
+    /// `sudo holdfast lock run …` instead.
     ///
     /// CMD gets these environment variables:
     ///   HOLDFAST_LOCK           the lock name

@@ -30,6 +30,7 @@ mod gossip_sim;
 mod manual;
 
 mod banner;
+mod descendants;
 mod failure;
 mod formats;
 mod membership;

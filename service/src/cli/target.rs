@@ -119,7 +119,11 @@ impl Target {
         let GlobalArgs { endpoint, namespace, output, token_file } = globals;
         let token = match token_file {
             Some(path) => Some(first_token(&path)?),
-            None => std::env::var(TOKEN_ENV).ok().filter(|token| !token.is_empty()),
+            // The variable is often a whole file, from a Secret or `$(cat FILE)`.
+            None => {
+                holdfast_api::text::first_entry(std::env::var(TOKEN_ENV).unwrap_or_default().as_bytes())
+                    .map_err(|error| Fatal::new(Ending::Usage, format!("{TOKEN_ENV}: {error}")))?
+            }
         };
         let endpoints = Endpoints::asked(&endpoint, token.as_deref())?;
         Ok(Self { endpoints, endpoint_count: endpoint.len(), namespace, output })
@@ -165,7 +169,7 @@ impl Target {
 /// The token that a client shows of a file that may be the nodes' own: the first, as with keys.
 fn first_token(path: &Path) -> Result<String, Fatal> {
     let unusable = |why: String| Fatal::new(Ending::Usage, format!("--token-file {}: {why}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| unusable(error.to_string()))?;
-    let first = text.lines().map(str::trim).find(|line| !line.is_empty());
-    first.map(str::to_owned).ok_or_else(|| unusable("the file is empty".to_owned()))
+    let file = std::fs::File::open(path).map_err(|error| unusable(error.to_string()))?;
+    let first = holdfast_api::text::first_entry(file).map_err(|error| unusable(error.to_string()))?;
+    first.ok_or_else(|| unusable("the file is empty, apart from blank lines and # comments".to_owned()))
 }

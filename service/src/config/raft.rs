@@ -1,7 +1,6 @@
 //! Timing of the consensus. The defaults suit disks that sync within 50 ms; slower ones want all of them longer.
 
 use clap::Args;
-use serde::Deserialize;
 
 use crate::config::ConfigError;
 
@@ -36,17 +35,6 @@ pub(crate) struct RaftArgs {
     pub(crate) keep_entries: Option<u64>,
 }
 
-/// The same in the file.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct RaftFile {
-    heartbeat_ms: Option<u64>,
-    election_ms_min: Option<u64>,
-    election_ms_max: Option<u64>,
-    snapshot_entries: Option<u64>,
-    keep_entries: Option<u64>,
-}
-
 /// The validated settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RaftConfig {
@@ -67,7 +55,7 @@ impl RaftConfig {
     ///
     /// # Errors
     /// [`ConfigError`] names the flag.
-    pub(super) fn resolve(args: RaftArgs, file: RaftFile) -> Result<Self, ConfigError> {
+    pub(super) fn resolve(args: RaftArgs, file: RaftArgs) -> Result<Self, ConfigError> {
         let config = Self {
             heartbeat_ms: args.heartbeat_ms.or(file.heartbeat_ms).unwrap_or(100),
             election_ms_min: args.election_ms_min.or(file.election_ms_min).unwrap_or(400),

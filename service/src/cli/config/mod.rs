@@ -133,7 +133,8 @@ enum Command {
     ///   HOLDFAST_NAMESPACE  the namespace
     ///
     /// If CMD fails, the error is printed and the watch continues, unless --exit-on-error is
-    /// given.
+    /// given. When the watch ends, CMD and every process that it has started get SIGTERM, and
+    /// SIGKILL after --kill-after.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -161,6 +162,9 @@ enum Command {
     /// missing or its value, media type, manager or session differs. If another client modifies
     /// such a key during the import, the import stops without overwriting it; run it again to
     /// apply the rest.
+    ///
+    /// You may edit the file and add lines such as `{"key":"app/zone","value":"eu"}`. If you
+    /// remove lines, lower `items` in the header, which guards against a truncated file.
     ///
     /// Ephemeral keys are skipped, because their sessions are not exported; use
     /// `--ephemeral permanent` to import them as permanent keys. --prune deletes keys under the
