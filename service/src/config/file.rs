@@ -37,7 +37,7 @@ fn parse(yaml: &str) -> Result<ServeArgs, String> {
         ServeArgs::augment_args(Command::new("")).no_binary_name(true).mut_args(|arg| arg.env(None));
     let mut values = BTreeMap::new();
     let settings = Settings { command: &command, prefix: String::new(), values: &mut values };
-    settings.deserialize(serde_yaml::Deserializer::from_str(yaml)).map_err(|error| error.to_string())?;
+    settings.deserialize(serde_yaml::Deserializer::from_str(yaml)).map_err(|error| explain(&error, yaml))?;
     let flags = values.into_iter().filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)));
     command.try_get_matches_from(flags).and_then(|matches| ServeArgs::from_arg_matches(&matches)).map_err(
         |error| {
@@ -47,6 +47,15 @@ fn parse(yaml: &str) -> Result<ServeArgs, String> {
             cause.replace("\n  ", " ")
         },
     )
+}
+
+/// Adds the likely cause to an error if the file has white space that looks like spaces.
+fn explain(error: &serde_yaml::Error, yaml: &str) -> String {
+    let looks_fine = |line: &str| line.trim_start_matches(' ').starts_with('\t') || line.contains('\u{a0}');
+    match yaml.lines().position(|line| !text::is_ignored(line) && looks_fine(line)) {
+        Some(at) => format!("{error}; line {} has a tab or a no-break space where YAML needs spaces", at + 1),
+        None => error.to_string(),
+    }
 }
 
 /// Collects a YAML mapping as values by flag.
@@ -197,6 +206,7 @@ mod tests {
             ("raft-heartbeat-ms: 1\nraft: {heartbeat-ms: 2}", "heartbeat-ms is set twice"),
             ("log-format: xml", "[possible values: text, json]"),
             ("streams-max: 1.5", "invalid value '1.5' for '--streams-max"),
+            ("raft:\n\theartbeat-ms: 1", "line 2 has a tab"),
             ("name=x", "expected lines of the form `key: value`"),
             (&aliases, "gossip-seeds: the list expands to more than 65536 bytes"),
         ] {

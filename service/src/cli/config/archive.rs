@@ -171,7 +171,9 @@ impl Archive {
 }
 
 fn read_header(text: &str) -> Result<Header, Fault> {
-    let marker: Marker = serde_json::from_str(text).map_err(|_| Fault::NoHeader)?;
+    let is_meant = text.trim_start().starts_with('{') && text.contains(FORMAT);
+    let marker: Marker =
+        serde_json::from_str(text).map_err(|error| if is_meant { error.into() } else { Fault::NoHeader })?;
     if marker.format != FORMAT {
         return Err(Fault::NoHeader);
     }
@@ -262,6 +264,8 @@ mod tests {
         for other in ["", "hello\n", "{}\n", "{\"format\":\"x\",\"version\":1}\n"] {
             assert_eq!(refusal(other), format!("line 1: {NO_HEADER}"), "{other}");
         }
+        let quoted = line(&header(0)).replace("\"version\":1", "\"version\":\"1\"");
+        assert!(refusal(&quoted).starts_with("line 1: invalid type: string \"1\", expected u64 at column "));
         let newer = line(&Header { version: 2, ..header(0) });
         assert_eq!(refusal(&newer), "line 1: unsupported export version 2, expected version 1");
     }
