@@ -31,11 +31,9 @@ pub(crate) struct WireAnswer {
     pub(crate) body: Bytes,
 }
 
-/// What one attempt allows to conclude about the call.
+/// What a failed attempt allows to conclude about the call.
 #[derive(Debug)]
 pub(crate) enum Conclusion {
-    /// It succeeded.
-    Success(WireAnswer),
     /// It failed, and trying again would not change that.
     Failure(ClientError),
     /// This attempt certainly had no effect; another one may succeed.
@@ -51,6 +49,8 @@ pub(crate) enum NextPlace {
     OtherEndpoint,
     /// The other endpoint need not be spared: the condition is this node's alone.
     OtherEndpointAtOnce,
+    /// The node closed the connection because it cannot serve. Even the same endpoint may lead to another node.
+    NewConnection,
 }
 
 /// Sends the request once. Never longer than `timeout`.
@@ -59,16 +59,13 @@ pub(crate) async fn attempt(
     url: Url,
     request: &WireRequest,
     timeout: Duration,
-) -> Conclusion {
+) -> Result<WireAnswer, Conclusion> {
     let mut builder =
         http.request(request.method.clone(), url).headers(request.headers.clone()).timeout(timeout);
     if let Some(body) = &request.body {
         builder = builder.body(body.clone());
     }
-    match send(builder).await {
-        Ok(response) => conclude_whole(response).await,
-        Err(conclusion) => conclusion,
-    }
+    conclude_whole(send(builder).await?).await
 }
 
 /// Asks for a stream once. `timeout` is for the head of a success, which has no end, and for all of any other answer.
@@ -84,7 +81,11 @@ pub(crate) async fn open(
     let builder = http.request(request.method.clone(), url).headers(request.headers.clone());
     let opened = async {
         let response = send(builder).await?;
-        if response.status() == StatusCode::OK { Ok(response) } else { Err(conclude_whole(response).await) }
+        if response.status() == StatusCode::OK {
+            return Ok(response);
+        }
+        let status = conclude_whole(response).await?.status;
+        Err(Conclusion::Failure(ClientError::Protocol { status, detail: ProtocolError::Status }))
     };
     match tokio::time::timeout(timeout, opened).await {
         Ok(opened) => opened,
@@ -106,14 +107,13 @@ async fn send(builder: reqwest::RequestBuilder) -> Result<reqwest::Response, Con
     })
 }
 
-async fn conclude_whole(response: reqwest::Response) -> Conclusion {
+async fn conclude_whole(response: reqwest::Response) -> Result<WireAnswer, Conclusion> {
     let status = response.status().as_u16();
     let headers = response.headers().clone();
-    match read_body(response).await {
-        Ok(body) => conclude(WireAnswer { status, headers, body }),
-        // Without its body a success cannot be told from another: the token or the revision is in it.
-        Err(error) => uncertain(error),
-    }
+    // Without its body a success cannot be told from another: the token or the revision is in it.
+    let body = read_body(response).await.map_err(uncertain)?;
+    let answer = WireAnswer { status, headers, body };
+    if matches!(status, 200..300 | 304) { Ok(answer) } else { Err(conclude(&answer)) }
 }
 
 fn uncertain(error: AttemptError) -> Conclusion {
@@ -132,11 +132,8 @@ async fn read_body(mut response: reqwest::Response) -> Result<Bytes, AttemptErro
 }
 
 /// The status law, read from the client's side.
-fn conclude(answer: WireAnswer) -> Conclusion {
+fn conclude(answer: &WireAnswer) -> Conclusion {
     let status = answer.status;
-    if matches!(status, 200..300 | 304) {
-        return Conclusion::Success(answer);
-    }
     let problem = serde_json::from_slice::<Problem>(&answer.body)
         .ok()
         .filter(|problem| problem.status() == status && problem.code().status() == status);
@@ -145,14 +142,17 @@ fn conclude(answer: WireAnswer) -> Conclusion {
     let boxed = Box::new(problem);
     match status {
         503 => {
-            let place = if boxed.code() == ErrorCode::ShuttingDown {
+            let connection = answer.headers.get(reqwest::header::CONNECTION);
+            let place = if connection.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
+                NextPlace::NewConnection
+            } else if boxed.code() == ErrorCode::ShuttingDown {
                 NextPlace::OtherEndpointAtOnce
             } else {
                 NextPlace::OtherEndpoint
             };
             Conclusion::NotApplied { error: AttemptError::Problem(boxed), retry_after, place }
         }
-        429 => Conclusion::NotApplied {
+        429 if boxed.retryable => Conclusion::NotApplied {
             error: AttemptError::Problem(boxed),
             retry_after,
             place: NextPlace::SameEndpoint,

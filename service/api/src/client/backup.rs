@@ -10,18 +10,18 @@ use reqwest::{Method, header::HeaderMap};
 
 use crate::{
     client::{
-        Answer, AttemptError, Client, ClientError, ProtocolError, answer_of,
+        Answer, AttemptError, Client, ClientError, answer_of,
         attempt::{Conclusion, NextPlace, WireRequest},
         clock::CallDeadline,
+        hedge::Hedge,
         transport::no_answer,
-        watch::HEAD_EXTRA,
     },
     path,
     query::SnapshotQuery,
 };
 
 /// How long nothing may come: the service reads from its disk, and that may have much else to do.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// A backup that is being downloaded.
 #[derive(Debug)]
@@ -58,8 +58,10 @@ impl Client {
         let (mut endpoint, mut attempts) = (self.transport.current(), 0);
         loop {
             attempts += 1;
-            let timeout = deadline.remaining().min(self.limits.attempt.saturating_add(HEAD_EXTRA));
-            let (error, retry_after, place) = match self.transport.open(endpoint, &request, timeout).await {
+            let timeout = deadline.remaining().min(self.limits.attempt);
+            // Not hedged: a node makes only a few backups at a time.
+            let round = Box::pin(self.transport.open(endpoint, &request, timeout, Hedge::Never)).await;
+            let (error, retry_after, place) = match round.result {
                 Ok(response) => {
                     let answer = answer_of(response.status().as_u16(), response.headers());
                     return Ok(answer.map(|()| Backup { response }));
@@ -69,10 +71,6 @@ impl Client {
                     (error, retry_after, NextPlace::OtherEndpoint)
                 }
                 Err(Conclusion::Failure(error)) => return Err(error),
-                Err(Conclusion::Success(answer)) => {
-                    let detail = ProtocolError::Status;
-                    return Err(ClientError::Protocol { status: answer.status, detail });
-                }
             };
             if place != NextPlace::SameEndpoint {
                 endpoint = self.transport.after(endpoint);

@@ -6,7 +6,10 @@ use reqwest::Method;
 
 use crate::{
     claims::{ClaimRequest, ClaimView, ContestKind},
-    client::{Answer, Call, Client, ClientError, read_json, transport::Reply},
+    client::{
+        Answer, Call, Client, ClientError, acquire::Acquire, guard::PendingClaim, random_id, read_json,
+        session::ClaimPath, transport::Reply,
+    },
     elections::ElectionView,
     lock_sets::{LockSetRequest, LockSetView},
     path,
@@ -46,8 +49,12 @@ impl Client {
         claim: &str,
         request: &ClaimRequest,
     ) -> Result<Reply, ClientError> {
-        let call = Call::by_id(Method::PUT, contest.claim_path(claim)).with_json(request);
-        self.send(call.with_wait(Duration::from_millis(request.wait_ms))).await
+        let acquire = Acquire {
+            path: contest.claim_path(claim),
+            wait: Duration::from_millis(request.wait_ms),
+            has_own_session: request.session.is_none(),
+        };
+        self.send_acquire(acquire, request).await
     }
 
     async fn new_claim(
@@ -55,8 +62,14 @@ impl Client {
         contest: &Contest,
         request: &ClaimRequest,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        let call = Call::keyed(Method::POST, contest.claims_path()).with_json(request);
-        self.json(call.with_wait(Duration::from_millis(request.wait_ms))).await
+        if request.wait_ms == 0 {
+            return self.json(Call::keyed(Method::POST, contest.claims_path()).with_json(request)).await;
+        }
+        // A wait can be checked and cancelled only by its id, so the client has to choose that.
+        let path = ClaimPath { contest: contest.clone(), claim: random_id() };
+        let mut pending = PendingClaim::new(self, path.clone(), None, false);
+        let reply = self.send_claim(contest, &path.claim, request).await;
+        pending.settle(reply.and_then(|reply| read_json(&reply))).await
     }
 
     async fn look_at_claim(
@@ -90,7 +103,7 @@ impl Client {
         read_json(&self.send_claim(&Contest::lock(namespace, lock), claim, request).await?)
     }
 
-    /// Creates a claim with an id that the server chooses.
+    /// Creates a claim with a generated id. Dropping the future during a wait deletes the claim.
     ///
     /// # Errors
     /// See [`put_claim`](Self::put_claim).
@@ -114,8 +127,9 @@ impl Client {
         claim: &str,
         request: &LockSetRequest,
     ) -> Result<Answer<LockSetView>, ClientError> {
-        let call = Call::by_id(Method::PUT, path::lock_set(namespace, claim)).with_json(request);
-        self.json(call.with_wait(Duration::from_millis(request.wait_ms))).await
+        let wait = Duration::from_millis(request.wait_ms);
+        let acquire = Acquire { path: path::lock_set(namespace, claim), wait, has_own_session: false };
+        read_json(&self.send_acquire(acquire, request).await?)
     }
 
     /// Returns the state of a lock set.
@@ -184,7 +198,7 @@ impl Client {
         read_json(&self.send_claim(&Contest::election(namespace, election), candidate, request).await?)
     }
 
-    /// Campaigns in an election with a candidate id that the server chooses.
+    /// Campaigns in an election with a generated candidate id, like [`post_claim`](Self::post_claim).
     ///
     /// # Errors
     /// See [`put_claim`](Self::put_claim).

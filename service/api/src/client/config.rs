@@ -316,6 +316,7 @@ fn etag(reply: &Reply) -> Result<ETag, ClientError> {
         .headers
         .get(ETAG)
         .and_then(|value| value.to_str().ok())
-        .and_then(|text| text.parse().ok())
+        // A proxy that compresses the body weakens the tag, which still names the revision.
+        .and_then(|text| text.strip_prefix("W/").unwrap_or(text).parse().ok())
         .ok_or(ClientError::Protocol { status: reply.wire.status, detail: ProtocolError::Header("ETag") })
 }

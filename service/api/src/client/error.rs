@@ -170,8 +170,8 @@ pub enum BuildError {
     /// The list of endpoints is empty.
     #[error("at least one endpoint is required")]
     NoEndpoint,
-    /// An endpoint is not of the form `http://host:port` or `host:port`.
-    #[error("invalid endpoint {0:?}: expected http://host:port or host:port")]
+    /// An endpoint is not of the form `http://host:port` or `host:port`, with an optional path.
+    #[error("invalid endpoint {0:?}: expected http://host:port or host:port, with an optional path")]
     Endpoint(String),
     /// The admin token contains characters that are not allowed.
     #[error("the admin token must contain only visible ASCII characters")]

@@ -28,6 +28,8 @@ const CLEAN_UP_MAX: Duration = Duration::from_secs(5);
 pub struct LockRequest {
     client: Client,
     path: ClaimPath,
+    /// Whether the caller chose the claim id, and so can resume a wait.
+    is_resumable: bool,
     session: Option<Session>,
     ttl: Duration,
     wait: Duration,
@@ -79,6 +81,7 @@ impl Client {
         LockRequest {
             client: self.clone(),
             path: ClaimPath { contest, claim: random_id() },
+            is_resumable: false,
             session: None,
             ttl: TTL_DEFAULT,
             wait: Duration::ZERO,
@@ -92,6 +95,7 @@ impl LockRequest {
     /// Sets the claim id, which is random by default. An id can be used only once.
     pub fn claim(mut self, claim: impl Into<String>) -> Self {
         self.path.claim = claim.into();
+        self.is_resumable = true;
         self
     }
 
@@ -136,13 +140,13 @@ impl LockRequest {
     /// If the call fails and an attempt may still acquire the lock, the client tries to delete the claim
     /// before it returns the error, so that the lock is not held without a guard.
     ///
-    /// Dropping the future cancels the wait. With the caller's session, that session's keepalive task then
-    /// releases the claim; otherwise the claim expires with its own session.
+    /// Dropping the future cancels the wait. The claim is then deleted in the background, unless it has an id
+    /// from [`claim`](Self::claim) and its own session: that claim keeps its position until its TTL expires.
     ///
     /// # Errors
     /// `lock-held` without a wait, `wait-timeout` with one, or the errors of [`Client::put_claim`].
     pub async fn acquire(self) -> Result<LockGuard, ClientError> {
-        let Self { client, path, session, ttl, wait, label, share: (mode, permits, of) } = self;
+        let Self { client, path, is_resumable, session, ttl, wait, label, share: (mode, permits, of) } = self;
         let request = ClaimRequest {
             session: session.as_ref().map(|session| session.id().to_owned()),
             ttl_ms: session.is_none().then(|| millis(ttl)),
@@ -153,19 +157,11 @@ impl LockRequest {
             of,
             ..ClaimRequest::default()
         };
-        let mut pending =
-            PendingClaim { client: client.clone(), session: session.clone(), path: Some(path.clone()) };
+        let mut pending = PendingClaim::new(&client, path.clone(), session.clone(), is_resumable);
         let granted = Box::pin(grant(&client, &path, &request)).await;
         let (held, reply) = match granted {
             Ok(granted) => granted,
-            Err(error) if error.applied() == Applied::No => {
-                pending.path = None;
-                return Err(error);
-            }
-            Err(error) => {
-                pending.delete().await;
-                return Err(error);
-            }
+            Err(error) => return pending.settle(Err(error)).await,
         };
         let fencing_token = held.fencing_token;
         let claim = WatchedClaim { path, fencing_token, known_at: client.clock().now() };
@@ -233,13 +229,33 @@ fn held_still(claim: &WatchedClaim, claims: &[crate::sessions::ClaimRef]) -> Res
 }
 
 /// A claim that may exist although nobody holds a guard of it.
-struct PendingClaim {
+pub(super) struct PendingClaim {
     client: Client,
     session: Option<Session>,
     path: Option<ClaimPath>,
+    is_resumable: bool,
 }
 
 impl PendingClaim {
+    pub(super) fn new(
+        client: &Client,
+        path: ClaimPath,
+        session: Option<Session>,
+        is_resumable: bool,
+    ) -> Self {
+        Self { client: client.clone(), session, path: Some(path), is_resumable }
+    }
+
+    /// Passes on the result of the request, after deleting the claim if a failed attempt may have created it.
+    pub(super) async fn settle<T>(&mut self, result: Result<T, ClientError>) -> Result<T, ClientError> {
+        if result.as_ref().is_err_and(|error| error.applied() != Applied::No) {
+            self.delete().await;
+        } else {
+            self.path = None;
+        }
+        result
+    }
+
     /// Makes sure that the claim is not held, and can never be.
     async fn delete(&mut self) {
         let Some(ClaimPath { contest, claim }) = &self.path else { return };
@@ -252,8 +268,15 @@ impl PendingClaim {
 
 impl Drop for PendingClaim {
     fn drop(&mut self) {
-        if let (Some(session), Some(path)) = (&self.session, self.path.take()) {
+        let Some(path) = self.path.take() else { return };
+        if let Some(session) = &self.session {
             session.abandon(path);
+        } else if !self.is_resumable
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let client = self.client.with_deadline(CLEAN_UP_MAX);
+            // If this fails, the claim ends with its session.
+            runtime.spawn(async move { client.end_claim(&path.contest, &path.claim).await.is_ok() });
         }
     }
 }

@@ -4,7 +4,7 @@
 use reqwest::Method;
 
 use crate::{
-    client::{Answer, Call, Client, ClientError, read_json, transport::Reply},
+    client::{Answer, Call, Client, ClientError, hedge::Hedge, read_json, transport::Reply},
     locks::{ForceReleaseRequest, ForceReleaseView, LockList, LockView},
     path,
     query::{ListQuery, ReadQuery},
@@ -67,7 +67,8 @@ impl Client {
 
     pub(crate) async fn send_keepalive(&self, id: &str) -> Result<Reply, ClientError> {
         // Without a key: a keepalive leaves no record, and repeating it only renews.
-        self.send(Call::by_id(Method::POST, path::keepalive(id))).await
+        let call = Call::by_id(Method::POST, path::keepalive(id));
+        self.send_hedged(call, Hedge::After(self.limits.hedge)).await
     }
 
     /// Ends a session, releasing its claims and deleting its ephemeral keys. Succeeds if the session has

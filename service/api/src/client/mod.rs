@@ -36,6 +36,7 @@
 //!
 //! See `docs/client.md` in the repository for a guide with more examples.
 
+mod acquire;
 mod attempt;
 mod backup;
 mod claims;
@@ -44,8 +45,10 @@ mod cluster;
 mod config;
 mod error;
 mod guard;
+mod hedge;
 mod lease;
 mod locks;
+mod pool;
 mod session;
 mod sse;
 mod transport;
@@ -66,7 +69,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     client::{
         attempt::WireRequest,
-        transport::{Limits, Reply, Transport},
+        hedge::Hedge,
+        pool::Pool,
+        transport::{Limits, OnRetry, Reply, Transport},
     },
     header,
 };
@@ -89,7 +94,11 @@ const ATTEMPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 /// How long a stream of events may be silent, unless the builder says otherwise. The service tells its progress every
 /// second.
-const SILENCE_DEFAULT: Duration = Duration::from_secs(5);
+const SILENCE_DEFAULT: Duration = Duration::from_millis(2_500);
+/// The delay before a keepalive, a check of a claim or the opening of a watch is hedged.
+const HEDGE_DELAY: Duration = Duration::from_millis(250);
+/// The delay before a write to a session or claim is hedged, and the interval of checks during a wait.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// How long a connection may take to open.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 /// How long an unused connection is kept; shorter than what servers and proxies commonly allow.
@@ -135,6 +144,7 @@ pub struct ClientBuilder {
     authorization: Option<Result<HeaderValue, InvalidHeaderValue>>,
     clock: Arc<dyn LeaseClock>,
     limits: Limits,
+    on_retry: Option<OnRetry>,
 }
 
 impl ClientBuilder {
@@ -152,8 +162,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets how long a watch may receive no events before it reconnects. The default is 5 s; the server sends
-    /// a progress event every second.
+    /// Sets how long a watch may receive no events before it reconnects. The default is 2.5 s; the server
+    /// sends a progress event every second.
     pub const fn silence_limit(mut self, silence: Duration) -> Self {
         self.limits.silence = silence;
         self
@@ -167,6 +177,14 @@ impl ClientBuilder {
             value
         });
         self.authorization = Some(value);
+        self
+    }
+
+    /// Sets a callback that receives the endpoint and the error of every attempt that fails without a
+    /// definite result, and of every watch connection that breaks. It runs before the retry, if there is one,
+    /// and must not block.
+    pub fn on_retry(mut self, callback: impl Fn(&str, &AttemptError) + Send + Sync + 'static) -> Self {
+        self.on_retry = Some(OnRetry(Box::new(callback)));
         self
     }
 
@@ -190,20 +208,8 @@ impl ClientBuilder {
         if let Some(authorization) = self.authorization {
             every_call.insert(AUTHORIZATION, authorization.map_err(|_| BuildError::Token)?);
         }
-        let http = reqwest::Client::builder()
-            .http1_only()
-            .no_proxy()
-            .default_headers(every_call)
-            .redirect(reqwest::redirect::Policy::none())
-            // Only the transport repeats requests, because only it knows which of them replay.
-            .retry(reqwest::retry::never())
-            .connect_timeout(self.limits.attempt.min(CONNECT_TIMEOUT_MAX))
-            .pool_idle_timeout(POOL_IDLE)
-            .tcp_nodelay(true)
-            .tcp_keepalive(TCP_USER_TIMEOUT / 2)
-            .tcp_user_timeout(TCP_USER_TIMEOUT)
-            .build()?;
-        let transport = Arc::new(Transport::new(http, endpoints));
+        let pool = Pool::new(every_call, self.limits.attempt.min(CONNECT_TIMEOUT_MAX))?;
+        let transport = Arc::new(Transport::new(pool, endpoints, self.on_retry));
         Ok(Client { transport, clock: self.clock, limits: self.limits })
     }
 }
@@ -213,7 +219,6 @@ fn parse_endpoint(text: &str) -> Result<Url, BuildError> {
     let with_scheme = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
     let url = Url::parse(&with_scheme).map_err(|_| invalid())?;
     let bare = url.scheme() == "http"
-        && url.path() == "/"
         && url.query().is_none()
         && url.fragment().is_none()
         && url.username().is_empty()
@@ -222,8 +227,8 @@ fn parse_endpoint(text: &str) -> Result<Url, BuildError> {
 }
 
 impl Client {
-    /// Returns a builder for a client of these endpoints, each `http://host:port` or `host:port`. The client
-    /// starts with the first endpoint.
+    /// Returns a builder for a client of these endpoints, each `http://host:port` or `host:port`, followed
+    /// by a path if a reverse proxy serves the API below one. The client starts with the first endpoint.
     pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
         ClientBuilder {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -233,7 +238,10 @@ impl Client {
                 attempt: ATTEMPT_TIMEOUT_DEFAULT,
                 overall: DEADLINE_DEFAULT,
                 silence: SILENCE_DEFAULT,
+                hedge: HEDGE_DELAY,
+                overdue: OVERDUE_AFTER,
             },
+            on_retry: None,
         }
     }
 
@@ -259,18 +267,23 @@ impl Client {
         Self { limits: Limits { attempt: timeout, ..self.limits }, ..self.clone() }
     }
 
+    /// Returns the [deadline](ClientBuilder::deadline) of a call.
+    #[must_use]
+    pub const fn deadline(&self) -> Duration {
+        self.limits.overall
+    }
+
     pub(crate) fn clock(&self) -> &Arc<dyn LeaseClock> {
         &self.clock
     }
 
     async fn send(&self, call: Call) -> Result<Reply, ClientError> {
-        let wait = call.wait;
-        let limits = Limits {
-            attempt: self.limits.attempt.saturating_add(wait),
-            overall: self.limits.overall.saturating_add(wait),
-            ..self.limits
-        };
-        self.transport.call(self.clock.as_ref(), &call.wire, call.replay, limits).await
+        let hedge = if call.is_hedged { Hedge::After(self.limits.overdue) } else { Hedge::Never };
+        self.send_hedged(call, hedge).await
+    }
+
+    async fn send_hedged(&self, call: Call, hedge: Hedge<'_>) -> Result<Reply, ClientError> {
+        Box::pin(self.transport.call(self.clock.as_ref(), &call, self.limits, hedge)).await
     }
 
     /// Sends a call that is answered with JSON.
@@ -292,12 +305,14 @@ struct Call {
     replay: Replay,
     /// How long the service may hold the answer back on purpose.
     wait: Duration,
+    /// Whether it is small and urgent enough to be repeated while an attempt is in flight.
+    is_hedged: bool,
 }
 
 impl Call {
     fn new(method: Method, path_and_query: String, replay: Replay) -> Self {
         let wire = WireRequest { method, path_and_query, headers: HeaderMap::new(), body: None };
-        Self { wire, replay, wait: Duration::ZERO }
+        Self { wire, replay, wait: Duration::ZERO, is_hedged: false }
     }
 
     fn get(path_and_query: String) -> Self {
@@ -306,7 +321,7 @@ impl Call {
 
     /// A write that names what it makes or ends.
     fn by_id(method: Method, path_and_query: String) -> Self {
-        Self::new(method, path_and_query, Replay::ById)
+        Self { is_hedged: true, ..Self::new(method, path_and_query, Replay::ById) }
     }
 
     /// A write that gets a random idempotency key.
@@ -337,6 +352,21 @@ impl Call {
     const fn with_wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
+    }
+
+    /// Returns the request and the wait of an attempt that starts `elapsed` into the call. A retry does not
+    /// wait again for the whole seconds that have passed.
+    fn attempt_at(&self, elapsed: Duration) -> (WireRequest, Duration) {
+        let left = self.wait.saturating_sub(Duration::from_secs(elapsed.as_secs()));
+        let mut wire = self.wire.clone();
+        if left < self.wait
+            && let Some(Ok(mut body)) = wire.body.as_deref().map(serde_json::from_slice::<serde_json::Value>)
+        {
+            // Zero would make it a try, which is rejected instead of timing out.
+            body["wait_ms"] = millis(left).max(1).into();
+            wire.body = Some(body.to_string().into());
+        }
+        (wire, left)
     }
 }
 

@@ -220,9 +220,8 @@ impl Keeper {
         let lease = Arc::new(Lease::new(Arc::clone(client.clock()), ttl, sent_at));
         let abandoned = Arc::new(Abandoned::default());
         let stop = CancellationToken::new();
-        let attempt_timeout = keepalive_attempt_timeout(client, ttl);
         let task = Task {
-            client: client.with_attempt_timeout(attempt_timeout),
+            client: keepalive_client(client, ttl),
             id: id.to_owned(),
             lease: Arc::clone(&lease),
             abandoned: Arc::clone(&abandoned),
@@ -238,8 +237,7 @@ impl Keeper {
         id: &str,
         ttl: Duration,
     ) -> Result<(Self, KeepaliveView), ClientError> {
-        let patient = client.with_attempt_timeout(keepalive_attempt_timeout(client, ttl));
-        let reply = patient.send_keepalive(id).await?;
+        let reply = keepalive_client(client, ttl).send_keepalive(id).await?;
         let view = read_json::<KeepaliveView>(&reply)?.value;
         let keeper = Self::start(client, id, ttl, reply.sent_at);
         keeper.lease.renew(reply.sent_at, view.claims.clone());
@@ -265,6 +263,13 @@ impl Keeper {
 /// Short enough that an endpoint that hangs leaves time for others within the lease.
 fn keepalive_attempt_timeout(client: &Client, ttl: Duration) -> Duration {
     client.limits.attempt.min((ttl / 6).max(KEEPALIVE_ATTEMPT_MIN))
+}
+
+/// Returns a client whose timeouts suit the TTL. About ten hedges fit into a quarter of it.
+fn keepalive_client(client: &Client, ttl: Duration) -> Client {
+    let mut client = client.with_attempt_timeout(keepalive_attempt_timeout(client, ttl));
+    client.limits.hedge = client.limits.hedge.max(ttl / 40);
+    client
 }
 
 /// What the keepalive task owns.

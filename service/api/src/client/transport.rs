@@ -11,18 +11,23 @@
 //! definite answer to a replay settles the call.
 
 use std::{
+    fmt,
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
 use rand::Rng;
 use reqwest::Url;
+use tokio::time::Instant;
 
 use crate::{
     client::{
+        Call,
         attempt::{Conclusion, NextPlace, WireAnswer, WireRequest, attempt, open},
         clock::{CallDeadline, LeaseClock, LeaseTime},
         error::{AttemptError, ClientError, InvalidRequest},
+        hedge::{Hedge, Round},
+        pool::Pool,
     },
     error::{Applied, ErrorCode},
 };
@@ -31,6 +36,8 @@ use crate::{
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest such pause.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The fewest connections tried between two pauses while nodes close them: one endpoint may be a load balancer.
+const CONNECTIONS_PER_PAUSE: u32 = 3;
 
 /// What repeating a request means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +62,21 @@ pub(crate) struct Limits {
     pub(crate) overall: Duration,
     /// The longest that a stream of events may be silent.
     pub(crate) silence: Duration,
+    /// The delay before a request that adds no log entry is hedged.
+    pub(crate) hedge: Duration,
+    /// The delay before a write to a session or claim is hedged.
+    pub(crate) overdue: Duration,
+}
+
+type RetryCallback = dyn Fn(&str, &AttemptError) + Send + Sync;
+
+/// The callback for failed attempts.
+pub(crate) struct OnRetry(pub(crate) Box<RetryCallback>);
+
+impl fmt::Debug for OnRetry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OnRetry")
+    }
 }
 
 /// A success, with when its attempt was sent.
@@ -70,71 +92,84 @@ pub(crate) struct Reply {
 /// The endpoints and the connections to them.
 #[derive(Debug)]
 pub(crate) struct Transport {
-    http: reqwest::Client,
+    pub(super) pool: Pool,
     endpoints: Vec<Url>,
+    on_retry: Option<OnRetry>,
     /// Index of the endpoint that answered last; calls begin there.
     current: AtomicUsize,
 }
 
 impl Transport {
-    pub(crate) fn new(http: reqwest::Client, endpoints: Vec<Url>) -> Self {
+    pub(crate) fn new(pool: Pool, endpoints: Vec<Url>, on_retry: Option<OnRetry>) -> Self {
         assert!(!endpoints.is_empty(), "a transport has at least one endpoint");
-        Self { http, endpoints, current: AtomicUsize::new(0) }
+        Self { pool, endpoints, on_retry, current: AtomicUsize::new(0) }
     }
 
     /// Makes attempts until the outcome is definite or the deadline has passed.
-    pub(crate) async fn call(
+    pub(super) async fn call(
         &self,
         clock: &dyn LeaseClock,
-        request: &WireRequest,
-        replay: Replay,
+        call: &Call,
         limits: Limits,
+        hedge: Hedge<'_>,
     ) -> Result<Reply, ClientError> {
-        let deadline = CallDeadline::after(limits.overall);
-        let mut endpoint = self.current();
-        let mut progress = Progress { replay, attempts: 0, uncertain: false };
-        let mut last = AttemptError::NoTime;
-        loop {
-            let left = deadline.remaining();
-            if left.is_zero() {
-                return Err(progress.give_up(last));
-            }
-            let url = self.url(endpoint, &request.path_and_query)?;
-            progress.attempts += 1;
+        let began = Instant::now();
+        let deadline = CallDeadline::after(limits.overall.saturating_add(call.wait));
+        let send = |http: reqwest::Client, endpoint: usize| async move {
+            let (request, wait) = call.attempt_at(began.elapsed());
+            let url = self.url(endpoint, &request.path_and_query).map_err(Conclusion::Failure)?;
+            let timeout = deadline.remaining().min(limits.attempt.saturating_add(wait));
             let sent_at = clock.now();
-            let (retry_after, place) = match attempt(&self.http, url, request, left.min(limits.attempt)).await
-            {
-                Conclusion::Success(wire) => {
+            attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at))
+        };
+        let mut next = self.current();
+        let mut progress = Progress { replay: call.replay, attempts: 0, uncertain: false };
+        let (mut failures, mut last) = (0, AttemptError::NoTime);
+        while !deadline.remaining().is_zero() {
+            let Round { result, endpoint, attempts, uncertain } = self.round(next, hedge, send).await;
+            progress.attempts += attempts;
+            progress.uncertain |= uncertain;
+            let (retry_after, place) = match result {
+                Ok((wire, sent_at)) => {
                     self.current.store(endpoint, Ordering::Relaxed);
                     return Ok(Reply { wire, sent_at, repeated: progress.uncertain });
                 }
-                Conclusion::Failure(error) => {
+                Err(Conclusion::Failure(error)) => {
                     self.current.store(endpoint, Ordering::Relaxed);
                     return Err(progress.refused(error));
                 }
-                Conclusion::NotApplied { error, retry_after, place } => {
+                Err(Conclusion::NotApplied { error, retry_after, place }) => {
                     last = error;
                     (retry_after, place)
                 }
-                Conclusion::Uncertain { error, retry_after, replays } => {
-                    progress.uncertain = true;
-                    if !replays || replay == Replay::Never {
+                Err(Conclusion::Uncertain { error, retry_after, replays }) => {
+                    if !replays || call.replay == Replay::Never {
                         return Err(progress.give_up(error));
                     }
                     last = error;
                     (retry_after, NextPlace::OtherEndpoint)
                 }
             };
-            if place != NextPlace::SameEndpoint {
-                endpoint = self.after(endpoint);
-            }
-            let pause = self.pause(progress.attempts, retry_after, place);
+            next = if place == NextPlace::SameEndpoint { endpoint } else { self.after(endpoint) };
+            failures += 1;
+            let pause = self.pause(failures, retry_after, place);
             if deadline.remaining() <= pause {
-                return Err(progress.give_up(last));
+                break;
             }
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
+        }
+        Err(progress.give_up(last))
+    }
+
+    /// Reports a failed attempt, and stops reusing connections if they may lead to a node that cannot serve.
+    pub(crate) fn failed(&self, endpoint: usize, error: &AttemptError, place: NextPlace) {
+        if place != NextPlace::SameEndpoint && !matches!(error, AttemptError::Connect(_)) {
+            self.pool.replace(self.pool.fresh());
+        }
+        if let Some(OnRetry(callback)) = &self.on_retry {
+            callback(self.endpoints[endpoint].as_str().trim_end_matches('/'), error);
         }
     }
 
@@ -148,24 +183,29 @@ impl Transport {
         (endpoint + 1) % self.endpoints.len()
     }
 
-    /// Asks one endpoint for a stream; `timeout` is for the head of the answer.
-    ///
-    /// # Errors
-    /// What an answer without a stream allows to conclude.
+    /// Opens a stream, starting at `first`. `timeout` applies to the response head of each attempt.
     pub(crate) async fn open(
         &self,
-        endpoint: usize,
+        first: usize,
         request: &WireRequest,
         timeout: Duration,
-    ) -> Result<reqwest::Response, Conclusion> {
-        let url = self.url(endpoint, &request.path_and_query).map_err(Conclusion::Failure)?;
-        open(&self.http, url, request, timeout).await
+        hedge: Hedge<'_>,
+    ) -> Round<reqwest::Response> {
+        let send = |http: reqwest::Client, endpoint: usize| async move {
+            let url = self.url(endpoint, &request.path_and_query).map_err(Conclusion::Failure)?;
+            open(&http, url, request, timeout).await
+        };
+        self.round(first, hedge, send).await
     }
 
     /// How long to wait before the next attempt. Pauses are random, so that clients that failed together do not come
     /// back together.
     pub(crate) fn pause(&self, attempts: u32, retry_after: Option<Duration>, place: NextPlace) -> Duration {
         let endpoints = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
+        if place == NextPlace::NewConnection && !attempts.is_multiple_of(endpoints.max(CONNECTIONS_PER_PAUSE))
+        {
+            return Duration::ZERO;
+        }
         let round_is_over = attempts.is_multiple_of(endpoints);
         if place == NextPlace::OtherEndpointAtOnce && !round_is_over {
             return Duration::ZERO;
@@ -186,10 +226,13 @@ impl Transport {
     /// URL parsers resolve `.` and `..`; a name that would be swallowed like that must not reach another resource.
     fn url(&self, endpoint: usize, path_and_query: &str) -> Result<Url, ClientError> {
         let invalid = || ClientError::InvalidRequest(InvalidRequest::Path);
-        let url = self.endpoints[endpoint].join(path_and_query).map_err(|_| invalid())?;
+        let base = &self.endpoints[endpoint];
+        let prefix = base.path().trim_end_matches('/');
+        let url = format!("{}{path_and_query}", base.as_str().trim_end_matches('/'));
+        let url = Url::parse(&url).map_err(|_| invalid())?;
         let path = path_and_query.split('?').next().unwrap_or_default();
         let empty_segment = path.split('/').skip(1).any(str::is_empty);
-        if url.path() != path || empty_segment { Err(invalid()) } else { Ok(url) }
+        if url.path().strip_prefix(prefix) != Some(path) || empty_segment { Err(invalid()) } else { Ok(url) }
     }
 }
 

@@ -26,6 +26,7 @@ use crate::{
         attempt::{Conclusion, NextPlace, WireRequest},
         clock::CallDeadline,
         header_name,
+        hedge::Hedge,
         sse::{Frame, Parser, StreamFault},
         transport::no_answer,
     },
@@ -38,7 +39,7 @@ use crate::{
 };
 
 /// How much longer than an attempt the head of a stream may take: a node that lags waits for the revision to begin with.
-pub(super) const HEAD_EXTRA: Duration = Duration::from_secs(5);
+const HEAD_EXTRA: Duration = Duration::from_secs(5);
 
 /// A type of change that a [`Watch`] can deliver. This trait is sealed.
 pub trait Watched: DeserializeOwned + Debug + Send + sealed::Sealed {
@@ -316,7 +317,7 @@ impl<C: Watched> Watch<C> {
             };
             match connection.read(&mut self.frames, silence).await {
                 Ok(()) => {}
-                Err(Broken::Attempt(error)) => self.failed(error, None, NextPlace::OtherEndpoint),
+                Err(Broken::Attempt(error)) => self.broken(error, None, NextPlace::OtherEndpoint),
                 Err(Broken::Fault(fault)) => {
                     self.disconnect();
                     return Err(protocol(fault));
@@ -340,7 +341,10 @@ impl<C: Watched> Watch<C> {
         }
         let timeout = self.client.limits.attempt.saturating_add(HEAD_EXTRA);
         let request = self.request();
-        match self.client.transport.open(self.endpoint, &request, timeout).await {
+        let hedge = Hedge::After(self.client.limits.hedge);
+        let round = self.client.transport.open(self.endpoint, &request, timeout, hedge).await;
+        self.endpoint = round.endpoint;
+        match round.result {
             Ok(response) => self.connected(response),
             Err(Conclusion::NotApplied { error, retry_after, place }) => {
                 self.failed(error, retry_after, place);
@@ -351,10 +355,6 @@ impl<C: Watched> Watch<C> {
                 Ok(())
             }
             Err(Conclusion::Failure(error)) => Err(refused(error)),
-            Err(Conclusion::Success(answer)) => {
-                let detail = ProtocolError::Status;
-                Err(ClientError::Protocol { status: answer.status, detail }.into())
-            }
         }
     }
 
@@ -381,6 +381,12 @@ impl<C: Watched> Watch<C> {
         }
         self.connection = Some(Connection { response, parser: Parser::default(), heard_at: Instant::now() });
         Ok(())
+    }
+
+    /// Reports the failure of an open stream, and schedules the next attempt.
+    fn broken(&mut self, error: AttemptError, retry_after: Option<Duration>, place: NextPlace) {
+        self.client.transport.failed(self.endpoint, &error, place);
+        self.failed(error, retry_after, place);
     }
 
     /// Takes note of a failure and says when and where to try again.
@@ -498,7 +504,7 @@ impl<C: Watched> Watch<C> {
             NextPlace::OtherEndpoint
         };
         let retry_after = problem.retry_after_ms.map(Duration::from_millis);
-        self.failed(AttemptError::Problem(Box::new(problem)), retry_after, place);
+        self.broken(AttemptError::Problem(Box::new(problem)), retry_after, place);
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 mod backup;
 mod config;
+mod failover;
 mod guard;
 mod scripted;
 mod session;
@@ -15,7 +16,7 @@ use serde::Serialize;
 use crate::{
     Problem,
     claims::{ClaimView, ContestName, HeldClaim},
-    client::{Client, ManualClock, tests::scripted::Server},
+    client::{Client, ClientBuilder, ManualClock, tests::scripted::Server},
     sessions::{ClaimRef, KeepaliveView, LiveState, SessionView},
 };
 use scripted::Response;
@@ -37,10 +38,14 @@ fn client(servers: &[&Server]) -> Client {
 }
 
 fn client_on(clock: &Arc<ManualClock>, servers: &[&Server]) -> Client {
-    Client::builder(servers.iter().map(|server| server.address()))
-        .clock(Arc::clone(clock) as _)
-        .build()
-        .unwrap()
+    unhedged(Client::builder(servers.iter().map(|server| server.address())).clock(Arc::clone(clock) as _))
+}
+
+/// Builds a client that sends one attempt at a time, however busy the machine is.
+fn unhedged(mut builder: ClientBuilder) -> Client {
+    builder.limits.hedge = PATIENCE;
+    builder.limits.overdue = PATIENCE;
+    builder.build().unwrap()
 }
 
 /// An address that refuses connections as long as the socket lives: bound, so that nobody else gets it, but not

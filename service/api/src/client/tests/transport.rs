@@ -340,13 +340,40 @@ async fn a_waiting_claim_gets_its_waiting_time_on_top_of_every_limit() {
     assert_eq!(server.seen().len(), 1);
 }
 
+#[tokio::test]
+async fn the_path_of_an_endpoint_precedes_every_request() {
+    for path in ["/a/holdfast", "/a/holdfast/"] {
+        let server = Server::start([Step::Answer(written())]).await;
+        let client = Client::new([server.address() + path]).unwrap();
+        put(&client, IdempotencyKey::Random).await.unwrap();
+        let escape = client.delete_config("default", "../../../../../x", &WriteOptions::default()).await;
+        assert!(matches!(escape, Err(ClientError::InvalidRequest(_))), "{escape:?}");
+        assert_eq!(server.lines(), ["PUT /a/holdfast/v1/namespaces/default/config/app/a"]);
+    }
+}
+
+#[tokio::test]
+async fn a_weak_etag_names_the_revision() {
+    let server = Server::start([Step::Answer(Response::new(200).header("ETag", "W/\"7\"").body("a"))]).await;
+    let value = client(&[&server]).get_config("default", "a", &ReadQuery::default()).await.unwrap().value;
+    assert_eq!(value.mod_revision, 7);
+}
+
+#[tokio::test]
+async fn a_429_that_is_not_retryable_ends_the_call() {
+    let mut stored = Problem::new(ErrorCode::Overloaded, "limit reached");
+    stored.retryable = false;
+    let server = Server::start([Step::Answer(problem(stored))]).await;
+    let error = put(&client(&[&server]), IdempotencyKey::Random).await.unwrap_err();
+    assert_eq!((error.code(), server.seen().len()), (Some(ErrorCode::Overloaded), 1));
+}
+
 #[test]
-fn endpoints_are_hosts_and_ports_and_nothing_more() {
-    for good in ["127.0.0.1:7700", "http://localhost:7700", "http://[::1]:7700/"] {
+fn an_endpoint_is_a_host_with_an_optional_port_and_path() {
+    for good in ["127.0.0.1:7700", "http://localhost:7700", "http://[::1]:7700/", "localhost/api"] {
         assert!(Client::new([good]).is_ok(), "{good}");
     }
-    for bad in ["", "https://localhost:7700", "http://localhost/api", "http://user@localhost", "localhost:x"]
-    {
+    for bad in ["", "https://localhost:7700", "http://localhost/?a", "http://user@localhost", "localhost:x"] {
         assert!(Client::new([bad]).is_err(), "{bad}");
     }
     assert!(Client::new(Vec::<String>::new()).is_err());

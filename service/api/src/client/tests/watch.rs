@@ -14,7 +14,7 @@ use crate::{
         tests::{
             client, problem, refusing,
             scripted::{Piece, Response, Seen, Server, Step, StreamEnd},
-            soon,
+            soon, unhedged,
         },
     },
     query::{EventsQuery, Initial, WatchQuery},
@@ -201,7 +201,7 @@ async fn a_node_that_cannot_serve_at_the_moment_is_passed_over() {
     ])
     .await;
     let (_socket, refusing) = refusing();
-    let mut watch = watch_of(&Client::new([refusing, server.address()]).unwrap());
+    let mut watch = watch_of(&unhedged(Client::builder([refusing, server.address()])));
     assert_eq!(items(&mut watch, 2).await, ["change 5", "change 6"]);
 }
 
@@ -274,7 +274,7 @@ async fn a_silent_connection_is_given_up_even_if_something_keeps_it_open() {
     let silent = vec![Piece::text(change(5)), Piece::text(": still here\n\n: still here")];
     let first = Server::start([Step::Stream(silent, StreamEnd::Stay)]).await;
     let second = Server::start([stream(change(6), StreamEnd::Stay)]).await;
-    let client = Client::builder([first.address(), second.address()]).silence_limit(SILENCE).build().unwrap();
+    let client = unhedged(Client::builder([first.address(), second.address()]).silence_limit(SILENCE));
     let mut watch = watch_of(&client);
     assert_eq!(items(&mut watch, 2).await, ["change 5", "change 6"]);
     first.wait_until_left(1).await;
@@ -285,7 +285,7 @@ async fn what_has_come_is_given_out_however_late_the_caller_asks() {
     let (go_on, wait) = oneshot::channel();
     let pieces = vec![Piece::text(change(5)), Piece::Wait(wait), Piece::text(change(6))];
     let server = Server::start([Step::Stream(pieces, StreamEnd::Stay)]).await;
-    let client = Client::builder([server.address()]).silence_limit(SILENCE).build().unwrap();
+    let client = unhedged(Client::builder([server.address()]).silence_limit(SILENCE));
     let mut watch = watch_of(&client);
     assert_eq!(items(&mut watch, 1).await, ["change 5"]);
     go_on.send(()).unwrap();
@@ -309,7 +309,7 @@ async fn before_the_first_item_the_deadline_ends_a_watch() {
 #[tokio::test]
 async fn after_the_first_item_a_watch_waits_for_as_long_as_it_takes_and_says_why() {
     let server = Server::start([stream(change(5), StreamEnd::Break)]).await;
-    let client = Client::builder([server.address()]).deadline(Duration::from_millis(1)).build().unwrap();
+    let client = unhedged(Client::builder([server.address()]).deadline(Duration::from_millis(1)));
     let mut watch = watch_of(&client);
     assert_eq!(items(&mut watch, 1).await, ["change 5"]);
     assert!(watch.trouble().is_none());

@@ -1,0 +1,118 @@
+//! Hedged requests: a further attempt starts while earlier ones are in flight, and the first result wins.
+//!
+//! A frozen node accepts connections and never responds, and a load balancer may choose it several times in
+//! a row. A lease has no time for several timeouts, and a timeout short enough would fail on a slow network.
+
+use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
+
+use crate::client::{
+    Sleep,
+    attempt::{Conclusion, NextPlace},
+    transport::Transport,
+};
+
+/// The most attempts in one round.
+const ROUND_ATTEMPTS_MAX: u32 = 12;
+
+/// The trigger for a further attempt. Only for requests that are safe to repeat.
+#[derive(Clone, Copy)]
+pub(crate) enum Hedge<'a> {
+    /// One attempt at a time.
+    Never,
+    /// After this delay, on a new connection to the next endpoint.
+    After(Duration),
+    /// When this check resolves, on the connections that it has just used successfully.
+    When(&'a (dyn Fn() -> Sleep<'a> + Sync)),
+}
+
+impl<'a> Hedge<'a> {
+    fn due(self) -> Sleep<'a> {
+        match self {
+            Self::Never => Box::pin(std::future::pending()),
+            Self::After(delay) => Box::pin(tokio::time::sleep(delay)),
+            Self::When(check) => check(),
+        }
+    }
+}
+
+/// The outcome of an attempt and its hedges.
+pub(crate) struct Round<T> {
+    /// The first definite result, or else the last failure.
+    pub(crate) result: Result<T, Conclusion>,
+    /// The endpoint of that attempt.
+    pub(crate) endpoint: usize,
+    pub(crate) attempts: u32,
+    /// Whether another attempt of the round may have been applied.
+    pub(crate) uncertain: bool,
+}
+
+impl Transport {
+    /// Sends an attempt to `first`, and hedges it until one attempt has a definite result or all have failed.
+    pub(crate) async fn round<T, F>(
+        &self,
+        first: usize,
+        hedge: Hedge<'_>,
+        send: impl Fn(reqwest::Client, usize) -> F,
+    ) -> Round<T>
+    where
+        F: Future<Output = Result<T, Conclusion>>,
+    {
+        let start = |endpoint: usize, fresh: Option<reqwest::Client>| {
+            let sent = send(fresh.clone().unwrap_or_else(|| self.pool.shared()), endpoint);
+            Box::pin(async move { (sent.await, endpoint, fresh) })
+        };
+        let mut in_flight = vec![start(first, None)];
+        let (mut attempts, mut uncertain, mut newest) = (1, false, first);
+        let mut due = hedge.due();
+        loop {
+            let (result, endpoint, fresh) = tokio::select! {
+                biased;
+                finished = first_finished(&mut in_flight) => finished,
+                () = &mut due, if attempts < ROUND_ATTEMPTS_MAX => {
+                    newest = self.after(newest);
+                    in_flight.push(match hedge {
+                        Hedge::When(_) => start(self.current(), None),
+                        Hedge::Never | Hedge::After(_) => start(newest, Some(self.pool.fresh())),
+                    });
+                    attempts += 1;
+                    due = hedge.due();
+                    continue;
+                }
+            };
+            let is_final = match &result {
+                Ok(_) | Err(Conclusion::Failure(_)) => {
+                    if let Some(fresh) = fresh {
+                        self.pool.replace(fresh);
+                    }
+                    true
+                }
+                Err(Conclusion::NotApplied { error, place, .. }) => {
+                    self.failed(endpoint, error, *place);
+                    false
+                }
+                Err(Conclusion::Uncertain { error, replays, .. }) => {
+                    self.failed(endpoint, error, NextPlace::OtherEndpoint);
+                    uncertain = true;
+                    !replays
+                }
+            };
+            if is_final || in_flight.is_empty() {
+                return Round { result, endpoint, attempts, uncertain: uncertain || !in_flight.is_empty() };
+            }
+        }
+    }
+}
+
+/// Waits for the first of the futures to finish, and removes it.
+async fn first_finished<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
+    poll_fn(|context| {
+        for index in 0..futures.len() {
+            if let Poll::Ready(output) = futures[index].as_mut().poll(context) {
+                drop(futures.remove(index));
+                return Poll::Ready(output);
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}

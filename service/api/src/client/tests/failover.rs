@@ -1,0 +1,158 @@
+//! One endpoint that is a load balancer: each connection may lead to a node that is frozen or cannot serve.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use reqwest::Method;
+use serde_json::json;
+use tokio::sync::oneshot;
+
+use crate::{
+    Applied, ErrorCode, Problem,
+    claims::ClaimRequest,
+    client::{
+        Call, Client, WatchItem,
+        tests::{
+            PATIENCE, client, held, json, keepalive_view, problem, refusing,
+            scripted::{Piece, Response, Server, Step, StreamEnd},
+            soon, unhedged,
+        },
+    },
+    query::WatchQuery,
+};
+
+const SHORT: Duration = Duration::from_millis(50);
+const CLAIM: &str = "/v1/namespaces/default/locks/a/claims/mine";
+
+/// Returns a client that can get past a silent node only by hedging.
+fn hedging(server: &Server) -> Client {
+    let mut client = client(&[server]).with_attempt_timeout(PATIENCE * 2).with_deadline(PATIENCE * 2);
+    client.limits.hedge = SHORT;
+    client
+}
+
+fn renewed() -> Step {
+    Step::Answer(json(200, &keepalive_view(Vec::new())))
+}
+
+fn connections(server: &Server) -> usize {
+    server.seen().iter().map(|seen| seen.connection).collect::<BTreeSet<_>>().len()
+}
+
+fn waiting() -> ClaimRequest {
+    ClaimRequest { ttl_ms: Some(10_000), wait_ms: 600_000, ..ClaimRequest::default() }
+}
+
+#[tokio::test]
+async fn a_retry_uses_a_new_connection_even_if_the_node_keeps_the_old_one_open() {
+    let no_leader = problem(Problem::new(ErrorCode::NoLeader, "cut off").with_retry_after_ms(1));
+    let server = Server::start([Step::Answer(no_leader), Step::Answer(Response::new(502)), renewed()]).await;
+    client(&[&server]).keepalive("s").await.unwrap();
+    assert_eq!(connections(&server), 3);
+}
+
+#[tokio::test]
+async fn three_connections_are_tried_before_the_pause_that_a_closing_node_asks_for() {
+    let no_leader = Problem::new(ErrorCode::NoLeader, "cut off").with_retry_after_ms(60_000);
+    let closing = || Step::Answer(problem(no_leader.clone()).header("Connection", "close"));
+    let server = Server::start([closing(), closing(), closing(), renewed()]).await;
+    let error = client(&[&server]).keepalive("s").await.unwrap_err();
+    assert_eq!((error.code(), connections(&server)), (Some(ErrorCode::NoLeader), 3));
+}
+
+#[tokio::test]
+async fn a_keepalive_gets_past_several_silent_connections() {
+    let server = Server::start([Step::Hang, Step::Hang, Step::Hang, renewed()]).await;
+    soon(hedging(&server).keepalive("s")).await.unwrap();
+    assert!(4 <= connections(&server));
+}
+
+#[tokio::test]
+async fn a_slow_attempt_still_wins_when_its_hedges_fail() {
+    let (respond, signal) = oneshot::channel();
+    let server = Server::start([Step::AnswerWhen(signal, json(200, &keepalive_view(Vec::new())))]).await;
+    let client = hedging(&server);
+    let (renewed, ()) = tokio::join!(soon(client.keepalive("s")), async {
+        server.wait_for(3).await;
+        respond.send(()).unwrap();
+    });
+    renewed.unwrap();
+}
+
+#[tokio::test]
+async fn a_watch_opens_past_a_silent_connection() {
+    let progress = Piece::text("id: ab-5\nevent: progress\ndata: {\"revision\":5}\n\n");
+    let server = Server::start([Step::Hang, Step::Stream(vec![progress], StreamEnd::Stay)]).await;
+    let mut watch = hedging(&server).watch_config("default", &WatchQuery::default());
+    assert!(matches!(soon(watch.next()).await.unwrap(), WatchItem::Progress(_)));
+}
+
+#[tokio::test]
+async fn a_wait_on_a_silent_node_keeps_its_session_and_is_repeated_after_the_grant() {
+    let queued = json!({ "state": "queued", "claim": "mine", "session": "c-42", "position": 1 });
+    let granted = || Step::Answer(json(200, &held("mine", "c-42")));
+    let script = [Step::Hang, Step::Answer(json(200, &queued)), renewed(), granted(), granted()];
+    let server = Server::start(script).await;
+    let mut client = client(&[&server]);
+    client.limits.overdue = SHORT * 4;
+    let claim = soon(client.put_claim("default", "a", "mine", &waiting())).await.unwrap();
+    assert_eq!(claim.value, held("mine", "c-42"));
+    let (put, get) = (format!("PUT {CLAIM}"), format!("GET {CLAIM}"));
+    assert_eq!(server.lines()[..5], [&*put, &*get, "POST /v1/sessions/c-42/keepalive", &*get, &*put]);
+}
+
+#[tokio::test]
+async fn a_rejection_is_not_definite_while_a_silent_node_has_the_same_request() {
+    let rejected = |code| Step::Answer(problem(Problem::new(code, "no")));
+    let script = [Step::Hang, rejected(ErrorCode::ClaimNotFound), rejected(ErrorCode::LockHeld)];
+    let server = Server::start(script).await;
+    let mut client = client(&[&server]);
+    client.limits.overdue = SHORT * 4;
+    let error = soon(client.put_claim("default", "a", "mine", &ClaimRequest::default())).await.unwrap_err();
+    assert_eq!((error.code(), error.applied()), (Some(ErrorCode::LockHeld), Applied::Unknown));
+}
+
+#[test]
+fn a_retry_waits_only_for_the_time_that_is_left() {
+    let call = Call::by_id(Method::PUT, CLAIM.to_owned()).with_json(&waiting());
+    let call = call.with_wait(Duration::from_secs(600));
+    for (elapsed_ms, wait_ms) in [(999, 600_000), (100_500, 500_000), (700_000, 1)] {
+        let (request, _) = call.attempt_at(Duration::from_millis(elapsed_ms));
+        let sent: ClaimRequest = serde_json::from_slice(&request.body.unwrap()).unwrap();
+        assert_eq!(sent, ClaimRequest { wait_ms, ..waiting() });
+    }
+}
+
+#[tokio::test]
+async fn a_dropped_wait_with_a_generated_id_deletes_its_claim() {
+    let gone = || Step::Answer(Response::new(204));
+    let server = Server::start([Step::Hang, gone(), Step::Hang, gone()]).await;
+    let (client, request) = (client(&[&server]), waiting());
+    tokio::select! {
+        result = client.lock("default", "a").wait(PATIENCE).acquire() => panic!("{result:?}"),
+        _ = server.wait_for(1) => {}
+    }
+    server.wait_for(2).await;
+    tokio::select! {
+        result = client.post_claim("default", "a", &request) => panic!("{result:?}"),
+        _ = server.wait_for(3) => {}
+    }
+    for pair in server.wait_for(4).await.chunks(2) {
+        assert_eq!(pair[1].line(), format!("DELETE {}", pair[0].path));
+    }
+}
+
+#[tokio::test]
+async fn the_retry_callback_gets_the_endpoint_of_each_failed_attempt() {
+    let server = Server::start([renewed()]).await;
+    let (_socket, refusing) = refusing();
+    let failures = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&failures);
+    let builder = Client::builder([refusing.clone(), server.address()])
+        .on_retry(move |endpoint, _| seen.lock().unwrap().push(endpoint.to_owned()));
+    unhedged(builder).with_deadline(Duration::MAX).keepalive("s").await.unwrap();
+    assert_eq!(*failures.lock().unwrap(), [format!("http://{refusing}")]);
+}
