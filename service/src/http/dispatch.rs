@@ -21,12 +21,15 @@ use axum::response::Response;
 use bytes::Bytes;
 use holdfast_api::{ErrorCode, header};
 use holdfast_core::{LeaderId, NodeId};
-use http::{HeaderName, HeaderValue, Method, StatusCode};
+use http::{HeaderName, HeaderValue, Method, Request, StatusCode};
+use http_body_util::BodyExt as _;
+use hyper::body::Body as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::http::App;
 use crate::http::error::{self, ApiError};
+use crate::http::leader_client::SendError;
 use crate::http::request::Context;
 use crate::raft::{ProposeError, Status};
 
@@ -37,10 +40,14 @@ const LEADER_PATIENCE: Duration = Duration::from_millis(5_000);
 const REPLAY_PATIENCE: Duration = Duration::from_millis(20_000);
 /// How long one attempt may take, besides the wait that the request asks for.
 const ATTEMPT_PATIENCE: Duration = Duration::from_millis(10_000);
+/// How long a deposed leader may take to respond to a request that cannot be repeated. After a leadership
+/// transfer it usually does.
+const DEPOSED_LEADER_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The pause before a failed request is sent again, unless the leader changes meanwhile.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The pause doubles up to this: thousands may wait for the same leader.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
+const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
 /// The headers of a request that reach the leader.
 const PASSED_ON: [&str; 8] = [
     "authorization",
@@ -118,9 +125,7 @@ where
             };
             match leader {
                 // Boxed, so that requests that are served here need no room for what a client does.
-                Some(leader) => {
-                    Box::pin(forward(app, &call, &leader, &mut status, lost_answer.is_some())).await
-                }
+                Some(leader) => Box::pin(forward(app, &call, &leader, now.term, lost_answer.is_some())).await,
                 None if now.membership.members.is_empty() => return Err(error::not_bootstrapped()),
                 None => Err(error::no_leader("the cluster currently has no leader; nothing was changed")),
             }
@@ -143,7 +148,8 @@ where
                 REPLAY_PATIENCE
             }
             // It says nothing of an attempt that was under way before. One that never was goes back to its client.
-            ErrorCode::Overloaded | ErrorCode::DiskReserve if lost_answer.is_some() => REPLAY_PATIENCE,
+            ErrorCode::Overloaded if lost_answer.is_some() && failure.0.retryable => REPLAY_PATIENCE,
+            ErrorCode::DiskReserve if lost_answer.is_some() => REPLAY_PATIENCE,
             _ => return Err(failure),
         };
         let may_repeat = || began.elapsed() < call.wait + patience;
@@ -180,82 +186,85 @@ fn leadership(status: &watch::Receiver<Arc<Status>>) -> (Option<NodeId>, Option<
     (now.leader, now.leading)
 }
 
-/// Sends the request to the leader, once.
+/// Sends the request to the leader of `term`, once, and waits for as long as a response can be expected.
 async fn forward(
     app: &App,
     call: &Call<'_>,
     leader: &Leader,
-    status: &mut watch::Receiver<Arc<Status>>,
+    term: u64,
     repeats: bool,
 ) -> Result<Response, ApiError> {
-    let request = build(app, call, leader)?;
     if !call.wait.is_zero() {
         call.context.pass.leave();
     }
-    let term_before = status.borrow().term;
-    let answer = tokio::select! {
-        answer = app.send_to(leader, request) => answer,
-        // A leader that was deposed while it holds the request may never answer. What replays need not wait for it.
-        _ = status.wait_for(|now| term_before < now.term && now.leader.is_some()), if call.replays => {
-            return Err(error::outcome_unknown("the leader changed during the request", call.replays));
+    let deposed = async {
+        let mut status = app.raft.watch_status();
+        // A closed channel means that the node ends.
+        drop(status.wait_for(|now| term < now.term && now.leader.is_some()).await);
+        if !call.replays {
+            tokio::time::sleep(DEPOSED_LEADER_TIMEOUT).await;
         }
     };
-    let answer = match answer {
-        Ok(answer) => answer,
-        Err(failure) if failure.is_connect() => {
+    let detail = tokio::select! {
+        biased;
+        response = exchange(app, call, leader, repeats) => return response,
+        () = deposed => "the leader changed during the request",
+        () = tokio::time::sleep(call.wait + ATTEMPT_PATIENCE) => NO_RESPONSE,
+        () = app.drain.closing(), if !call.wait.is_zero() => "this node is going out of service",
+    };
+    Err(error::outcome_unknown(detail, call.replays))
+}
+
+/// Sends the request and reads the response. A response that does not settle the request is an error.
+async fn exchange(app: &App, call: &Call<'_>, leader: &Leader, repeats: bool) -> Result<Response, ApiError> {
+    let request = build(app, call, leader)?;
+    let only_reads = request.method() == Method::GET;
+    let (head, body) = match app.send_to(leader, request).await {
+        Ok(response) => response.into_parts(),
+        Err(SendError::NotSent) => {
             return Err(error::no_leader("cannot connect to the leader; nothing was changed"));
         }
-        Err(_) => {
-            return Err(error::outcome_unknown(
-                "the request was forwarded to the leader, but no response arrived",
-                call.replays,
-            ));
-        }
+        Err(SendError::NoResponse) => return Err(error::outcome_unknown(NO_RESPONSE, call.replays)),
     };
-    let (status_code, headers) = (answer.status(), answer.headers().clone());
-    if call.method == Method::GET
-        && let Some(bytes) = answer.content_length()
-    {
+    if only_reads && let Some(bytes) = body.size_hint().exact() {
         call.context.pass.reserve_answer(bytes).await?;
     }
-    let Ok(body) = answer.bytes().await else {
+    let Ok(body) = body.collect().await.map(|body| body.to_bytes()) else {
         return Err(error::outcome_unknown("the response from the leader was interrupted", call.replays));
     };
-    let undecided = status_code == StatusCode::SERVICE_UNAVAILABLE
-        || status_code == StatusCode::GATEWAY_TIMEOUT
+    let undecided = head.status == StatusCode::SERVICE_UNAVAILABLE
+        || head.status == StatusCode::GATEWAY_TIMEOUT
         || (repeats
-            && [StatusCode::TOO_MANY_REQUESTS, StatusCode::INSUFFICIENT_STORAGE].contains(&status_code));
+            && [StatusCode::TOO_MANY_REQUESTS, StatusCode::INSUFFICIENT_STORAGE].contains(&head.status));
     if undecided && let Ok(problem) = serde_json::from_slice::<holdfast_api::Problem>(&body) {
         return Err(problem.into());
     }
     let mut response = Response::new(Body::from(body));
-    *response.status_mut() = status_code;
-    for (name, value) in &headers {
+    *response.status_mut() = head.status;
+    for (name, value) in &head.headers {
         if !is_of_the_connection(name) {
-            response.headers_mut().insert(name, value.clone());
+            response.headers_mut().append(name, value.clone());
         }
     }
     Ok(response)
 }
 
-fn build(app: &App, call: &Call<'_>, leader: &Leader) -> Result<reqwest::Request, ApiError> {
-    let now = Instant::now();
-    let api = &leader.api;
-    let mut request = app
-        .forward
-        .request(call.method.clone(), format!("http://{api}{}", call.target))
-        .timeout(call.wait + ATTEMPT_PATIENCE)
+fn build(app: &App, call: &Call<'_>, leader: &Leader) -> Result<Request<Bytes>, ApiError> {
+    // The router drops the body of a response to HEAD after it has taken its length, as on the leader.
+    let method = if call.method == Method::HEAD { Method::GET } else { call.method.clone() };
+    let mut request = Request::builder()
+        .method(method)
+        .uri(&call.target)
         .header(header::FORWARDED, id_header(app.node_id))
-        .header(header::FORWARDED_TO, id_header(leader.node))
-        .body((call.body)(now));
+        .header(header::FORWARDED_TO, id_header(leader.node));
     for name in PASSED_ON {
         // Also a second one, which the leader refuses.
         for value in call.context.headers.get_all(name) {
             request = request.header(name, value.clone());
         }
     }
-    request.build().map_err(|failure| {
-        error::no_leader(format!("cannot forward the request to the leader at {api}: {failure}"))
+    request.body((call.body)(Instant::now())).map_err(|failure| {
+        error::no_leader(format!("cannot forward the request to the leader at {}: {failure}", leader.api))
     })
 }
 

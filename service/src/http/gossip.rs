@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use bytes::Bytes;
 use holdfast_api::cluster::{ClusterView, Phase};
 use holdfast_api::path;
 use http::StatusCode;
+use http_body_util::BodyExt as _;
 
 use crate::auth::{Resource, Verb};
 use crate::gossip::Hearsay;
@@ -46,9 +48,10 @@ impl App {
         if !std::mem::take(may_ask) {
             return None;
         }
-        let question = self.forward.get(format!("http://{}{}", leader.api, path::CLUSTER));
-        let question = question.timeout(CONFIRM_PATIENCE).build().ok()?;
-        let view: ClusterView = self.send_to(&leader, question).await.ok()?.json().await.ok()?;
+        let request = http::Request::get(path::CLUSTER).body(Bytes::new()).ok()?;
+        let body = async { self.send_to(&leader, request).await.ok()?.into_body().collect().await.ok() };
+        let body = tokio::time::timeout(CONFIRM_PATIENCE, body).await.ok()??.to_bytes();
+        let view: ClusterView = serde_json::from_slice(&body).ok()?;
         let leads = view.leader == Some(api_id(told.node)) && view.node_id == api_id(told.node);
         (leads && view.phase == Phase::Serving).then_some(leader)
     }
