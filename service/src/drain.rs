@@ -1,5 +1,7 @@
 //! The way out: what a node that was told to stop still does, step by step. A node that is out of service although it goes on
 //! running is closed in the same way: while its state is known to be wrong, or for ever once it was removed from its cluster.
+//!
+//! An isolated node is not closed, because it still serves stale reads, but it sends its clients elsewhere too.
 
 use tokio::sync::watch;
 
@@ -20,6 +22,7 @@ pub(crate) struct Drain {
     stage: watch::Receiver<DrainStage>,
     withdrawn: watch::Receiver<bool>,
     removed: watch::Receiver<bool>,
+    isolated: watch::Receiver<bool>,
 }
 
 /// Moves the stage on.
@@ -33,7 +36,10 @@ pub(crate) fn drain() -> (DrainControl, Drain) {
     let (sender, stage) = watch::channel(DrainStage::Serving);
     // Nobody says so of a node without a consensus.
     let never = watch::Sender::new(false).subscribe();
-    (DrainControl { stage: sender }, Drain { stage, withdrawn: never.clone(), removed: never })
+    (
+        DrainControl { stage: sender },
+        Drain { stage, withdrawn: never.clone(), removed: never.clone(), isolated: never },
+    )
 }
 
 impl DrainControl {
@@ -56,6 +62,22 @@ impl Drain {
     /// This drain of a node that is closed also once it was removed from its cluster.
     pub(crate) fn with_removal(self, removed: watch::Receiver<bool>) -> Self {
         Self { removed, ..self }
+    }
+
+    /// Returns this drain with the result of [`detect_isolation`](crate::ready::detect_isolation).
+    pub(crate) fn with_isolation(self, isolated: watch::Receiver<bool>) -> Self {
+        Self { isolated, ..self }
+    }
+
+    /// Whether the node has had no contact with a leader, or as the leader with a quorum, for longer than an
+    /// election takes.
+    pub(crate) fn is_isolated(&self) -> bool {
+        *self.isolated.borrow()
+    }
+
+    /// Waits until the node is isolated.
+    pub(crate) async fn isolated(&self) {
+        holds(self.isolated.clone()).await;
     }
 
     /// Whether the node is out of service until it has another state.

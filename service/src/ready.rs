@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_api::cluster::Phase;
 use holdfast_core::NodeId;
+use tokio::sync::watch;
 
 use crate::drain::Drain;
 use crate::raft::{Handle, Role, Status};
@@ -15,6 +16,37 @@ const LAG_MAX: u64 = 1_000;
 /// because one may pass in an election that goes well.
 pub(crate) const fn silence_max(election_ms_max: u64) -> Duration {
     Duration::from_millis(2 * election_ms_max)
+}
+
+/// The interval at which a node checks whether it is isolated.
+const ISOLATION_CHECK_PERIOD: Duration = Duration::from_millis(100);
+
+/// Keeps `isolated` up to date, for the life of the node.
+///
+/// A leader is isolated while it cannot reach a quorum. Any other member is isolated after three leases
+/// without a leader, which leaves time for an election with one split vote.
+pub(crate) async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: watch::Sender<bool>) {
+    let limit = Duration::from_millis(3 * election_ms_max);
+    let mut changes = handle.watch_status();
+    // Counted in checks, so that a process that was paused reads its connections before it judges.
+    let mut silence = Duration::ZERO;
+    loop {
+        let status = changes.borrow_and_update().clone();
+        silence = if handle.is_cut_off() {
+            limit
+        } else if status.leading.is_some() || status.membership.members.is_empty() {
+            Duration::ZERO
+        } else {
+            (silence + ISOLATION_CHECK_PERIOD).min(handle.leader_silence().unwrap_or(limit))
+        };
+        let is_isolated = limit <= silence;
+        isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);
+        tokio::select! {
+            () = tokio::time::sleep(ISOLATION_CHECK_PERIOD) => {}
+            // A node that reports a leader must not turn clients away for another period.
+            Ok(()) = changes.changed(), if is_isolated => {}
+        }
+    }
 }
 
 /// What a node knows of its place in the cluster.

@@ -22,6 +22,7 @@ use crate::http::error::{self, ApiError};
 use crate::http::request::Context;
 use crate::http::respond;
 use crate::leases::OpenWait;
+use crate::raft::ProposeError;
 
 /// What a request takes.
 #[derive(Debug, Clone)]
@@ -302,13 +303,7 @@ async fn time_is_over(app: &App, ask: &Ask, queued: &Queued) -> Result<Response,
     }
     let wait = WaitRef { claim: ask.wanted.claim(), enqueued: queued.enqueued };
     let applied =
-        app.raft.propose(Command::CancelWait(wait), None).await.map_err(
-            |failure| match error::from_propose(failure, true) {
-                // The claim itself is queued, so a certain failure of its cancelling leaves the request open.
-                failure if failure.code() == ErrorCode::OutcomeUnknown => failure,
-                failure => error::outcome_unknown(failure.0.detail.clone(), true),
-            },
-        )?;
+        app.raft.propose(Command::CancelWait(wait), None).await.map_err(|failure| not_cancelled(&failure))?;
     match applied.outcome {
         Ok(Success::WaitTimedOut) => Err(wait_timeout()),
         Ok(other) => match stand_of(other)? {
@@ -324,6 +319,12 @@ async fn time_is_over(app: &App, ask: &Ask, queued: &Queued) -> Result<Response,
         Err(Rejection::ClaimEnded { reason, token }) => Err(ended(reason, token)),
         Err(rejection) => Err(error::from_rejection(rejection)),
     }
+}
+
+/// Returns the error for a wait that timed out but may still be queued, whatever became of its cancellation.
+fn not_cancelled(failure: &ProposeError) -> ApiError {
+    let detail = format!("the wait timed out, but the claim may still be queued or be granted: {failure}");
+    error::outcome_unknown(detail, true)
 }
 
 fn held(

@@ -19,6 +19,7 @@ use http::StatusCode;
 
 use crate::auth::{Resource, Verb};
 use crate::http::App;
+use crate::http::abandoned::Unclaimed;
 use crate::http::acquire::{self, Ask, Wanted};
 use crate::http::contest::{claim_ref, kind_and_name, lock_ref};
 use crate::http::dispatch::{Call, dispatch};
@@ -54,7 +55,8 @@ async fn take(
     if claim.claim.is_reserved() {
         return Err(reserved("claim"));
     }
-    acquire(&app, &context, claim, body).await
+    let (ask, _) = read_ask(&app, &context, &claim, body).await?;
+    acquire::acquire(&app, &context, claim_path(&claim), &ask).await
 }
 
 /// `POST …/claims`: the same with an id that this node chooses before it sends the request on.
@@ -69,7 +71,14 @@ async fn create(
     let claim = ClaimRef { lock: lock_ref(kind, namespace, name)?, claim };
     let location = claim_path(&claim);
     let keyed = context.idempotency_key()?.is_some();
-    let answer = acquire(&app, &context, claim, body).await;
+    let (ask, outlives_request) = read_ask(&app, &context, &claim, body).await?;
+    let acquiring = acquire::acquire(&app, &context, location.clone(), &ask);
+    let answer = if keyed || outlives_request {
+        acquiring.await
+    } else {
+        let unclaimed = Unclaimed::new(&app, &context, claim, &location);
+        unclaimed.settle(acquiring.await).await
+    };
     // The id comes from the key, so another body under the same id is another request under the same key.
     let reused = keyed.then_some(ErrorCode::ClaimConflict);
     respond::created_at(answer, &location, reused).await
@@ -156,18 +165,24 @@ pub(super) fn if_held(wait_ms: u64, keep_waiting: bool) -> Result<IfHeld, ApiErr
     Ok(if tries { IfHeld::Refuse } else { IfHeld::Queue { wait_ms, keep_waiting } })
 }
 
-async fn acquire(app: &App, context: &Context, claim: ClaimRef, body: Body) -> Result<Response, ApiError> {
+/// Reads an acquire request. Also returns whether the client asks to stay queued without a request, and can
+/// find the claim through its session.
+async fn read_ask(
+    app: &App,
+    context: &Context,
+    claim: &ClaimRef,
+    body: Body,
+) -> Result<(Ask, bool), ApiError> {
     app.authorize(context, Verb::Write, &[Resource::Claim(claim.clone())])?;
     let (sent, _) = request::json::<ClaimRequest>(context, body).await?;
-    let target = claim_path(&claim);
-    let acquire = wanted(claim, &sent)?;
+    let acquire = wanted(claim.clone(), &sent)?;
+    let outlives_request = sent.keep_waiting && sent.session.is_some();
     let (wait_ms, keep_waiting) = (sent.wait_ms, sent.keep_waiting);
     let again = move |wait_ms| {
         let request = ClaimRequest { wait_ms, ..sent.clone() };
         serde_json::to_vec(&request).expect("a claim request holds only plain data").into()
     };
-    let ask = Ask::new(Wanted::Claim(acquire), wait_ms, keep_waiting, Box::new(again));
-    acquire::acquire(app, context, target, &ask).await
+    Ok((Ask::new(Wanted::Claim(acquire), wait_ms, keep_waiting, Box::new(again)), outlives_request))
 }
 
 /// `GET …/claims/{claim}`: the truth after a lost answer.

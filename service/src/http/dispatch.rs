@@ -11,6 +11,9 @@
 //! The node that took the request from the client keeps it through a change of leader: it sends it again after a
 //! certain 503, and after a lost answer only when the request replays by id or key. It never sends on what it cannot
 //! take back. When it hears no leader, it goes once to the one that gossip names.
+//!
+//! An isolated node keeps no request: it ends those in flight and does not wait for a leader, so that the
+//! client can try another node.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -21,7 +24,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use holdfast_api::{ErrorCode, header};
 use holdfast_core::{LeaderId, NodeId};
-use http::{HeaderName, HeaderValue, Method, Request, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
 use tokio::sync::watch;
@@ -31,7 +34,7 @@ use crate::http::App;
 use crate::http::error::{self, ApiError};
 use crate::http::leader_client::SendError;
 use crate::http::request::Context;
-use crate::raft::{ProposeError, Status};
+use crate::raft::{ProposeError, ReadError, Status};
 
 /// How long a request waits for a leader before it is refused: longer than an election, shorter than a client's patience.
 const LEADER_PATIENCE: Duration = Duration::from_millis(5_000);
@@ -97,6 +100,17 @@ impl<'a> Call<'a> {
     }
 }
 
+/// Returns the context for a request that this node makes on the client's behalf.
+pub(super) fn without_conditions(context: &Context) -> Context {
+    let mut headers = HeaderMap::new();
+    for name in ["authorization", "request-id"] {
+        if let Some(value) = context.headers.get(name) {
+            headers.insert(name, value.clone());
+        }
+    }
+    Context { headers, ..context.clone() }
+}
+
 /// Carries a request out, here or on the leader.
 #[expect(clippy::wildcard_enum_match_arm, reason = "every other code is the final response")]
 pub(crate) async fn dispatch<F, Fut>(app: &App, call: Call<'_>, serve: F) -> Result<Response, ApiError>
@@ -115,7 +129,15 @@ where
             return Err(lost_answer.unwrap_or(failure));
         }
         let attempt = if now.leading.is_some() {
-            serve().await
+            tokio::select! {
+                biased;
+                response = serve() => response,
+                () = becomes_isolated(app) => Err(if call.method.is_safe() {
+                    error::from_read(ReadError::NoQuorum)
+                } else {
+                    error::outcome_unknown("the leader lost contact with a quorum during the request", call.replays)
+                }),
+            }
         } else if call.context.forwarded {
             return Err(error::no_leader("this node is not the leader; nothing was changed"));
         } else {
@@ -139,7 +161,9 @@ where
         }
         let patience = match failure.code() {
             // An earlier attempt may have been carried out, whatever the last one says.
-            ErrorCode::NoLeader | ErrorCode::ShuttingDown if app.drain.is_closed() => {
+            ErrorCode::NoLeader | ErrorCode::ShuttingDown | ErrorCode::OutcomeUnknown
+                if is_out_of_service(app) =>
+            {
                 return Err(lost_answer.unwrap_or(failure));
             }
             ErrorCode::NoLeader | ErrorCode::ShuttingDown => LEADER_PATIENCE,
@@ -161,6 +185,28 @@ where
         // Another leader is asked at once, and again soon: it may not serve yet.
         pause = if leader_changed { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
     }
+}
+
+/// Whether clients are better off on another node.
+fn is_out_of_service(app: &App) -> bool {
+    app.drain.is_closed() || app.drain.is_isolated()
+}
+
+/// Closes the connection after the response if this node cannot serve. Behind a load balancer, a client that
+/// keeps its connection never reaches another node.
+pub(super) fn close_if_unavailable(app: &App, response: &mut Response) {
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE || is_out_of_service(app) {
+        response.headers_mut().insert(http::header::CONNECTION, HeaderValue::from_static("close"));
+    }
+}
+
+/// Resolves when the node becomes isolated. An attempt that starts on an isolated node has found a leader
+/// after all, so it is left alone.
+async fn becomes_isolated(app: &App) {
+    if app.drain.is_isolated() {
+        std::future::pending::<()>().await;
+    }
+    app.drain.isolated().await;
 }
 
 /// Why nothing can be carried out here, when waiting for it would not help.
@@ -208,6 +254,7 @@ async fn forward(
     let detail = tokio::select! {
         biased;
         response = exchange(app, call, leader, repeats) => return response,
+        () = becomes_isolated(app) => "this node lost contact with the leader during the request",
         () = deposed => "the leader changed during the request",
         () = tokio::time::sleep(call.wait + ATTEMPT_PATIENCE) => NO_RESPONSE,
         () = app.drain.closing(), if !call.wait.is_zero() => "this node is going out of service",

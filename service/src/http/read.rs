@@ -3,14 +3,15 @@
 use axum::response::Response;
 use bytes::Bytes;
 use holdfast_api::query::{Consistency, ListQuery, ReadQuery};
-use holdfast_api::{ErrorCode, header, path};
+use holdfast_api::{ErrorCode, Problem, header, path};
 use holdfast_core::domain::{Fault, View};
 use holdfast_core::{NamespaceName, Revision};
-use http::Method;
+use http::{Method, StatusCode};
+use http_body_util::{BodyExt as _, Collected};
 use serde::de::DeserializeOwned;
 
 use crate::http::App;
-use crate::http::dispatch::{Call, dispatch};
+use crate::http::dispatch::{Call, dispatch, without_conditions};
 use crate::http::error::{self, ApiError};
 use crate::http::request::Context;
 use crate::http::respond;
@@ -71,7 +72,8 @@ pub(crate) fn query<T: DeserializeOwned>(context: &Context) -> Result<T, ApiErro
 pub(crate) async fn confirm(app: &App, context: &Context) -> Result<Revision, ApiError> {
     let no_body = |_| Bytes::new();
     let target = path::namespace(NamespaceName::default_namespace().as_str());
-    let call = Call { method: Method::GET, target, ..Call::same(context, &no_body, true) };
+    let context = without_conditions(context);
+    let call = Call { method: Method::GET, target, ..Call::same(&context, &no_body, true) };
     let answer = dispatch(app, call, || async {
         app.raft.confirm_leadership().await.map_err(error::from_read)?;
         Ok(respond::no_content(app.raft.applied().revision))
@@ -79,13 +81,26 @@ pub(crate) async fn confirm(app: &App, context: &Context) -> Result<Revision, Ap
     .await?;
     if !answer.status().is_success() {
         // A refusal has a revision, too, but nobody confirmed it: perhaps another node leads by now.
-        return Err(error::overloaded("cannot get the current revision: the leader is overloaded"));
+        let status = answer.status();
+        let body = answer.into_body().collect().await.map(Collected::to_bytes).unwrap_or_default();
+        return Err(unconfirmed(status, &body));
     }
     let revision = answer.headers().get(header::REVISION).and_then(|value| value.to_str().ok());
     let revision = revision.and_then(|text| text.parse().ok()).map(Revision::new);
     revision.ok_or_else(|| {
         error::no_leader("cannot get the current revision: the leader's response did not include it")
     })
+}
+
+/// Returns the error for a response by which the leader did not confirm its revision.
+fn unconfirmed(status: StatusCode, body: &[u8]) -> ApiError {
+    let detail = |cause: &str| format!("cannot get the current revision from the leader: {cause}");
+    match serde_json::from_slice::<Problem>(body) {
+        Ok(problem) if problem.code() == ErrorCode::Overloaded => error::overloaded(detail(&problem.detail)),
+        // Any other code would describe a request that the client did not send.
+        Ok(problem) => error::no_leader(detail(&problem.detail)),
+        Err(_) => error::no_leader(detail(&format!("it responded with status {status}"))),
+    }
 }
 
 /// Waits until this node has a revision.
@@ -257,9 +272,22 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::{Cursor, ReadMode};
+    use super::{Cursor, ErrorCode, Problem, ReadMode, StatusCode, unconfirmed};
     use holdfast_api::query::Consistency;
     use holdfast_core::Revision;
+
+    #[test]
+    fn only_an_overloaded_leader_is_reported_as_overloaded() {
+        let body = |code| serde_json::to_vec(&Problem::new(code, "the cause")).unwrap();
+        for (status, body, code, cause) in [
+            (429, body(ErrorCode::Overloaded), ErrorCode::Overloaded, "the cause"),
+            (404, body(ErrorCode::NamespaceNotFound), ErrorCode::NoLeader, "the cause"),
+            (502, b"<html>".to_vec(), ErrorCode::NoLeader, "502"),
+        ] {
+            let error = unconfirmed(StatusCode::from_u16(status).unwrap(), &body);
+            assert!(error.code() == code && error.0.detail.contains(cause), "{error:?}");
+        }
+    }
 
     #[test]
     fn a_cursor_reads_back_and_nothing_else_does() {

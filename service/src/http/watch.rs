@@ -1,7 +1,8 @@
 //! Streams of events (`text/event-stream`): config keys, locks, elections and sessions.
 //!
 //! A stream is served by the node that was asked, from its own state. Only where it begins is asked of the leader, and only
-//! when this node cannot tell: a stream that goes on after a revision that this node has goes on without a leader.
+//! when this node cannot tell: a stream that goes on after a revision that this node has needs no leader to start.
+//! An isolated node ends its streams, because their progress events would hide that they miss changes.
 
 mod opening;
 mod sse;
@@ -57,7 +58,7 @@ pub(crate) async fn config(
     app.authorize(&context, Verb::Read, &touched)?;
     let subject = Subject::Config { namespace, prefixes };
     let query = EventsQuery { from_revision, initial, consistency };
-    Ok(respond_with(&app, open(&app, &context, subject, &query).await?))
+    Ok(respond_with(&app, &context, open(&app, &context, subject, &query).await?))
 }
 
 /// `GET …/locks/{name}/events` and `GET …/elections/{name}/events`: who waits, who is granted, who ends.
@@ -69,7 +70,7 @@ pub(crate) fn contest(kind: ContestKind) -> MethodRouter<Arc<App>> {
             let query = read::query(&context)?;
             app.authorize(&context, Verb::Read, &[Resource::Lock(lock.clone())])?;
             let opened = open(&app, &context, Subject::Lock(lock), &query).await?;
-            Ok::<_, ApiError>(respond_with(&app, opened))
+            Ok::<_, ApiError>(respond_with(&app, &context, opened))
         },
     )
 }
@@ -84,17 +85,16 @@ pub(crate) async fn session(
     let id = SessionId::new(id)?;
     let query = read::query(&context)?;
     app.authorize(&context, Verb::Read, &[Resource::Session(Some(id.clone()))])?;
-    Ok(respond_with(&app, open(&app, &context, Subject::Session(id), &query).await?))
+    Ok(respond_with(&app, &context, open(&app, &context, Subject::Session(id), &query).await?))
 }
 
-fn respond_with(app: &App, opened: Opened) -> Response {
+fn respond_with(app: &App, context: &Context, opened: Opened) -> Response {
     let Opened { place, start, preamble } = opened;
     let (history, form, revision) = (start.origin.history, start.origin.subject.form(), start.after);
     let stream = Stream::new(&app.feed, place, app.raft.clone(), app.drain.clone(), start);
-    let frames = stream::unfold(stream, move |mut stream| async move {
-        let frame = stream.next().await?;
-        Some((sse::frame(&frame, history, form), stream))
-    });
+    let request_id = context.header(holdfast_api::header::REQUEST_ID).ok().flatten().map(str::to_owned);
+    let frames = stream::unfold(stream, |mut stream| async move { Some((stream.next().await?, stream)) })
+        .map(move |frame| sse::frame(&frame, history, form, request_id.as_deref()));
     let preamble = stream::once(std::future::ready(preamble));
     let body = Body::from_stream(preamble.chain(frames).map(Ok::<Bytes, Infallible>));
     let mut response = Response::new(body);

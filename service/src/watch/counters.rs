@@ -24,6 +24,8 @@ pub(crate) enum EndKind {
     SlowReader,
     /// The node shuts down.
     ShuttingDown,
+    /// The node is isolated.
+    Isolated,
     /// What it needs is compacted.
     Compacted,
     /// The state has another history.
@@ -57,10 +59,11 @@ impl FrameKind {
 
 impl EndKind {
     /// Every kind.
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Over,
         Self::SlowReader,
         Self::ShuttingDown,
+        Self::Isolated,
         Self::Compacted,
         Self::HistoryChanged,
         Self::Failed,
@@ -72,6 +75,7 @@ impl EndKind {
             Self::Over => "over",
             Self::SlowReader => "slow_reader",
             Self::ShuttingDown => "shutting_down",
+            Self::Isolated => "no_leader",
             Self::Compacted => "compacted",
             Self::HistoryChanged => "history_changed",
             Self::Failed => "failed",

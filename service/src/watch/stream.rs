@@ -82,6 +82,8 @@ pub(crate) enum Ending {
     SlowReader,
     /// The node shuts down.
     ShuttingDown,
+    /// The node is isolated, so it would report no further change.
+    Isolated,
     /// Its namespace was deleted.
     NamespaceGone,
     /// What comes next is compacted.
@@ -270,6 +272,10 @@ impl<P: Past> Stream<P> {
                     // A closed channel means that the node ends, and so does the drain.
                     _ = self.head.changed() => continue,
                     () = self.drain.closing() => continue,
+                    () = self.drain.isolated() => {
+                        self.conclude(Last::Error(Ending::Isolated));
+                        continue;
+                    }
                     () = tokio::time::sleep_until(due) => {}
                 }
             }
@@ -415,7 +421,9 @@ impl<P: Past> Stream<P> {
         let resume = match &ending {
             // A reader without all of the state has nothing to resume from.
             _ if self.listing.is_some() => None,
-            Ending::SlowReader | Ending::ShuttingDown | Ending::Failed { .. } => Some(self.delivered),
+            Ending::SlowReader | Ending::ShuttingDown | Ending::Isolated | Ending::Failed { .. } => {
+                Some(self.delivered)
+            }
             Ending::NamespaceGone | Ending::Compacted { .. } | Ending::HistoryChanged => None,
         };
         Frame::End { ending, resume }
@@ -438,6 +446,7 @@ impl Ending {
         match self {
             Self::SlowReader => EndKind::SlowReader,
             Self::ShuttingDown => EndKind::ShuttingDown,
+            Self::Isolated => EndKind::Isolated,
             Self::NamespaceGone => EndKind::Over,
             Self::Compacted { .. } => EndKind::Compacted,
             Self::HistoryChanged => EndKind::HistoryChanged,

@@ -348,7 +348,7 @@ impl World {
                     assert!(reader.last.next() < *oldest, "{oldest} is compacted, not {}", reader.last);
                 }
             }
-            Ending::ShuttingDown | Ending::HistoryChanged | Ending::Failed { .. } => {
+            Ending::ShuttingDown | Ending::Isolated | Ending::HistoryChanged | Ending::Failed { .. } => {
                 panic!("{ending:?} did not happen")
             }
         }
@@ -584,6 +584,21 @@ async fn a_node_that_shuts_down_says_where_to_resume_and_ends() {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), first);
+    assert!(stream.next().await.is_none());
+}
+
+#[tokio::test]
+async fn an_isolated_node_delivers_what_it_has_and_ends_with_a_resume_position() {
+    let mut node = Node::new();
+    let (isolation, isolated) = tokio::sync::watch::channel(false);
+    node.drain = node.drain.with_isolation(isolated);
+    let mut stream = node.watch("", Patience::default());
+    let written = node.write("a", 1);
+    isolation.send_replace(true);
+    assert_eq!(next_change(&mut stream).await, written);
+    let end = stream.next().await;
+    let Some(Frame::End { ending: Ending::Isolated, resume: Some(resume) }) = end else { panic!("{end:?}") };
+    assert_eq!(resume.as_u64(), written);
     assert!(stream.next().await.is_none());
 }
 

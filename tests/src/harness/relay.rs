@@ -1,12 +1,15 @@
 //! A way to a node through another address, which can be cut while all its other ways stay open.
 //!
 //! A node that is told to advertise another host is reached by others only through relays, and reaches them without: so one
-//! direction of its connections can be cut alone.
+//! direction of its connections can be cut alone. A relay with several targets is a load balancer.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Result;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -30,11 +33,19 @@ impl Relay {
             Ok(listener) => Seen::Ready(listener),
             Err(error) => Seen::NotYet(error.to_string()),
         });
-        let listener = listener.await?;
+        Ok(Self::balance(listener.await?, vec![to], 0))
+    }
+
+    /// Sends each connection to a random target, as a Kubernetes Service does. It checks no target's health.
+    #[must_use]
+    pub fn balance(listener: TcpListener, targets: Vec<SocketAddr>, seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
         let mut relaying = JoinSet::new();
         relaying.spawn(async move {
             let mut connections = JoinSet::new();
-            while let Ok((mut near, _)) = listener.accept().await {
+            while let Ok((mut near, _)) = listener.accept().await
+                && let Some(&to) = targets.choose(&mut random)
+            {
                 // Those that have ended are not kept.
                 while connections.try_join_next().is_some() {}
                 connections.spawn(async move {
@@ -45,6 +56,6 @@ impl Relay {
                 });
             }
         });
-        Ok(Self { _relaying: relaying })
+        Self { _relaying: relaying }
     }
 }

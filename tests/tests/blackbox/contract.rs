@@ -16,6 +16,7 @@
 //! | L8 a replay gets the first answer | `replay-reevaluated` |
 //! | L10 a guarded write is atomic with its guard | `guard-before-propose` |
 
+mod abandoned;
 mod api;
 mod durable;
 mod guard;
@@ -23,4 +24,5 @@ mod queue;
 mod replays;
 mod sessions;
 mod trial;
+mod unavailable;
 mod waiting;

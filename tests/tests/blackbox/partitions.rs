@@ -10,6 +10,7 @@
 //! skipped, and says so, where there can be no such networks.
 
 mod holder;
+mod one_address;
 mod one_way;
 mod partial;
 mod pulse;

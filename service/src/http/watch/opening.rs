@@ -93,14 +93,21 @@ pub(super) async fn open(
     let local = app.raft.applied().revision;
     let must_confirm = match wanted {
         Wanted::Now | Wanted::State => !is_stale,
-        Wanted::After { revision, history: _ } => local < revision,
+        Wanted::After { revision, history: _ } => local < revision || (!is_stale && app.drain.is_isolated()),
     };
     let mut confirmed = None;
     if must_confirm {
         let newest = confirm(app, context).await?;
-        if let Wanted::After { revision, history: _ } = wanted
+        if let Wanted::After { revision, history } = wanted
             && newest < revision
         {
+            if let Some(history) = history {
+                // Revisions of different histories cannot be compared.
+                reach(app, newest).await?;
+                if history != look(app, &subject, wanted)?.standing.history {
+                    return Err(history_changed());
+                }
+            }
             return Err(error::future_revision(newest));
         }
         reach(app, newest).await?;
@@ -179,11 +186,7 @@ fn start(
     let after = match wanted {
         Wanted::Now => confirmed.unwrap_or(revision),
         Wanted::State => revision,
-        Wanted::After { history: Some(of), .. } if of != history => {
-            let why =
-                "the store was restored from a backup after this event; restart the watch with initial=state";
-            return Err(ApiError::new(ErrorCode::HistoryChanged, why));
-        }
+        Wanted::After { history: Some(of), .. } if of != history => return Err(history_changed()),
         Wanted::After { revision, history: _ } => revision,
     };
     if let Subject::Session(_) = &subject {
@@ -198,6 +201,11 @@ fn start(
         (Wanted::Now | Wanted::After { .. }, _) => First::Cursor,
     };
     Ok(Start { origin: Origin { subject, history, created }, after, first })
+}
+
+fn history_changed() -> ApiError {
+    let why = "the store was restored from a backup after this event; restart the watch with initial=state";
+    ApiError::new(ErrorCode::HistoryChanged, why)
 }
 
 /// A session that is over can only be watched by a reader that has not seen its end yet.

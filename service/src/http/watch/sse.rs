@@ -25,7 +25,7 @@ use crate::watch::{Delivery, Ending, Form, Frame, Happened};
 pub(super) const RETRY: &[u8] = b"retry: 1000\n\n";
 
 /// The text of a frame.
-pub(super) fn frame(frame: &Frame, history: u64, form: Form) -> Bytes {
+pub(super) fn frame(frame: &Frame, history: u64, form: Form, request_id: Option<&str>) -> Bytes {
     let id = |revision: Revision| Some(EventId { history_id: history, revision: revision.as_u64() });
     match frame {
         Frame::State { revision, items, more } => {
@@ -40,6 +40,7 @@ pub(super) fn frame(frame: &Frame, history: u64, form: Form) -> Bytes {
         Frame::End { ending, resume } => {
             let mut problem = problem(ending);
             problem.resume = resume.and_then(id);
+            problem.request_id = request_id.map(str::to_owned);
             event(None, EventKind::Error, &problem)
         }
     }
@@ -234,6 +235,9 @@ fn problem(ending: &Ending) -> Problem {
              last event received",
         ),
         Ending::ShuttingDown => error::shutting_down(),
+        Ending::Isolated => error::no_leader(
+            "this node has lost contact with the quorum; no events are lost, resume on another node",
+        ),
         Ending::NamespaceGone => error::from_rejection(Rejection::NamespaceNotFound),
         Ending::Compacted { oldest } => compacted(*oldest),
         Ending::HistoryChanged => ApiError::new(

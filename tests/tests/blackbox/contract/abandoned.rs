@@ -1,0 +1,124 @@
+//! A wait whose connection closes is cancelled, unless its client can resume it.
+
+use std::net::SocketAddr;
+
+use anyhow::Result;
+use holdfast_tests::harness::{Cluster, Seen, poll};
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+
+use crate::contract::api::SETTLE_LIMIT;
+use crate::contract::trial::kept;
+use crate::rest::wire::{Ask, ask, connect, exchange};
+
+const BASE: &str = "/v1/namespaces/default";
+
+async fn call(node: SocketAddr, request: Ask, status: u16) -> Vec<u8> {
+    let reply =
+        exchange(node, &request.bytes()).await.unwrap_or_else(|error| panic!("{}: {error}", request.target));
+    reply.expect(status).body
+}
+
+/// Sends a request on a connection that the client wants to keep open.
+pub(super) async fn begin(node: SocketAddr, request: &Ask) -> Result<TcpStream> {
+    let mut connection = connect(node).await;
+    let request = String::from_utf8(request.bytes())?.replace("Connection: close\r\n", "");
+    connection.write_all(request.as_bytes()).await?;
+    Ok(connection)
+}
+
+/// Waits until exactly the claims with these labels hold or wait for the lock or election at `path`.
+pub(super) async fn wait_for_claims(node: SocketAddr, path: &str, labels: &[&str]) -> Result<()> {
+    poll(&format!("{path} to have the claims {labels:?}"), SETTLE_LIMIT, async || {
+        let view: Value =
+            serde_json::from_slice(&call(node, ask("GET", path), 200).await).unwrap_or_default();
+        let lists = ["holders", "queue"].into_iter().filter_map(|list| view[list].as_array());
+        let claims = view.get("leader").into_iter().chain(lists.flatten());
+        if claims.filter_map(|claim| claim["label"].as_str()).eq(labels.iter().copied()) {
+            Seen::Ready(())
+        } else {
+            Seen::NotYet(view.to_string())
+        }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_wait_is_cancelled_with_its_connection_unless_it_can_be_resumed() -> Result<()> {
+    kept(async |cluster| {
+        for (index, node) in cluster.nodes().iter().enumerate() {
+            let node = node.addresses().api;
+            let session = format!("session-{index}");
+            call(
+                node,
+                ask("PUT", format!("/v1/sessions/{session}")).json(&json!({ "ttl_ms": 600_000 })),
+                201,
+            )
+            .await;
+            for (path, claims, mode) in [
+                (format!("{BASE}/locks/lock-{index}"), "claims", json!({})),
+                (format!("{BASE}/locks/semaphore-{index}"), "claims", json!({ "mode": "permits", "of": 1 })),
+                (format!("{BASE}/elections/election-{index}"), "candidates", json!({})),
+            ] {
+                only_resumable_waits_stay(node, &path, claims, &mode, &session).await?;
+            }
+        }
+        Ok(no_grant_outlives_its_request(cluster).await?)
+    })
+    .await
+}
+
+async fn only_resumable_waits_stay(
+    node: SocketAddr,
+    path: &str,
+    claims: &str,
+    mode: &Value,
+    session: &str,
+) -> Result<()> {
+    let claims = format!("{path}/{claims}");
+    let body = |label: &str, owner: &str, value: Value| {
+        let mut body = mode.clone();
+        body["label"] = label.into();
+        body["wait_ms"] = 600_000.into();
+        body["keep_waiting"] = (label == "kept").into();
+        body[owner] = value;
+        body
+    };
+    let own = |label| body(label, "ttl_ms", 600_000.into());
+    let shared = |label| body(label, "session", session.into());
+    call(node, ask("POST", &claims).json(&own("holder")), 201).await;
+    let (mut labels, mut connections) = (vec!["holder"], Vec::new());
+    for (label, request) in [
+        ("id", ask("PUT", format!("{claims}/mine")).json(&own("id"))),
+        ("key", ask("POST", &claims).header("Idempotency-Key", "mine").json(&own("key"))),
+        ("kept", ask("POST", &claims).json(&shared("kept"))),
+        ("anonymous", ask("POST", &claims).json(&own("anonymous"))),
+        ("session", ask("POST", &claims).json(&shared("session"))),
+    ] {
+        connections.push(begin(node, &request).await?);
+        labels.push(label);
+        wait_for_claims(node, path, &labels).await?;
+    }
+    drop(connections);
+    wait_for_claims(node, path, &["holder", "id", "key", "kept"]).await
+}
+
+/// The grant is committed while the follower is frozen, and the connection closes before it can pass it on.
+async fn no_grant_outlives_its_request(cluster: &mut Cluster) -> Result<()> {
+    let leader = cluster.wait_leader().await?;
+    let follower = (leader + 1) % 3;
+    let [direct, indirect] = [leader, follower].map(|index| cluster.nodes()[index].addresses().api);
+    let path = format!("{BASE}/locks/race");
+    let holder = format!("{path}/claims/holder");
+    call(direct, ask("PUT", &holder).json(&json!({ "ttl_ms": 600_000, "label": "holder" })), 201).await;
+    let wait = json!({ "ttl_ms": 600_000, "wait_ms": 600_000, "label": "gone" });
+    let connection = begin(indirect, &ask("POST", format!("{path}/claims")).json(&wait)).await?;
+    wait_for_claims(direct, &path, &["holder", "gone"]).await?;
+    cluster.node_mut(follower).pause()?;
+    drop(connection);
+    call(direct, ask("DELETE", &holder), 204).await;
+    wait_for_claims(direct, &path, &["gone"]).await?;
+    cluster.node_mut(follower).resume()?;
+    wait_for_claims(direct, &path, &[]).await
+}
