@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use crate::contract::api::SETTLE_LIMIT;
+use crate::contract::api::{Api, SETTLE_LIMIT};
 use crate::contract::trial::kept;
 use crate::rest::wire::{Ask, ask, connect, exchange};
 
@@ -47,21 +47,19 @@ pub(super) async fn wait_for_claims(node: SocketAddr, path: &str, labels: &[&str
 #[tokio::test]
 async fn a_wait_is_cancelled_with_its_connection_unless_it_can_be_resumed() -> Result<()> {
     kept(async |cluster| {
-        for (index, node) in cluster.nodes().iter().enumerate() {
-            let node = node.addresses().api;
-            let session = format!("session-{index}");
-            call(
-                node,
-                ask("PUT", format!("/v1/sessions/{session}")).json(&json!({ "ttl_ms": 600_000 })),
-                201,
-            )
-            .await;
+        // One session for each claim: a second wait of a session for the same lock would be a deadlock.
+        for session in ["kept", "session"] {
+            Api::of(cluster, 0)?.open_session(session, 600_000).await?;
+        }
+        let leader = cluster.wait_leader().await?;
+        for index in [leader, (leader + 1) % 3] {
+            let node = cluster.nodes()[index].addresses().api;
             for (path, claims, mode) in [
                 (format!("{BASE}/locks/lock-{index}"), "claims", json!({})),
                 (format!("{BASE}/locks/semaphore-{index}"), "claims", json!({ "mode": "permits", "of": 1 })),
                 (format!("{BASE}/elections/election-{index}"), "candidates", json!({})),
             ] {
-                only_resumable_waits_stay(node, &path, claims, &mode, &session).await?;
+                only_resumable_waits_stay(node, &path, claims, &mode).await?;
             }
         }
         Ok(no_grant_outlives_its_request(cluster).await?)
@@ -69,13 +67,7 @@ async fn a_wait_is_cancelled_with_its_connection_unless_it_can_be_resumed() -> R
     .await
 }
 
-async fn only_resumable_waits_stay(
-    node: SocketAddr,
-    path: &str,
-    claims: &str,
-    mode: &Value,
-    session: &str,
-) -> Result<()> {
+async fn only_resumable_waits_stay(node: SocketAddr, path: &str, claims: &str, mode: &Value) -> Result<()> {
     let claims = format!("{path}/{claims}");
     let body = |label: &str, owner: &str, value: Value| {
         let mut body = mode.clone();
@@ -86,7 +78,7 @@ async fn only_resumable_waits_stay(
         body
     };
     let own = |label| body(label, "ttl_ms", 600_000.into());
-    let shared = |label| body(label, "session", session.into());
+    let shared = |label: &str| body(label, "session", label.into());
     call(node, ask("POST", &claims).json(&own("holder")), 201).await;
     let (mut labels, mut connections) = (vec!["holder"], Vec::new());
     for (label, request) in [
