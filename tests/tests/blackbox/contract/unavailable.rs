@@ -96,6 +96,8 @@ async fn depose_leader(cluster: &mut Cluster) -> Result<()> {
     let reply =
         timeout(END_LIMIT, follower.put_config("key", "value", &[])).await.context("the write hangs")??;
     ensure!(reply.status == 504 && reply.body["replayable"] == false, "{reply:?}");
+    cluster.node_mut(leader).kill()?;
+    cluster.wait_leader().await?;
     follower.config("key").await?.expect(404).context("the write was sent again")?;
     Ok(())
 }
