@@ -319,6 +319,26 @@ pub struct PromoteRequest {
     pub expected_membership_log_id: String,
 }
 
+/// Request to change the addresses of a member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SetAddressRequest {
+    /// Client API address, as `host:port`.
+    pub api: String,
+    /// Raft peer address, as `host:port`. The member must be running there.
+    pub peer: String,
+    /// Gossip address, as `host:port`.
+    pub gossip: String,
+    /// The `membership_log_id` that the client last read. The request fails with 412 if the membership has
+    /// changed since.
+    pub expected_membership_log_id: String,
+    /// If true, the membership does not change and no leader is needed: only the node that receives the
+    /// request starts to connect to the member at `peer`, until that node restarts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub local: bool,
+}
+
 /// The cluster membership after a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
