@@ -1,5 +1,7 @@
 //! A cluster as the command line works with it: over the client alone, with errors that a person can act on.
 
+mod address;
+
 use std::fmt;
 use std::time::{Duration, Instant};
 

@@ -8,8 +8,9 @@ use crate::config::ConfigError;
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct RaftArgs {
     /// Interval between the leader's heartbeats, in milliseconds (10 to 10000). Keep it above
-    /// the disk's fsync latency. The defaults suit disks that sync within 50 ms; on slower
-    /// disks or networks, raise it together with both election timeouts [default: 100]
+    /// the disk's fsync latency. The defaults suit disks that sync within 50 ms and round trips
+    /// of up to 150 ms between nodes; beyond that, raise it above the round trip, together with
+    /// both election timeouts [default: 100]
     #[arg(long = "raft-heartbeat-ms", env = "HOLDFAST_RAFT_HEARTBEAT_MS", value_name = "MS")]
     pub(crate) heartbeat_ms: Option<u64>,
     /// Lower bound of the randomized election timeout, in milliseconds; at least three

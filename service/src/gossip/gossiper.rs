@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_core::gossip::{Gossip, Output, ROUND_MS, Settings, Status};
+use holdfast_core::gossip::{Address, Gossip, Message, Output, ROUND_MS, Settings, Status};
 use holdfast_core::{NodeId, Random};
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use crate::keys::{Keys, Secret};
 use crate::metrics::Metrics;
 use crate::raft::Handle;
 use crate::storage::data_dir::DataDir;
-use crate::whereabouts::Whereabouts;
+use crate::whereabouts::{Source, Whereabouts};
 
 /// What gossip needs of its node.
 pub(crate) struct Parts {
@@ -35,7 +35,7 @@ pub(crate) struct Parts {
     pub(crate) drain: Drain,
     /// What is counted.
     pub(crate) metrics: Arc<Metrics>,
-    /// Who wants to know where the others are.
+    /// The addresses at which the other nodes were last seen; gossip reads them and adds its own.
     pub(crate) whereabouts: watch::Sender<Whereabouts>,
 }
 
@@ -109,12 +109,9 @@ impl Gossiper {
         outputs.extend(self.gossip.publish(record));
         self.carry_out(outputs);
         self.hearsay.send_replace(Arc::new(Hearsay::of(&self.gossip, now_ms)));
-        let whereabouts: Whereabouts = self.gossip.heard_at().collect();
-        self.whereabouts.send_if_modified(|known| {
-            let is_news = *known != whereabouts;
-            *known = whereabouts;
-            is_news
-        });
+        for (node, at) in self.gossip.heard_at() {
+            self.whereabouts.send_if_modified(|known| known.note(node, Source::Gossip, at));
+        }
     }
 
     /// Takes over who belongs to the cluster. Members are where to begin, also when all that was heard is forgotten; whoever
@@ -132,7 +129,8 @@ impl Gossiper {
         let status = self.raft.status();
         let members = &status.membership.members;
         let others = members.iter().filter(|(node, _)| **node != status.node);
-        let addresses = others.map(|(_, member)| member.gossip.clone());
+        let addresses = others.map(|(node, member)| self.locate(*node, &member.gossip));
+        let addresses: Vec<String> = addresses.collect();
         self.gossip.set_seeds(self.seeds.iter().cloned().chain(addresses));
 
         let is_gone = |node: &NodeId| {
@@ -153,11 +151,13 @@ impl Gossiper {
         for output in outputs {
             match output {
                 Output::Datagram { to, message } => {
+                    let to = self.route(to, &message);
                     if let Some(line) = &mut self.line {
                         line.send_datagram(&to, &message);
                     }
                 }
                 Output::Stream { to, message } => {
+                    let to = self.route(to, &message);
                     if let Some(line) = &mut self.line {
                         line.send_stream(&to, &message);
                     }
@@ -165,6 +165,18 @@ impl Gossiper {
                 Output::Status { node, status } => self.tell(node, status),
             }
         }
+    }
+
+    /// Replaces the DNS name of a message's recipient by the address at which that node was last seen.
+    fn route(&self, to: Address, message: &Message) -> Address {
+        match (&to, message.to) {
+            (Address::Name(name), Some(node)) => Address::Name(self.locate(node, name)),
+            (Address::Name(_), None) | (Address::Socket(_), _) => to,
+        }
+    }
+
+    fn locate(&self, node: NodeId, address: &str) -> String {
+        self.whereabouts.borrow().find(node, address).map_or_else(|| address.to_owned(), |at| at.to_string())
     }
 
     fn tell(&self, node: NodeId, status: Status) {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_api::cluster::{
     AccessPolicy, AddMemberRequest, BootstrapRequest, BootstrapView, ClusterView, DiskRoom, DiskView, Health,
     JoinRole, MemberRole, MemberView, MembershipView, NodeId as ApiNodeId, NodeView, PromoteRequest,
-    SnapshotProgress, TransferRequest, TransferView,
+    SetAddressRequest, SnapshotProgress, TransferRequest, TransferView,
 };
 use holdfast_api::{ErrorCode, Problem};
 use holdfast_core::agreement::Standing;
@@ -255,6 +255,27 @@ pub(crate) async fn add(State(app): State<Arc<App>>, request: Request) -> Result
     .await
 }
 
+/// `PUT /v1/cluster/members/{id}/address`: change the addresses of a member.
+pub(crate) async fn set_address(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    app.authorize(&context, Verb::Administer, &[Resource::Cluster])?;
+    let id = path_id(&id)?;
+    let (request, sent) = request::json::<SetAddressRequest>(&context, body).await?;
+    let SetAddressRequest { api, peer, gossip, expected_membership_log_id: expected, local } = request;
+    for (pointer, address) in [("/api", &api), ("/peer", &peer), ("/gossip", &gossip)] {
+        check_address(pointer, address)?;
+    }
+    if local {
+        let set = app.raft.set_local_address(id, &peer, &expected).await;
+        return set.map(|()| membership(&app)).map_err(|failure| membership_problem(failure, false));
+    }
+    change(&app, &context, sent, || app.raft.set_address(id, [&api, &peer, &gossip], &expected)).await
+}
+
 fn check_address(pointer: &str, address: &str) -> Result<(), ApiError> {
     let valid = address.rsplit_once(':').is_some_and(|(host, port)| {
         let is_port = port.parse::<u16>().is_ok_and(|number| number != 0 && number.to_string() == port);
@@ -318,14 +339,18 @@ where
     // The expected membership makes a repeated step harmless: it happens at most once.
     dispatch(app, Call::same(context, &same_body, false), || async {
         step().await.map_err(|failure| membership_problem(failure, false))?;
-        let status = app.raft.status();
-        let view = MembershipView {
-            membership_log_id: status.membership.log_id.clone().unwrap_or_default(),
-            members: members(app, &status),
-        };
-        Ok(respond::json(StatusCode::OK, &view, app.raft.applied().revision))
+        Ok(membership(app))
     })
     .await
+}
+
+fn membership(app: &App) -> Response {
+    let status = app.raft.status();
+    let view = MembershipView {
+        membership_log_id: status.membership.log_id.clone().unwrap_or_default(),
+        members: members(app, &status),
+    };
+    respond::json(StatusCode::OK, &view, app.raft.applied().revision)
 }
 
 /// `POST /v1/cluster/transfer-leader`: hand the leadership over.
@@ -355,6 +380,8 @@ fn membership_problem(failure: MembershipError, replayable: bool) -> ApiError {
             Problem::new(ErrorCode::MembershipChanged, detail).with_membership_log_id(actual).into()
         }
         MembershipError::OtherMember(_) => ApiError::new(ErrorCode::MembershipChanged, detail),
+        MembershipError::PartlyConnected(_) => ApiError::new(ErrorCode::NotCaughtUp, detail),
+        MembershipError::Unverified(_) => invalid_field("/peer", detail),
         MembershipError::Unknown { reason } => error::outcome_unknown(reason, replayable),
         MembershipError::Refused(refusal) => ApiError::new(refusal_code(&refusal), detail),
     }

@@ -64,8 +64,8 @@ pub(super) const FAILURE_LINGER: Duration = Duration::from_secs(2);
 /// no more.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time to connect where a peer was last heard, before its name is asked. In one data centre that takes a millisecond; an
-/// address that nobody has any more may never answer.
+/// Time to connect to an address at which a peer was seen, before the next one is tried. It takes one round trip; an
+/// address that is out of use may never respond.
 pub(super) const HEARD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time for the other side's half of the handshake. A waiting node fsyncs the cluster id before it answers.

@@ -15,7 +15,7 @@ use crate::peer::metrics::PeerMetrics;
 use crate::peer::pool::{DialError, Dialer};
 use bytes::Bytes;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
@@ -164,6 +164,8 @@ pub(super) struct Line {
     requests: mpsc::UnboundedSender<Request>,
     calls: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
+    /// Asks the task to end its backoff.
+    reset: Arc<AtomicBool>,
 }
 
 impl Line {
@@ -173,8 +175,14 @@ impl Line {
         let (requests, queue) = mpsc::unbounded_channel();
         let calls = Arc::new(Semaphore::new(CALLS_IN_FLIGHT_MAX));
         let bytes = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
-        let task = LineTask { channel, dialer, queue, backoff: Backoff::default(), unreachable: false };
-        (Self { requests, calls, bytes }, task)
+        let reset = Arc::<AtomicBool>::default();
+        let line = Self { requests, calls, bytes, reset: Arc::clone(&reset) };
+        (line, LineTask { channel, dialer, queue, backoff: Backoff::default(), reset, unreachable: false })
+    }
+
+    /// Ends the backoff after failed dials: the next call dials again.
+    pub(super) fn reset_backoff(&self) {
+        self.reset.store(true, Ordering::Relaxed);
     }
 
     /// Queues a call. Calls are sent in the order in which they are started.
@@ -214,6 +222,7 @@ pub(super) struct LineTask {
     dialer: Dialer,
     queue: mpsc::UnboundedReceiver<Request>,
     backoff: Backoff,
+    reset: Arc<AtomicBool>,
     /// The last dial failed and a warning was logged.
     unreachable: bool,
 }
@@ -225,6 +234,9 @@ impl LineTask {
         while let Some(Some(request)) = stop.run_until_cancelled(self.queue.recv()).await {
             if request.is_abandoned() {
                 continue;
+            }
+            if self.reset.swap(false, Ordering::Relaxed) {
+                self.backoff = Backoff::default();
             }
             match self.backoff.failure(Instant::now()) {
                 Some(why) => request.refuse(why),
@@ -339,7 +351,7 @@ mod tests {
         let long = Duration::from_secs(60);
         let (requests, mut queue) = mpsc::unbounded_channel();
         let [calls, bytes] = [10, 100_000].map(|permits| Arc::new(Semaphore::new(permits)));
-        let line = Line { requests, calls, bytes };
+        let line = Line { requests, calls, bytes, reset: Arc::default() };
         // The first fits no buffer on the way, so the second never gets its turn.
         let taken = line.start(1, Bytes::from(vec![0; 90_000]), long).unwrap();
         let queued = line.start(1, Bytes::new(), long).unwrap();

@@ -8,7 +8,7 @@ use crate::peer::line::{CallError, Line, PendingCall};
 use crate::peer::metrics::PeerMetrics;
 use crate::peer::stream::{self, PeerStream};
 use crate::peer::transfer::{self, Conduct, Pace, SourceFile, TransferError};
-use crate::whereabouts::Whereabouts;
+use crate::whereabouts::{Source, Whereabouts};
 use bytes::Bytes;
 use holdfast_core::NodeId;
 use std::collections::HashMap;
@@ -62,9 +62,10 @@ impl DialError {
     /// Whether the peer may be at another address: here is nobody, or somebody else.
     const fn may_be_elsewhere(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Handshake { .. } | Self::Unproved { .. } => true,
-            // It took its time. A peer that stands still does so under its name, too.
-            Self::Silent { .. } => false,
+            Self::Unreachable { .. }
+            | Self::Handshake { .. }
+            | Self::Silent { .. }
+            | Self::Unproved { .. } => true,
             Self::Refused { refusal, .. } => match refusal {
                 Refusal::WrongNode { .. }
                 | Refusal::WrongCluster { .. }
@@ -90,8 +91,8 @@ pub(crate) struct PeerPool {
 struct PoolShared {
     identity: PeerIdentity,
     cluster_id: OnceLock<String>,
-    /// Where the peers were last heard.
-    whereabouts: OnceLock<watch::Receiver<Whereabouts>>,
+    /// The addresses at which the peers were last seen.
+    whereabouts: watch::Sender<Whereabouts>,
     /// What the peers said that they run, when this node last greeted them.
     software: Mutex<HashMap<NodeId, String>>,
     /// Cancelled once a peer said that this node was removed from the cluster.
@@ -109,7 +110,7 @@ impl PeerPool {
         let shared = PoolShared {
             identity,
             cluster_id: OnceLock::new(),
-            whereabouts: OnceLock::new(),
+            whereabouts: watch::Sender::default(),
             software: Mutex::default(),
             removed: CancellationToken::new(),
             pace: OnceLock::new(),
@@ -134,9 +135,14 @@ impl PeerPool {
         self.shared.pace.get_or_init(|| Pace::new(bytes_per_second));
     }
 
-    /// From now on peers are looked for where they were last heard, and only then by their names. Only the first call counts.
-    pub(crate) fn look_by(&self, whereabouts: watch::Receiver<Whereabouts>) {
-        self.shared.whereabouts.get_or_init(|| whereabouts);
+    /// The addresses at which peers were last seen. They are dialed before the peers' names.
+    pub(crate) fn whereabouts(&self) -> &watch::Sender<Whereabouts> {
+        &self.shared.whereabouts
+    }
+
+    /// Records an address at which a peer was seen.
+    pub(crate) fn note_address(&self, id: NodeId, source: Source, at: SocketAddr) {
+        self.shared.note(id, source, at);
     }
 
     /// The handle for a peer. It connects when it is first used; `address` (`host:port`) is resolved for each
@@ -150,6 +156,22 @@ impl PeerPool {
         let peer = Peer::new(Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() });
         peers.insert(id, peer.clone());
         peer
+    }
+
+    /// Returns the handle that [`PeerPool::peer`] returned last, which has the peer's latest address.
+    pub(crate) fn latest(&self, id: NodeId) -> Option<Peer> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+    }
+
+    /// Checks by a handshake that a node of this cluster is at exactly this address, and returns the resolved address. Like
+    /// [`PeerPool::knock`], it displaces this node's append connection to that process.
+    ///
+    /// # Errors
+    /// See [`DialError`].
+    pub(crate) async fn verify(&self, id: NodeId, address: &str) -> Result<SocketAddr, DialError> {
+        let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
+        let (_, at) = dialer.greet_at(&dialer.address, CONNECT_TIMEOUT, Channel::Append).await?;
+        Ok(at)
     }
 
     /// The software that a peer said to run when this node last greeted it.
@@ -180,7 +202,7 @@ impl PeerPool {
     /// Whether the host of a peer answers that nobody listens there: then no process of ours runs behind it.
     pub(crate) async fn is_refused_by(&self, id: NodeId, address: &str) -> bool {
         // The name may still lead to a host that the peer has left, and that says nothing of it.
-        let heard_at = self.shared.find(id, address).map(|place| place.to_string());
+        let heard_at = self.whereabouts().borrow().confirmed(id, address).map(|place| place.to_string());
         let address = heard_at.as_deref().unwrap_or(address);
         for _ in 0..DROPS_MAX {
             let mut connected = match stream::connect(address, CONNECT_TIMEOUT, WRITE_STALL).await {
@@ -213,9 +235,8 @@ impl PeerPool {
 }
 
 impl PoolShared {
-    /// Where a peer was last heard that others know by this address.
-    fn find(&self, peer: NodeId, address: &str) -> Option<SocketAddr> {
-        self.whereabouts.get()?.borrow().find(peer, address)
+    fn note(&self, peer: NodeId, source: Source, at: SocketAddr) {
+        self.whereabouts.send_if_modified(|known| known.note(peer, source, at));
     }
 
     fn software(&self) -> MutexGuard<'_, HashMap<NodeId, String>> {
@@ -247,6 +268,12 @@ impl Peer {
         Self {
             inner: Arc::new(PeerInner { dialer, append, control, transfer: tokio::sync::Mutex::default() }),
         }
+    }
+
+    /// Ends the backoff after failed dials: the next call dials again.
+    pub(crate) fn reset_backoff(&self) {
+        self.inner.append.reset_backoff();
+        self.inner.control.reset_backoff();
     }
 
     /// Starts a call and returns without waiting. Calls of one channel are sent, and reach the peer's
@@ -312,6 +339,9 @@ impl Peer {
     }
 }
 
+/// A connection after its handshake, and the address that it leads to.
+type Greeted = (Link<PeerStream>, SocketAddr);
+
 /// Makes connections to one peer.
 #[derive(Debug, Clone)]
 pub(super) struct Dialer {
@@ -348,48 +378,34 @@ impl Dialer {
                 }
             }
         }
-        let mut link = dialed?;
+        let (mut link, at) = dialed?;
+        self.shared.note(self.peer, Source::Dialed, at);
         link.opened(metrics);
         Ok(link)
     }
 
-    /// Greets the peer. One that is heard somewhere else meanwhile is looked for there at once.
-    async fn greet(&self, channel: Channel) -> Result<Link<PeerStream>, DialError> {
-        let heard_at = self.shared.find(self.peer, &self.address);
-        tokio::select! {
-            greeted = self.greet_first_at(heard_at, channel) => greeted,
-            moved_to = self.moved(heard_at) => self.greet_first_at(Some(moved_to), channel).await,
+    /// Greets the peer, and starts over as soon as it is seen at a new address.
+    async fn greet(&self, channel: Channel) -> Result<Greeted, DialError> {
+        let mut whereabouts = self.shared.whereabouts.subscribe();
+        loop {
+            let known = whereabouts.borrow().candidates(self.peer, &self.address);
+            let has_moved = |now: &Whereabouts| {
+                now.candidates(self.peer, &self.address).iter().any(|at| !known.contains(at))
+            };
+            tokio::select! {
+                greeted = self.greet_first_at(&known, channel) => return greeted,
+                // It cannot fail while `shared` has the sender.
+                () = async { drop(whereabouts.wait_for(has_moved).await) } => {}
+            }
         }
     }
 
-    /// Waits until the peer is heard somewhere else.
-    async fn moved(&self, heard_at: Option<SocketAddr>) -> SocketAddr {
-        let Some(whereabouts) = self.shared.whereabouts.get() else { return std::future::pending().await };
-        let found = |now: &Whereabouts| now.find(self.peer, &self.address).filter(|at| Some(*at) != heard_at);
-        let mut whereabouts = whereabouts.clone();
-        let moved_to =
-            whereabouts.wait_for(|now| found(now).is_some()).await.ok().and_then(|now| found(&now));
-        match moved_to {
-            Some(moved_to) => moved_to,
-            // Nobody is heard any more, because this node ends.
-            None => std::future::pending().await,
-        }
-    }
-
-    /// Greets the peer where it was heard. If it is not there any more, its name may know better.
-    async fn greet_first_at(
-        &self,
-        heard_at: Option<SocketAddr>,
-        channel: Channel,
-    ) -> Result<Link<PeerStream>, DialError> {
-        if let Some(heard_at) = heard_at {
-            match self.greet_at(&heard_at.to_string().into(), HEARD_TIMEOUT, channel).await {
+    /// Greets the peer at each address at which it was seen, and last at its advertised address.
+    async fn greet_first_at(&self, seen_at: &[SocketAddr], channel: Channel) -> Result<Greeted, DialError> {
+        for at in seen_at {
+            match self.greet_at(&at.to_string().into(), HEARD_TIMEOUT, channel).await {
                 Err(error) if error.may_be_elsewhere() => {
-                    tracing::debug!(
-                        peer = %self.peer,
-                        %error,
-                        "cannot reach peer at the address from gossip; trying its advertised address"
-                    );
+                    tracing::debug!(peer = %self.peer, %error, "peer is not at an address at which it was seen");
                 }
                 greeted => return greeted,
             }
@@ -402,12 +418,12 @@ impl Dialer {
         address: &Arc<str>,
         within: Duration,
         channel: Channel,
-    ) -> Result<Link<PeerStream>, DialError> {
+    ) -> Result<Greeted, DialError> {
         let address = || Arc::clone(address);
+        let unreachable = |cause| DialError::Unreachable { address: address(), cause: Arc::new(cause) };
         let stall_max = stall_max(channel);
-        let stream = stream::connect(&address(), within, stall_max)
-            .await
-            .map_err(|cause| DialError::Unreachable { address: address(), cause: Arc::new(cause) })?;
+        let stream = stream::connect(&address(), within, stall_max).await.map_err(unreachable)?;
+        let at = stream.peer_addr().map_err(unreachable)?;
         let mut link = Link::new(stream, stall_max);
         let hello = Hello {
             from: self.shared.identity.node,
@@ -425,7 +441,7 @@ impl Dialer {
             GreetError::Unproved => DialError::Unproved { address: address() },
         })?;
         self.shared.software().insert(self.peer, software);
-        Ok(link)
+        Ok((link, at))
     }
 
     pub(super) const fn peer(&self) -> NodeId {

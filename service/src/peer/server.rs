@@ -92,20 +92,21 @@ impl<P: PeerService> Server<P> {
         };
         connections.spawn(async move {
             let server = Arc::clone(&place.server);
-            if let Err(error) = server.connection(socket).await {
+            if let Err(error) = server.connection(socket, remote).await {
                 log_end(remote, &error);
             }
             drop(place);
         });
     }
 
-    async fn connection(&self, socket: TcpStream) -> Result<(), ConnectionError> {
+    async fn connection(&self, socket: TcpStream, remote: SocketAddr) -> Result<(), ConnectionError> {
         let stream = stream::accepted(socket).map_err(FrameError::Io)?;
         let mut link = Link::new(stream, WRITE_STALL);
         let greeted = self.shutdown.run_until_cancelled(self.greet(&mut link)).await;
         let Some((hello, registration)) = greeted.transpose()? else { return Ok(()) };
         let Hello { from, to: _, channel, cluster_id: _, software } = hello;
         tracing::debug!(peer = %from, channel = channel.name(), software, "peer connected");
+        self.service.connected(from, remote);
         link.opened(self.metrics.channel(channel));
         let stop = &registration.admitted.stop;
         let calls = match channel {

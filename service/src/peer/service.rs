@@ -4,6 +4,7 @@ use crate::peer::handshake::{CallChannel, Hello, Refusal};
 use crate::peer::transfer::FileSpec;
 use bytes::Bytes;
 use holdfast_core::NodeId;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -13,6 +14,9 @@ pub(crate) trait PeerService: Send + Sync + 'static {
     /// takes only its own id as `hello.to` and stores the cluster id durably before it returns; a removed id
     /// is refused for ever.
     fn admit(&self, hello: &Hello) -> impl Future<Output = Result<(), Refusal>> + Send;
+
+    /// Reports that a peer completed the handshake on a connection from `remote`.
+    fn connected(&self, from: NodeId, remote: SocketAddr);
 
     /// Answers one request. What `kind` and `payload` mean is between the two services, and so is the answer
     /// to a kind that is not known. A future may be dropped when its connection ends. An answer is at most

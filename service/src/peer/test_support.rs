@@ -122,6 +122,8 @@ impl PeerService for TestService {
         Ok(())
     }
 
+    fn connected(&self, _from: NodeId, _remote: SocketAddr) {}
+
     async fn handle(&self, _from: NodeId, _channel: CallChannel, kind: u8, payload: Bytes) -> Bytes {
         match kind {
             ECHO => {}

@@ -2,16 +2,10 @@
 
 use crate::peer::CallChannel;
 use crate::peer::test_support::{ECHO, PATIENCE, TestNode, id, pool};
-use crate::whereabouts::Whereabouts;
+use crate::whereabouts::Source;
 use bytes::Bytes;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-
-/// Node 2 spoke from this host.
-fn heard_at(host: &str) -> Whereabouts {
-    [(id(2), at(host, 7702))].into_iter().collect()
-}
 
 fn at(host: &str, port: u16) -> SocketAddr {
     SocketAddr::new(host.parse().unwrap(), port)
@@ -20,7 +14,7 @@ fn at(host: &str, port: u16) -> SocketAddr {
 /// Whether node 2 answers to its name while it counts as heard at this host.
 async fn assert_found(port: u16, host: &str) {
     let (pool, _) = pool(id(1));
-    pool.look_by(watch::Sender::new(heard_at(host)).subscribe());
+    pool.note_address(id(2), Source::Gossip, at(host, 7702));
     let peer = pool.peer(id(2), &format!("localhost:{port}"));
     let answer = peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"found"), PATIENCE).await;
     assert_eq!(answer.unwrap(), "found", "heard at {host}");
@@ -52,12 +46,11 @@ async fn a_peer_that_moves_while_it_is_dialed_is_dialed_again_at_once() {
     let port = left.local_addr().unwrap().port();
     let node = TestNode::start_at(id(2), at("127.0.0.5", port)).await;
     let (pool, _) = pool(id(1));
-    let whereabouts = watch::Sender::new(heard_at("127.0.0.4"));
-    pool.look_by(whereabouts.subscribe());
+    pool.note_address(id(2), Source::Gossip, at("127.0.0.4", 7702));
     let peer = pool.peer(id(2), &format!("localhost:{port}"));
     let call = peer.start(CallChannel::Control, ECHO, Bytes::from_static(b"found"), PATIENCE).unwrap();
     let dialed = left.accept().await.unwrap();
-    whereabouts.send_replace(heard_at("127.0.0.5"));
+    pool.note_address(id(2), Source::Inbound, at("127.0.0.5", 40_001));
     // Whoever waits for an answer to the first greeting gives up in the end, and fails the call.
     assert_eq!(call.answer().await.unwrap(), "found");
     drop(dialed);

@@ -12,13 +12,12 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use holdfast_core::NodeId;
 use holdfast_core::agreement::{Standing, Testimony, judge};
-use holdfast_core::membership::{Members, successors};
+use holdfast_core::membership::Members;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::peer::{CallChannel, Peer, PeerPool};
 use crate::raft::Handle;
-use crate::raft::membership::heard_of;
 use crate::raft::network::decode_answer;
 use crate::raft::rebuild::Donor;
 use crate::raft::status::{Role, Status};
@@ -173,15 +172,11 @@ impl Handle {
         while withdrawn.wait_for(|withdrawn| *withdrawn).await.is_ok() {
             self.raft.runtime_config().elect(false);
             let since = Instant::now();
-            let mut looked = since.checked_sub(ASIDE_PAUSE).unwrap_or(since);
             while *withdrawn.borrow_and_update() {
                 let status = self.status();
                 let silence = self.leader_silence().unwrap_or_else(|| since.elapsed()).min(since.elapsed());
                 if status.role == Role::Leader {
-                    self.resign(&status, looked).await;
-                    // Who answers until the next look is fit to succeed then. It only fails while this node ends.
-                    looked = Instant::now();
-                    let _ = self.raft.trigger().heartbeat().await;
+                    self.resign(&status).await;
                 } else if leaderless_max < silence && !self.is_removed() {
                     // It only fails while this node ends.
                     let _ = self.raft.trigger().elect(true).await;
@@ -197,12 +192,9 @@ impl Handle {
         }
     }
 
-    /// Gives up a leadership that this node must not keep, to voters that have answered since the last look.
-    async fn resign(&self, status: &Status, looked: Instant) {
-        // Whoever succeeds also finishes a membership change that is half done.
-        let voter_sets = vec![status.membership.voters()];
-        let heard = self.fit_to_lead(&heard_of(status, looked));
-        let fit = successors(&Members { voter_sets, committed: true, ..heard });
+    /// Gives up a leadership that this node must not keep, if another voter can take it.
+    async fn resign(&self, status: &Status) {
+        let fit: Vec<NodeId> = self.ranked_successors().await.into_iter().map(|(node, _)| node).collect();
         if !fit.is_empty()
             && let Err(error) = self.hand_over(status, &fit).await
         {

@@ -70,7 +70,7 @@ impl Reader {
         self.0.try_get_u8().map_err(|_| Malformed)
     }
 
-    fn u32(&mut self) -> Result<u32, Malformed> {
+    pub(super) fn u32(&mut self) -> Result<u32, Malformed> {
         self.0.try_get_u32_le().map_err(|_| Malformed)
     }
 
@@ -91,9 +91,13 @@ impl Reader {
         if self.0.len() < len { Err(Malformed) } else { Ok(self.0.split_to(len)) }
     }
 
-    fn text(&mut self) -> Result<String, Malformed> {
+    pub(super) fn text(&mut self) -> Result<String, Malformed> {
         let len = self.u32()?;
         String::from_utf8(self.bytes(len)?.into()).map_err(|_| Malformed)
+    }
+
+    pub(super) fn node(&mut self) -> Result<NodeId, Malformed> {
+        NodeId::new(self.u64()?).map_err(|_| Malformed)
     }
 
     /// A node id of a leadership. Zero stands for "nobody yet": openraft's first entry and first vote have it.
@@ -117,11 +121,11 @@ impl Reader {
 }
 
 /// Lengths and counts are far below 2^32: an entry is at most 2 MiB and a request holds a bounded number of them.
-fn put_len(out: &mut Vec<u8>, len: usize) {
+pub(super) fn put_len(out: &mut Vec<u8>, len: usize) {
     out.put_u32_le(u32::try_from(len).expect("a record is far smaller than 4 GiB"));
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     put_len(out, text.len());
     out.put_slice(text.as_bytes());
 }
@@ -193,13 +197,13 @@ impl Encoded for Membership {
         for _ in 0..input.u32()? {
             let mut voters = BTreeSet::new();
             for _ in 0..input.u32()? {
-                voters.insert(NodeId::new(input.u64()?).map_err(|_| Malformed)?);
+                voters.insert(input.node()?);
             }
             configs.push(voters);
         }
         let mut nodes = BTreeMap::new();
         for _ in 0..input.u32()? {
-            let id = NodeId::new(input.u64()?).map_err(|_| Malformed)?;
+            let id = input.node()?;
             let member = Member {
                 name: input.text()?,
                 api: input.text()?,

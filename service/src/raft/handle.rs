@@ -1,6 +1,6 @@
 //! The rest of the program's view of the consensus: propose, read, look. No type of the consensus library leaves here.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_core::domain::{Applied, Command, Fault, LEVEL, Proposal, ReplayKey, View};
@@ -10,6 +10,7 @@ use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::sync::{Semaphore, watch};
 
+use crate::peer::PeerPool;
 use crate::raft::agreement::Agreement;
 use crate::raft::applied::AppliedMark;
 use crate::raft::counters::{ArrivingBytes, RaftCounters};
@@ -19,6 +20,7 @@ use crate::raft::proposer::{Proposer, Turn};
 use crate::raft::rounds::Rounds;
 use crate::raft::state_machine::leader_of;
 use crate::raft::status::Status;
+use crate::raft::succession::SuspendedLease;
 use crate::raft::{HoldfastRaft, StateReader};
 use crate::seeded_bugs::{self, SeededBug};
 use crate::storage::data_dir::DataDir;
@@ -159,6 +161,10 @@ pub(crate) struct Handle {
 }
 
 pub(super) struct Inner {
+    pub(super) pool: PeerPool,
+    /// The peer address that this process advertises; set by `addresses`.
+    pub(super) advertised: OnceLock<String>,
+    pub(super) suspended_lease: SuspendedLease,
     pub(super) data: Arc<DataDir>,
     pub(super) log: LogStore,
     pub(super) state: StateHandle,
@@ -183,6 +189,7 @@ pub(super) struct Inner {
 /// What a handle is made of.
 pub(super) struct HandleParts {
     pub(super) raft: HoldfastRaft,
+    pub(super) pool: PeerPool,
     pub(super) data: Arc<DataDir>,
     pub(super) log: LogStore,
     pub(super) state: StateHandle,
@@ -205,12 +212,26 @@ struct ClockBase {
 impl Handle {
     /// The handle of a running consensus.
     pub(super) fn new(parts: HandleParts) -> Self {
-        let HandleParts { raft, data, log, state, counters, agreement, status, applied, rounds, cut_off } =
-            parts;
+        let HandleParts {
+            raft,
+            pool,
+            data,
+            log,
+            state,
+            counters,
+            agreement,
+            status,
+            applied,
+            rounds,
+            cut_off,
+        } = parts;
         let (in_flight, reserve) = (Semaphore::new(IN_FLIGHT_MAX), Semaphore::new(IN_FLIGHT_RESERVE));
         Self {
             raft,
             inner: Arc::new(Inner {
+                pool,
+                advertised: OnceLock::new(),
+                suspended_lease: SuspendedLease::default(),
                 data,
                 log,
                 state,

@@ -47,9 +47,15 @@ pub(crate) enum MembershipError {
     /// It is not safe now.
     #[error("{0}")]
     Refused(#[from] StepRefusal),
-    /// The node is a member with other addresses or another role, and those never change.
+    /// The node is a member with another name, role or address than the request to add it has.
     #[error("node {0} is already a member with a different name, role or address")]
     OtherMember(NodeId),
+    /// The node is not connected well enough to lead.
+    #[error("node {0} cannot connect to all voters that are up, so it cannot become the leader yet")]
+    PartlyConnected(NodeId),
+    /// The member was not found at its new address alone.
+    #[error("{0}; nothing was changed")]
+    Unverified(String),
     /// It may or may not happen.
     #[error("{reason}")]
     Unknown {
@@ -132,7 +138,10 @@ impl Handle {
                 // Whoever leads now, or will: the removal itself has certainly not begun.
                 Ok(_) | Err(MembershipError::Unknown { .. }) => MembershipError::NotLeading,
                 // None of the others can lead, so none counts.
-                Err(MembershipError::Refused(StepRefusal::NotCaughtUp { .. })) => {
+                Err(
+                    MembershipError::Refused(StepRefusal::NotCaughtUp { .. })
+                    | MembershipError::PartlyConnected(_),
+                ) => {
                     let voters = status.membership.voters().len() - 1;
                     StepRefusal::WouldLoseQuorum { ready: 0, voters, needed: voters / 2 + 1 }.into()
                 }
@@ -150,7 +159,7 @@ impl Handle {
         self.change(Step::Remove(id), remove, expected).await
     }
 
-    fn leading(&self) -> Result<Arc<Status>, MembershipError> {
+    pub(super) fn leading(&self) -> Result<Arc<Status>, MembershipError> {
         let status = self.status();
         if status.leading.is_some() { Ok(status) } else { Err(MembershipError::NotLeading) }
     }
@@ -192,7 +201,7 @@ impl Handle {
         Ok(Members { committed: heard.committed && is_applied, removed, ..heard })
     }
 
-    async fn change(
+    pub(super) async fn change(
         &self,
         step: Step,
         change: impl FnOnce(&Status) -> ChangeMembers<NodeId, Member>,
@@ -325,7 +334,12 @@ fn is_half_done(status: &Status) -> bool {
 }
 
 /// Checks a step against the membership that its caller saw, and then against the rules. The membership that it changes.
-fn check(step: Step, expected: &str, status: &Status, members: &Members) -> Result<LogId, MembershipError> {
+pub(super) fn check(
+    step: Step,
+    expected: &str,
+    status: &Status,
+    members: &Members,
+) -> Result<LogId, MembershipError> {
     let changed = || MembershipError::Changed {
         expected: expected.to_owned(),
         actual: status.membership.log_id.clone().unwrap_or_default(),

@@ -10,6 +10,7 @@
 //!                            └───────► state_machine ──► storage::state_db ──► Notice, answers
 //! ```
 
+mod addresses;
 mod agreement;
 mod applied;
 mod arrivals;
@@ -19,7 +20,9 @@ mod counters;
 mod disk;
 mod export;
 mod handle;
+mod heartbeats;
 mod lineage;
+mod locations;
 mod log_store;
 mod majority;
 mod membership;
@@ -30,6 +33,7 @@ mod peers;
 #[cfg(test)]
 mod peers_test;
 mod proposer;
+mod reach;
 mod rebuild;
 mod recent;
 mod removal;

@@ -54,7 +54,15 @@ impl Network {
 
     fn connection(&self, target: NodeId, member: &Member, appends: CallChannel) -> Connection {
         let (peer, catching_up) = (self.pool.peer(target, &member.peer), Arc::clone(&self.catching_up));
-        Connection { node: self.node, target, peer, appends, catching_up, has_begun: false }
+        Connection {
+            node: self.node,
+            target,
+            pool: self.pool.clone(),
+            peer,
+            appends,
+            catching_up,
+            has_begun: false,
+        }
     }
 }
 
@@ -74,6 +82,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub(crate) struct Connection {
     node: NodeId,
     target: NodeId,
+    pool: PeerPool,
+    /// The peer at the address that it had when openraft asked for this connection.
     peer: Peer,
     /// Which connection carries appends: heartbeats do not queue behind entries.
     appends: CallChannel,
@@ -83,6 +93,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// Returns the peer at its current address: openraft keeps a connection when the address of its member changes.
+    fn peer(&self) -> Peer {
+        self.pool.latest(self.target).unwrap_or_else(|| self.peer.clone())
+    }
+
     async fn call<T: Encoded>(
         &self,
         channel: CallChannel,
@@ -92,7 +107,7 @@ impl Connection {
         action: RPCTypes,
     ) -> Result<T, RPCError<TypeConfig>> {
         let failed = |error: CallError| self.failed(&error, action, timeout);
-        let answer = self.peer.call(channel, kind, payload, timeout).await.map_err(failed)?;
+        let answer = self.peer().call(channel, kind, payload, timeout).await.map_err(failed)?;
         decode_answer(&answer).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
@@ -131,7 +146,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<AppendEntriesResponse, RPCError<TypeConfig>> {
         let timeout = match self.appends {
             CallChannel::Append => APPEND_TIMEOUT,
-            CallChannel::Control => option.soft_ttl(),
+            CallChannel::Control => option.hard_ttl(),
         };
         let frame = join(&codec::encode_append(&request));
         let answer: AppendEntriesResponse =
@@ -155,7 +170,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse, RPCError<TypeConfig>> {
         let payload = codec::encode(&[], &request);
-        self.call(CallChannel::Control, KIND_VOTE, payload, option.soft_ttl(), RPCTypes::Vote).await
+        self.call(CallChannel::Control, KIND_VOTE, payload, option.hard_ttl(), RPCTypes::Vote).await
     }
 
     async fn pre_vote(
@@ -164,7 +179,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse, RPCError<TypeConfig>> {
         let payload = codec::encode(&[], &request);
-        self.call(CallChannel::Control, KIND_PRE_VOTE, payload, option.soft_ttl(), RPCTypes::Vote).await
+        self.call(CallChannel::Control, KIND_PRE_VOTE, payload, option.hard_ttl(), RPCTypes::Vote).await
     }
 
     async fn transfer_leader(
@@ -173,7 +188,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse, RPCError<TypeConfig>> {
         let payload = codec::encode(&[], &request);
-        self.call(CallChannel::Control, KIND_TRANSFER, payload, option.soft_ttl(), RPCTypes::TransferLeader)
+        self.call(CallChannel::Control, KIND_TRANSFER, payload, option.hard_ttl(), RPCTypes::TransferLeader)
             .await
     }
 
@@ -197,7 +212,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let header = codec::encode(&[], &SnapshotHeader { vote, manifest });
         let stop = CancellationToken::new();
         let moved = || self.catching_up.takes_snapshot(self.target, Instant::now());
-        let sending = self.peer.send_files(&header, &files, &stop, &moved);
+        let peer = self.peer();
+        let sending = peer.send_files(&header, &files, &stop, &moved);
         let sent = tokio::select! {
             sent = sending => sent,
             closed = cancel => {

@@ -1,5 +1,6 @@
 //! What this node answers its peers: the other half of `network`.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,13 +11,16 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::peer::{CallChannel, FileSpec, Hello, PeerPool, PeerService, Refusal};
+use crate::raft::addresses::KIND_ADVERTISED;
 use crate::raft::agreement::KIND_TESTIMONY;
 use crate::raft::arrivals::Arrivals;
 use crate::raft::codec;
 use crate::raft::disk::FULL_PAUSE;
+use crate::raft::locations::KIND_LOCATIONS;
 use crate::raft::network::{
     KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, answer, refuse,
 };
+use crate::raft::reach::KIND_REACH;
 use crate::raft::rebuild::KIND_REBUILD;
 use crate::raft::reversion::ReversionCheck;
 use crate::raft::snapshot::{SnapshotFiles, meta_of};
@@ -25,6 +29,7 @@ use crate::raft::{Handle, HoldfastRaft};
 use crate::storage::data_dir::DataDir;
 use crate::storage::snapshot_store::SnapshotStore;
 use crate::storage::space::Fullness;
+use crate::whereabouts::Source;
 
 /// Serves Raft to the other members.
 pub(crate) struct RaftPeers {
@@ -77,9 +82,21 @@ impl RaftPeers {
                 self.reversion.append(&answered).await;
                 answer(&answered)
             }
-            KIND_VOTE => answer(&self.raft().vote(codec::decode(&[], payload)?).await?),
-            KIND_PRE_VOTE => answer(&self.raft().pre_vote(codec::decode(&[], payload)?).await?),
-            KIND_TRANSFER => answer(&self.raft().handle_transfer_leader(codec::decode(&[], payload)?).await?),
+            KIND_VOTE | KIND_PRE_VOTE => {
+                let request = codec::decode(&[], payload)?;
+                answer(&match self.handle.reject_under_lease(&request) {
+                    Some(rejection) => rejection,
+                    None if kind == KIND_VOTE => self.raft().vote(request).await?,
+                    None => self.raft().pre_vote(request).await?,
+                })
+            }
+            KIND_TRANSFER => {
+                self.handle.inner.suspended_lease.end();
+                answer(&self.raft().handle_transfer_leader(codec::decode(&[], payload)?).await?)
+            }
+            KIND_REACH => answer(&self.handle.reachable(codec::decode(&[], payload)?).await),
+            KIND_LOCATIONS => answer(&self.handle.exchange_locations(codec::decode(&[], payload)?)),
+            KIND_ADVERTISED => answer(&self.handle.advertised()),
             KIND_DISK => answer(&self.handle.disk_report()),
             KIND_TESTIMONY => answer(&self.handle.agreement().witness.says().1),
             KIND_REBUILD if self.handle.status().leading.is_some() => refuse(&"cannot rebuild the leader"),
@@ -99,6 +116,7 @@ impl RaftPeers {
         request: AppendEntriesRequest,
     ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
         let (leadership, matching) = (request.vote, request.prev_log_id);
+        self.handle.inner.suspended_lease.renew(leadership);
         let taken = self.raft().append_entries(request);
         // Asked after the heartbeat was handed in, so answered after it was taken. Whoever has voted for another leadership,
         // or has lost a part of its log, gives no sign of life.
@@ -185,6 +203,13 @@ impl PeerService for RaftPeers {
                 Err(Refusal::NotAccepting)
             }
             Err(_) => Err(Refusal::NotAccepting),
+        }
+    }
+
+    fn connected(&self, from: NodeId, remote: SocketAddr) {
+        self.pool.note_address(from, Source::Inbound, remote);
+        if let Some(peer) = self.pool.latest(from) {
+            peer.reset_backoff();
         }
     }
 

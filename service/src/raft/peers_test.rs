@@ -7,9 +7,11 @@ use tempfile::TempDir;
 
 use crate::config::RaftConfig;
 use crate::peer::{CallChannel, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
-use crate::raft::network::{KIND_APPEND, decode_answer};
+use crate::raft::network::{KIND_APPEND, KIND_PRE_VOTE, decode_answer};
 use crate::raft::peers::RaftPeers;
-use crate::raft::types::{AppendEntriesRequest, AppendEntriesResponse, Vote, log_id};
+use crate::raft::types::{
+    AppendEntriesRequest, AppendEntriesResponse, Vote, VoteRequest, VoteResponse, log_id,
+};
 use crate::raft::{Handle, RaftCounters, codec, start};
 use crate::storage::data_dir::{DataDir, Expected};
 
@@ -64,6 +66,29 @@ async fn a_heartbeat_is_a_sign_of_life_for_the_present_leader_only() {
         assert!(matches!(deposed, AppendEntriesResponse::HigherVote(_)), "{deposed:?}");
     }
     assert_eq!(handle.reversion(), None, "a later leader may have taken away what an earlier one sent");
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_leader_that_was_taken_for_dead_regains_its_lease_with_its_next_heartbeat() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let [leader, rival] = [7, 8].map(|id| NodeId::new(id).unwrap());
+    let grants_pre_vote = async || {
+        let request = codec::encode(&[], &VoteRequest::new(Vote::new(4, rival), None));
+        let response = peers.handle(rival, CallChannel::Control, KIND_PRE_VOTE, request).await;
+        decode_answer::<VoteResponse>(&response).unwrap().vote_granted
+    };
+    ask(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
+    drop(handle.watch_status().wait_for(|now| now.leader == Some(leader)).await.unwrap());
+    // Twice: the leader may really die later in the same term.
+    for _ in 0..2 {
+        handle.succeed(leader).await;
+        ask(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
+        assert!(grants_pre_vote().await, "a buffered append does not show that the leader lives");
+        ask(&peers, CallChannel::Control, heartbeat(3, None)).await.unwrap();
+        assert!(!grants_pre_vote().await);
+    }
     handle.shutdown().await;
 }
 

@@ -29,7 +29,7 @@ use crate::raft::state_machine::{StateMachine, StateMachineParts};
 use crate::raft::status::{Membership, Role, Status};
 use crate::raft::types::{LogId, StoredMembership, TypeConfig, Vote};
 use crate::raft::witness::Witness;
-use crate::raft::{HoldfastRaft, ReadError};
+use crate::raft::{HoldfastRaft, ReadError, heartbeats};
 use crate::storage::data_dir::{DataDir, OpenError};
 use crate::storage::latch::StorageError;
 use crate::storage::log_db::LogOpenError;
@@ -110,7 +110,7 @@ pub(crate) struct Started {
     pub(crate) notices: mpsc::Receiver<Notice>,
     /// This node's snapshots, for those that are received.
     pub(crate) snapshots: Arc<SnapshotStore>,
-    /// Keeps the status up to date; ends with the consensus.
+    /// Keeps the status up to date and sends the heartbeats; ends with the consensus.
     pub(crate) watcher: JoinHandle<()>,
     /// Confirms the leadership for reads; ends with the last [`Handle`].
     pub(crate) rounds: JoinHandle<()>,
@@ -119,9 +119,6 @@ pub(crate) struct Started {
 fn consensus_config(settings: &RaftConfig) -> Config {
     Config {
         cluster_name: "holdfast".to_owned(),
-        heartbeat_interval: settings.heartbeat_ms,
-        election_timeout_min: settings.election_ms_min,
-        election_timeout_max: settings.election_ms_max,
         install_snapshot_timeout: INSTALL_SNAPSHOT_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_entries),
         max_in_snapshot_log_to_keep: settings.keep_entries,
@@ -136,7 +133,7 @@ fn consensus_config(settings: &RaftConfig) -> Config {
         // A leader that restarts is a follower: what it remembers of its lease is gone.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        ..Config::default()
+        ..heartbeats::timing(settings)
     }
 }
 
@@ -185,7 +182,7 @@ pub(crate) async fn start(
     let consensus = |error: &dyn std::fmt::Display| StartError::Consensus(error.to_string());
     let config = consensus_config(settings).validate().map_err(|error| consensus(&error))?;
     let voted = log.vote().map_err(|error| consensus(&error))?;
-    let network = Network::new(pool, node, catching_up);
+    let network = Network::new(pool.clone(), node, catching_up);
     let starting = HoldfastRaft::new(node, Arc::new(config), network, log.clone(), state_machine);
     let raft = unheard(Box::pin(starting), &mut told).await.map_err(|error| consensus(&error))?;
     // Nobody may be told of a term before the one that this node voted in.
@@ -196,7 +193,11 @@ pub(crate) async fn start(
     let (status, status_watch) = watch::channel(Arc::new(first));
     let watching =
         watch_status(raft.clone(), applied_watch.clone(), withdrawn, status, Arc::clone(&counters));
-    let watcher = tokio::spawn(watching);
+    let interval = std::time::Duration::from_millis(settings.heartbeat_ms);
+    let beating = heartbeats::send(raft.clone(), status_watch.clone(), interval);
+    let watcher = tokio::spawn(async {
+        tokio::join!(watching, beating);
+    });
     let (rounds, asked) = Rounds::new();
     let confirming = raft.clone();
     let (cut_off, silence) = watch::channel(false);
@@ -209,6 +210,7 @@ pub(crate) async fn start(
     }));
     let handle = Handle::new(HandleParts {
         raft,
+        pool,
         data,
         log,
         state,

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::raft::handle::Handle;
 use crate::raft::membership::{MembershipError, unknown};
+use crate::raft::reach::{Ranked, Reach};
 use crate::raft::status::Status;
 
 /// How long a transfer may take in all.
@@ -21,19 +22,51 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const SUCCESSION_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Handle {
-    /// Hands the leadership to a voter, the best one when none is named, and waits until it leads.
+    /// Transfers the leadership to a voter, the best one when none is named, and waits until it leads.
     ///
     /// # Errors
-    /// [`MembershipError::Refused`] when the voter is not fit, or died and another one took over; `Unknown` when nobody took
-    /// over in time.
+    /// [`MembershipError::Refused`] when the voter is not eligible, or died and another one took over; `PartlyConnected` when
+    /// another voter reaches more of the cluster than the named one; `Unknown` when no voter took over in time.
     pub(crate) async fn transfer(&self, to: Option<NodeId>) -> Result<Status, MembershipError> {
-        let decide = |_: &Status, members: &Members| Ok(candidates(to, &self.fit_to_lead(members))?);
-        let (led, candidates) = self.permitted(decide).await?;
-        if candidates.is_empty() {
-            return Ok(Status::clone(&led));
-        }
-        let now = self.hand_over(&led, &candidates).await?;
+        let Some((led, ranked)) = self.prepare_transfer(to).await? else {
+            return Ok(Status::clone(&self.status()));
+        };
+        let order = match to {
+            Some(to) => named_first(to, &ranked)?,
+            None => ranked.iter().map(|(node, _)| *node).collect(),
+        };
+        let now = self.hand_over(&led, &order).await?;
         taken_over_as_asked(to, &now)
+    }
+
+    /// Transfers the leadership to the one of `wanted` that reaches the most voters, the earliest among equals.
+    ///
+    /// # Errors
+    /// As [`Handle::transfer`].
+    pub(crate) async fn transfer_to_one_of(&self, wanted: &[NodeId]) -> Result<(), MembershipError> {
+        let Some((led, ranked)) = self.prepare_transfer(None).await? else { return Ok(()) };
+        self.hand_over(&led, &wanted_first(wanted, ranked)?).await.map(drop)
+    }
+
+    /// Returns the status before a transfer and at least one successor, or nothing when this node is to stay the leader.
+    async fn prepare_transfer(
+        &self,
+        to: Option<NodeId>,
+    ) -> Result<Option<(Arc<Status>, Ranked)>, MembershipError> {
+        let decide = |_: &Status, members: &Members| Ok(first_eligible(to, &self.fit_to_lead(members))?);
+        let (before, Some(node)) = self.permitted(decide).await? else { return Ok(None) };
+        let ranked = self.ranked_successors().await;
+        let led = self.status();
+        if led.leading != before.leading {
+            return Err(MembershipError::NotLeading);
+        }
+        if !led.membership.is_settled() {
+            return Err(StepRefusal::ChangeInFlight.into());
+        }
+        if ranked.is_empty() {
+            return Err(MembershipError::PartlyConnected(node));
+        }
+        Ok(Some((led, ranked)))
     }
 
     /// Asks one voter after the other to lead, until another node than this one does.
@@ -67,20 +100,38 @@ impl Handle {
     }
 }
 
-/// Who is asked to lead, in this order; nobody when this node stays.
-fn candidates(to: Option<NodeId>, members: &Members) -> Result<Vec<NodeId>, StepRefusal> {
+/// Returns the named voter, or else any other, if it responds and is caught up. Nothing when this node is to stay the leader.
+fn first_eligible(to: Option<NodeId>, members: &Members) -> Result<Option<NodeId>, StepRefusal> {
     permit(Step::Transfer(to.unwrap_or(members.leader)), members)?;
-    if to == Some(members.leader) {
-        return Ok(Vec::new());
+    if let Some(node) = to.or_else(|| successors(members).first().copied()) {
+        return Ok((node != members.leader).then_some(node));
     }
-    let mut fit = successors(members);
-    // The sort is stable: the one that was named goes first, and the order of the others stays.
-    fit.sort_by_key(|node| Some(*node) != to);
     let silent = members.voter_sets.iter().flatten().find(|node| **node != members.leader);
-    match silent {
-        Some(node) if fit.is_empty() => Err(StepRefusal::NotCaughtUp { node: *node, lag: 0 }),
-        Some(_) | None => Ok(fit),
+    silent.map_or(Ok(None), |node| Err(StepRefusal::NotCaughtUp { node: *node, lag: 0 }))
+}
+
+/// Orders the successors for a transfer to `to`. One that misses live voters is accepted only if no other one does better.
+fn named_first(to: NodeId, ranked: &[(NodeId, Reach)]) -> Result<Vec<NodeId>, MembershipError> {
+    let is_accepted =
+        |reach: Reach| reach == Reach::Unknown || ranked.iter().all(|(_, other)| reach <= *other);
+    if !ranked.iter().any(|(node, reach)| *node == to && is_accepted(*reach)) {
+        return Err(MembershipError::PartlyConnected(to));
     }
+    wanted_first(&[to], ranked.to_vec())
+}
+
+/// Orders the successors: first those that are `wanted`, by reach and then as given, and after them the others.
+fn wanted_first(wanted: &[NodeId], mut ranked: Ranked) -> Result<Vec<NodeId>, MembershipError> {
+    if let Some(node) = wanted.first()
+        && !ranked.iter().any(|(node, _)| wanted.contains(node))
+    {
+        return Err(MembershipError::PartlyConnected(*node));
+    }
+    ranked.sort_by_key(|(node, reach)| {
+        let place = wanted.iter().position(|wanted| wanted == node);
+        (place.is_none(), *reach, place)
+    });
+    Ok(ranked.into_iter().map(|(node, _)| node).collect())
 }
 
 fn taken_over_as_asked(to: Option<NodeId>, now: &Status) -> Result<Status, MembershipError> {
@@ -97,7 +148,7 @@ mod tests {
     use holdfast_core::NodeId;
     use holdfast_core::membership::{Members, StepRefusal};
 
-    use super::candidates;
+    use super::{MembershipError, Reach, first_eligible, named_first, wanted_first};
 
     fn id(number: u64) -> NodeId {
         NodeId::new(number).unwrap()
@@ -117,17 +168,35 @@ mod tests {
 
     #[test]
     fn the_voter_that_is_named_is_asked_first_and_the_other_fit_ones_after_it() {
-        assert_eq!(candidates(None, &members(4, 4)), Ok(vec![id(4), id(3), id(2)]));
-        assert_eq!(candidates(Some(id(3)), &members(4, 4)), Ok(vec![id(3), id(4), id(2)]));
-        assert_eq!(candidates(Some(id(1)), &members(4, 4)), Ok(vec![]));
+        let ranked = [4, 3, 2].map(|node| (id(node), Reach::All));
+        assert_eq!(named_first(id(3), &ranked), Ok(vec![id(3), id(4), id(2)]));
+        assert_eq!(first_eligible(None, &members(4, 4)), Ok(Some(id(4))));
+        assert_eq!(first_eligible(Some(id(1)), &members(4, 4)), Ok(None));
+    }
+
+    #[test]
+    fn a_named_voter_that_misses_others_leads_only_if_none_does_better() {
+        let ranked = [(id(2), Reach::All), (id(3), Reach::Unknown), (id(4), Reach::Misses(1))];
+        assert_eq!(named_first(id(3), &ranked), Ok(vec![id(3), id(2), id(4)]));
+        assert_eq!(named_first(id(4), &ranked), Err(MembershipError::PartlyConnected(id(4))));
+        assert_eq!(named_first(id(4), &ranked[2..]), Ok(vec![id(4)]));
+        assert_eq!(named_first(id(5), &ranked), Err(MembershipError::PartlyConnected(id(5))));
+    }
+
+    #[test]
+    fn of_several_wanted_voters_the_best_connected_one_leads() {
+        let ranked = vec![(id(2), Reach::All), (id(3), Reach::All), (id(4), Reach::Misses(1))];
+        assert_eq!(wanted_first(&[id(4), id(3)], ranked.clone()), Ok(vec![id(3), id(4), id(2)]));
+        assert_eq!(wanted_first(&[id(3), id(2)], ranked.clone()), Ok(vec![id(3), id(2), id(4)]));
+        assert_eq!(wanted_first(&[id(5)], ranked), Err(MembershipError::PartlyConnected(id(5))));
     }
 
     #[test]
     fn a_leader_stays_only_when_nobody_else_votes() {
-        assert_eq!(candidates(None, &members(1, 1)), Ok(vec![]));
+        assert_eq!(first_eligible(None, &members(1, 1)), Ok(None));
         let is_silent = StepRefusal::NotCaughtUp { node: id(2), lag: 0 };
-        assert_eq!(candidates(None, &members(3, 1)), Err(is_silent.clone()));
-        assert_eq!(candidates(Some(id(2)), &members(3, 1)), Err(is_silent));
-        assert_eq!(candidates(Some(id(9)), &members(3, 3)), Err(StepRefusal::NotMember(id(9))));
+        assert_eq!(first_eligible(None, &members(3, 1)), Err(is_silent.clone()));
+        assert_eq!(first_eligible(Some(id(2)), &members(3, 1)), Err(is_silent));
+        assert_eq!(first_eligible(Some(id(9)), &members(3, 3)), Err(StepRefusal::NotMember(id(9))));
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use futures_util::future::join_all;
 use holdfast_api::cluster::{
     AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, NodeId, Phase, PromoteRequest,
-    TransferRequest,
+    SetAddressRequest, TransferRequest,
 };
 use holdfast_tests::harness::description::{WholeAnswer, send};
 use holdfast_tests::harness::{Cluster, Seen, poll};
@@ -123,6 +123,24 @@ impl Admin {
         if answer.status.is_success() { Ok(false) } else { Err(anyhow!("answered {}", answer.text())) }
     }
 
+    /// Sends a member's addresses to the node with this index.
+    pub(super) async fn set_address(
+        &self,
+        index: usize,
+        id: NodeId,
+        request: &SetAddressRequest,
+    ) -> Result<WholeAnswer> {
+        self.ask(index, |http, url| http.put(format!("{url}/members/{id}/address")).json(request)).await
+    }
+
+    /// Writes a key through the node with this index.
+    pub(super) async fn write(&self, index: usize) -> Result<()> {
+        let url = format!("{}/v1/namespaces/default/config/written", self.endpoints[index]);
+        let written = send(self.http.put(url).header("Content-Type", "text/plain").body("x")).await?;
+        ensure!(written.status.is_success(), "through n{index}: {}", written.text());
+        Ok(())
+    }
+
     /// Hands the leadership over, to the best voter when none is named.
     pub(super) async fn transfer(&self, to: Option<NodeId>) -> Result<WholeAnswer> {
         let (leader, _) = self.leader().await?;
@@ -156,6 +174,18 @@ impl Admin {
             Err(error) => Seen::NotYet(format!("{error:#}")),
         })
         .await
+    }
+}
+
+/// The request that gives a member the addresses that a node advertises.
+pub(super) fn address_request(own: &ClusterView, expected: Option<String>) -> SetAddressRequest {
+    let node = &own.this_node;
+    SetAddressRequest {
+        api: node.api.clone(),
+        peer: node.peer.clone(),
+        gossip: node.gossip.clone(),
+        expected_membership_log_id: expected.unwrap_or_default(),
+        local: false,
     }
 }
 

@@ -1,40 +1,41 @@
-//! A node that comes back at another address, as pods do, while its name still leads to the one before.
+//! Nodes that come back at other addresses, as pods do, while their names still lead to the old ones.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
-use anyhow::{Result, ensure};
-use holdfast_tests::harness::description::send;
+use anyhow::Result;
 use holdfast_tests::harness::{Cluster, NodeOptions};
 
 use crate::life::admin::Admin;
 
 /// The name of every node. It leads to 127.0.0.1, wherever they are.
 const NAME: &str = "localhost";
-/// Where one of them goes. All of 127.0.0.0/8 is this machine.
-const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_left_the_address_of_its_name_is_found_follows_and_leads() -> Result<()> {
+async fn nodes_that_left_the_address_of_their_name_find_each_other_follow_and_lead() -> Result<()> {
     let args = ["--advertise-host", NAME].map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: vec![] }).await?;
-    let result = move_one(&mut cluster).await;
+    let result = move_followers(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
 }
 
-async fn move_one(cluster: &mut Cluster) -> Result<()> {
-    let moved = (cluster.wait_leader().await? + 1) % 3;
-    let node = cluster.node_mut(moved);
-    node.kill()?;
-    node.move_to(ELSEWHERE);
-    node.start()?;
-    // It serves once it hears its leader, which has to find it for that.
-    cluster.wait_serving().await?;
-
-    Admin::of(cluster).make_lead(moved).await?;
-    for other in (0..3).filter(|index| *index != moved) {
-        let url = format!("{}/v1/namespaces/default/config/moved", cluster.endpoints()[other]);
-        let written = send(cluster.http().put(url).header("Content-Type", "text/plain").body("x")).await?;
-        ensure!(written.status.is_success(), "through n{other}: {}", written.text());
+async fn move_followers(cluster: &mut Cluster) -> Result<()> {
+    let stays = cluster.wait_leader().await?;
+    let [first, second] = [(stays + 1) % 3, (stays + 2) % 3];
+    // All of 127.0.0.0/8 is this machine.
+    for (moved, host) in [(first, 2), (second, 3)] {
+        let node = cluster.node_mut(moved);
+        node.kill()?;
+        node.move_to(Ipv4Addr::new(127, 0, 0, host).into());
+        node.start()?;
+        // It serves once it hears its leader, which has to find it for that.
+        cluster.wait_serving().await?;
     }
-    Ok(())
+
+    let admin = Admin::of(cluster);
+    admin.make_lead(first).await?;
+    admin.write(stays).await?;
+    admin.write(second).await?;
+    // The two that moved are the quorum, and neither can resolve the other.
+    cluster.node_mut(stays).kill()?;
+    admin.write(second).await
 }
