@@ -9,23 +9,22 @@ use std::time::Duration;
 use openraft::Config;
 use tokio::sync::watch;
 
-use crate::config::RaftConfig;
 use crate::raft::HoldfastRaft;
 use crate::raft::status::{Role, Status};
 
 /// The time that a follower has to acknowledge a heartbeat, in milliseconds: a round trip of 150 ms, and a margin for jitter.
 const ACK_TIMEOUT_MS: u64 = 250;
 
-/// Returns openraft's default configuration with the timing of these settings.
-pub(super) fn timing(settings: &RaftConfig) -> Config {
-    let timeout_ms = ACK_TIMEOUT_MS.min(settings.election_ms_min * 2 / 3).max(settings.heartbeat_ms);
+/// Returns openraft's default configuration with this timing.
+pub(super) fn timing(heartbeat_ms: u64, election_ms_min: u64, election_ms_max: u64) -> Config {
+    let timeout_ms = ACK_TIMEOUT_MS.min(election_ms_min * 2 / 3).max(heartbeat_ms);
     // openraft checks the election timer five times per `heartbeat_interval`. The coarser check must not delay failover.
-    let coarser_ms = (timeout_ms - settings.heartbeat_ms) / 5;
+    let coarser_ms = (timeout_ms - heartbeat_ms) / 5;
     Config {
         enable_heartbeat: false,
         heartbeat_interval: timeout_ms,
-        election_timeout_min: settings.election_ms_min - coarser_ms,
-        election_timeout_max: settings.election_ms_max,
+        election_timeout_min: election_ms_min - coarser_ms,
+        election_timeout_max: election_ms_max,
         ..Config::default()
     }
 }
@@ -42,21 +41,15 @@ pub(super) async fn send(raft: HoldfastRaft, mut status: watch::Receiver<Arc<Sta
 
 #[cfg(test)]
 mod tests {
-    use super::{RaftConfig, timing};
+    use super::timing;
 
     #[test]
     fn the_timeout_covers_the_interval_and_stays_below_the_election_timeout() {
         for (heartbeat_ms, election_ms_min, timeout_ms) in
             [(100, 400, 250), (10, 30, 20), (10, 376, 250), (100, 30_000, 250), (10_000, 30_000, 10_000)]
         {
-            let settings = RaftConfig {
-                heartbeat_ms,
-                election_ms_min,
-                election_ms_max: election_ms_min + 1,
-                snapshot_entries: 1,
-                keep_entries: 1,
-            };
-            assert_eq!(timing(&settings).validate().unwrap().heartbeat_interval, timeout_ms);
+            let config = timing(heartbeat_ms, election_ms_min, election_ms_min + 1);
+            assert_eq!(config.validate().unwrap().heartbeat_interval, timeout_ms);
         }
     }
 }

@@ -133,7 +133,7 @@ fn consensus_config(settings: &RaftConfig) -> Config {
         // A leader that restarts is a follower: what it remembers of its lease is gone.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        ..heartbeats::timing(settings)
+        ..heartbeats::timing(settings.heartbeat_ms, settings.election_ms_min, settings.election_ms_max)
     }
 }
 

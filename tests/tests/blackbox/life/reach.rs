@@ -30,7 +30,7 @@ async fn pass_over(cluster: &Cluster) -> Result<()> {
     let set = admin.set_address(0, connected.node_id, &SetAddressRequest { local: true, ..request }).await?;
     ensure!(set.status.is_success(), "{}", set.text());
     admin.bring(&hidden, Goal::Voter).await?;
-    admin.wait_settled(3).await?;
+    cluster.wait_serving().await?;
 
     let rejected = admin.transfer(Some(partial.node_id)).await?;
     let text = rejected.text();
