@@ -48,7 +48,7 @@ const fn default_deadline() -> i32 {
 /// Phase of a backup.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupPhase {
-    /// Waiting for the cluster, the PVC or another backup to the same PVC.
+    /// Waiting for the cluster, the PVC, another backup to the same PVC, or a pod that is blocked.
     #[default]
     Pending,
     /// The backup is being written.
@@ -62,13 +62,15 @@ pub enum BackupPhase {
 /// Observed state of the backup.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[schemars(extend("default" = {"observedGeneration": 0}))]
 pub struct HoldfastBackupStatus {
-    /// The `metadata.generation` that this status describes.
+    /// The `metadata.generation` that this status describes. 0 until the first
+    /// reconcile, so that Helm and Flux wait for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// `Pending` (waiting for the cluster, the PVC or another backup to the same
-    /// PVC), `Running`, `Completed` (written and verified) or `Failed` (see
-    /// `conditions`).
+    /// `Pending` (waiting for the cluster, the PVC, another backup to the same PVC,
+    /// or a pod that is blocked), `Running`, `Completed` (written and verified) or
+    /// `Failed` (see `conditions`).
     pub phase: BackupPhase,
     /// Name of the backup file in the volume, `<cluster id>-<revision>`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -90,6 +92,8 @@ pub struct HoldfastBackupStatus {
     pub ended: Option<Time>,
     /// Conditions of the backup. `Ready` is True once it has completed. If it
     /// fails, `Stalled` is added with the status True and the same reason.
+    /// It is also added while a Job or pod is blocked: after 10 seconds, or after
+    /// 10 minutes if the cause may clear by itself.
     ///
     /// Reasons, with the phase that goes with each:
     /// - `ClusterNotFound` (Pending): The HoldfastCluster does not exist or is
@@ -100,6 +104,10 @@ pub struct HoldfastBackupStatus {
     ///   `HOLDFAST_IMAGE_REPOSITORY`.
     /// - `ClaimNotFound` (Pending): The PVC does not exist.
     /// - `ClaimBusy` (Pending): Another backup is being written to the same PVC.
+    /// - `JobRefused` (Pending): The Job cannot be created. The operator retries.
+    /// - any other reason (Pending): The Job's pod cannot be created or started.
+    ///   The reason and message are Kubernetes' own, such as `FailedCreate` or
+    ///   `Unschedulable`.
     /// - `Running` (Running): A Job is writing the backup.
     /// - `Completed` (Completed): The backup was written and verified.
     /// - `JobFailed` (Failed): The Job failed. The message gives the cause.

@@ -139,8 +139,10 @@ pub enum DriftPolicy {
 /// Observed state of the key.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[schemars(extend("default" = {"observedGeneration": 0}))]
 pub struct HoldfastConfigStatus {
-    /// The `metadata.generation` that this status describes.
+    /// The `metadata.generation` that this status describes. 0 until the first
+    /// reconcile, so that Helm and Flux wait for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Location where the value was written. Later updates and the deletion apply to this location.
@@ -161,6 +163,8 @@ pub struct HoldfastConfigStatus {
     pub last_synced_time: Option<Time>,
     /// Conditions of the key. `Synced` is True when the key has the desired value.
     /// `Ready` is identical, for tools that wait for it.
+    /// `Stalled` is added with the status True for `Conflict`, `Duplicate`,
+    /// `InvalidSpec` and `Refused`.
     ///
     /// Reasons, with the status that goes with each:
     /// - `Synced` (True): The key has the desired value.

@@ -2,8 +2,8 @@
 
 /// Label on every object of a cluster: the cluster's name.
 pub const LABEL_CLUSTER: &str = "holdfast.dev/cluster";
-/// Label on pods: the member's role in the Raft membership, such as `voter`, `learner` or `none`. The
-/// PodDisruptionBudget selects voters.
+/// Label on pods: the member's role in the Raft membership, such as `voter`, `learner` or `none`. It is
+/// informational: a restarted pod lacks it until the operator sets it, so no selector uses it.
 pub const LABEL_ROLE: &str = "holdfast.dev/role";
 /// Annotation on data PVCs and the StatefulSet: the ID of the Holdfast cluster whose data they hold.
 pub const ANNOTATION_CLUSTER_ID: &str = "holdfast.dev/cluster-id";
@@ -13,6 +13,8 @@ pub const ANNOTATION_CLUSTER_UID: &str = "holdfast.dev/cluster-uid";
 pub const ANNOTATION_SPEC_HASH: &str = "holdfast.dev/spec-hash";
 /// Annotation on the StatefulSet: the operator installation that owns it.
 pub const ANNOTATION_OPERATOR: &str = "holdfast.dev/operator";
+/// Annotation on the `HoldfastCluster`: the last valid spec, which stays in effect while the spec is invalid.
+pub const ANNOTATION_LAST_VALID_SPEC: &str = "holdfast.dev/last-valid-spec";
 
 /// Name of the container that runs the member.
 pub const CONTAINER: &str = "holdfast";

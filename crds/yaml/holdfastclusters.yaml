@@ -294,19 +294,23 @@ spec:
                 properties:
                   limits:
                     additionalProperties:
-                      x-kubernetes-int-or-string: true
+                      x-kubernetes-preserve-unknown-fields: true
                     default:
                       memory: 1Gi
-                    description: Resource limits of the member's container. A memory limit must be at least `256Mi`.
+                    description: |-
+                      Resource limits of the member's container. While they equal the default, a
+                      higher request raises them. A memory limit must be at least `256Mi`.
                     maxProperties: 16
                     type: object
                   requests:
                     additionalProperties:
-                      x-kubernetes-int-or-string: true
+                      x-kubernetes-preserve-unknown-fields: true
                     default:
                       cpu: 250m
                       memory: 512Mi
-                    description: Resource requests of the member's container.
+                    description: |-
+                      Resource requests of the member's container. While they equal the default,
+                      a lower limit lowers them.
                     maxProperties: 16
                     type: object
                 type: object
@@ -455,10 +459,10 @@ spec:
                       smaller size applies only to new ones.
                     maxLength: 32
                     minLength: 1
-                    type: string
+                    x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: must be a quantity of at least 1Gi
-                      rule: isQuantity(self) && quantity(self).compareTo(quantity('1Gi')) >= 0
+                      rule: 'self == string(self) ? isQuantity(self) && quantity(self).compareTo(quantity(''1Gi'')) >= 0 : self >= 1073741824'
                 type: object
                 x-kubernetes-validations:
                 - message: className is immutable
@@ -468,6 +472,8 @@ spec:
             - message: bootstrap is immutable
               rule: has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)
           status:
+            default:
+              observedGeneration: 0
             description: |-
               Observed state of the cluster. The operator also keeps its own state between
               reconciles in `clusterId`, `grant`, `intent`, `image`, `members` and
@@ -493,8 +499,8 @@ spec:
                   - `Updating` (False): Some pods have an outdated pod template.
                   - `StepUnderWay` (False): The operator is executing a step.
                   - any reason of `Available` (False): `Available` is not True.
-                  - any guard (False): The guard blocks the next step. `Paused` and
-                    `VolumeExpansion` alone leave the cluster Ready.
+                  - any guard (False): The guard blocks the next step. `Paused` alone leaves
+                    the cluster Ready.
 
                   `Reconciling`: The operator is working toward the spec and needs no user
                   action.
@@ -505,8 +511,8 @@ spec:
                     action.
 
                   `Stalled`: The operator cannot continue without user action.
-                  - any guard (True): The guard needs user action. `VolumeExpansion` is
-                    reported by `StorageReady` instead.
+                  - any guard (True): The guard needs user action. `Ready` is False with the
+                    same reason.
                   - `NotStalled` (False): No user action is needed.
 
                   `Available`: The cluster has a leader and serves locks and writes.
@@ -547,6 +553,13 @@ spec:
                   - `Hibernated` (False): `spec.hibernate` is set.
                   - `NotObserved` (Unknown): The state of every voter is unknown.
 
+                  `PodsBlocked`: Kubernetes cannot create, schedule or start a pod.
+                  - any other reason (True): Kubernetes' own reason, such as `FailedCreate` (a
+                    quota or admission rejects a pod or PVC), `Unschedulable`,
+                    `ImagePullBackOff`, `FailedMount` or `ProvisioningFailed`. The message
+                    names the object and quotes Kubernetes.
+                  - `NotBlocked` (False): Kubernetes reports no such error.
+
                   `MembersUpToDate`: All pods have the current pod template.
                   - `AllUpdated` (True): No pod is outdated.
                   - `UpdatePending` (False): Outdated pods have yet to be restarted.
@@ -562,7 +575,7 @@ spec:
                     a copy of the other.
                   - `NotObserved` (Unknown): No member reports a cluster ID.
 
-                  `StorageReady`: Every data PVC has its volume.
+                  `StorageReady`: Every data PVC has a volume of the requested size.
                   - `Bound` (True): All PVCs are bound.
                   - `Pending` (False): A PVC is waiting for a volume.
                   - `Lost` (False): The volume of a PVC no longer exists.
@@ -571,6 +584,9 @@ spec:
                     may delay that.
                   - `Expanding` (False): The volumes are being expanded to
                     `spec.storage.size`.
+                  - any other reason (False): A volume is smaller than its PVC requests. The
+                    reason is that of the PVC's condition or event, such as `Resizing`,
+                    `FileSystemResizePending` or `ControllerResizeError`.
                   - `ExpansionUnsupported` (False): The storage class does not allow volume
                     expansion.
                   - `NotObserved` (Unknown): No PVC exists yet.
@@ -891,7 +907,9 @@ spec:
                     type: array
                 type: object
               observedGeneration:
-                description: The `metadata.generation` that this status describes.
+                description: |-
+                  The `metadata.generation` that this status describes. 0 until the first
+                  reconcile, so that Helm and Flux wait for it.
                 format: int64
                 nullable: true
                 type: integer
@@ -966,7 +984,9 @@ spec:
                             Name of the guard, the safety check that blocks the step.
 
                             Guards that need user action:
-                            - `InvalidSpec`: The spec is invalid. The message lists the fields to fix.
+                            - `InvalidSpec`: The spec is invalid, or the API server rejects its pod
+                              template. The message lists the fields to fix. The last valid spec stays
+                              in effect.
                             - `OwnedByOtherOperator`: Another operator installation owns the cluster.
                               Reported only as an event and in `holdfast_operator_holds`.
                             - `KeysMissing`: The Secret `NAME-keys` is missing or incomplete while pods
@@ -984,9 +1004,15 @@ spec:
                               `Manual`. Delete its PVC and pod, or set the mode to `Auto`.
                             - `ClaimTerminating`: A PVC deletion is blocked by a finalizer or would
                               destroy the only copy of the data, or a leftover PVC is in the way.
-                            - `VolumeExpansion`: The storage class does not allow volume expansion. Set
-                              its `allowVolumeExpansion`, or revert `spec.storage.size`. Other changes
-                              continue.
+                            - `VolumeExpansion`: The storage class or a quota does not allow the
+                              expansion, or it has failed or not finished within 10 minutes. Fix the
+                              cause, or revert `spec.storage.size`. Other changes continue.
+                            - `PodBlocked`: `PodsBlocked` has been True for 10 seconds, or for 10
+                              minutes if the cause may clear by itself (scheduling, provisioning,
+                              mounting).
+                            - `ApplyFailed`: The API server rejects a request of the operator, or an
+                              unrelated object has the name of one of the cluster's. The message gives
+                              the cause.
                             - `RestoreFailed`: The backup could not be restored. Check the log of the
                               restore Job, then delete the Job to retry.
 

@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::CustomResource;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use crate::cluster::HoldfastClusterStatus;
 
@@ -158,8 +159,8 @@ pub struct StorageSpec {
     /// Size of each volume, at least `1Gi`. Increasing it expands the existing
     /// volumes if their storage class allows expansion. Volumes never shrink: a
     /// smaller size applies only to new ones.
-    #[schemars(with = "String", length(min = 1, max = 32))]
-    #[schemars(extend("x-kubernetes-validations" = [{"rule": "isQuantity(self) && quantity(self).compareTo(quantity('1Gi')) >= 0", "message": "must be a quantity of at least 1Gi"}]))]
+    #[schemars(schema_with = "volume_size")]
+    #[schemars(extend("x-kubernetes-validations" = [{"rule": "self == string(self) ? isQuantity(self) && quantity(self).compareTo(quantity('1Gi')) >= 0 : self >= 1073741824", "message": "must be a quantity of at least 1Gi"}]))]
     pub size: Quantity,
     /// Storage class of the volumes. Defaults to the Kubernetes cluster's default class. Immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -174,6 +175,12 @@ pub struct StorageSpec {
     /// Adopts the PVCs left by an earlier HoldfastCluster of the same name. If
     /// false, the operator reports such PVCs as `ForeignData` and starts no pod.
     pub adopt_existing: bool,
+}
+
+/// Schema of a volume size: a string, or a number of bytes. Its rule distinguishes them by `self == string(self)`,
+/// because the operator's CEL library has no `type()`. The null keeps kube from making the field nullable.
+fn volume_size(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"x-kubernetes-int-or-string": true, "nullable": null, "minLength": 1, "maxLength": 32})
 }
 
 impl Default for StorageSpec {
@@ -211,11 +218,15 @@ pub enum ScaleIn {
 #[derive(JsonSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResourcesSpec {
-    /// Resource requests of the member's container.
+    /// Resource requests of the member's container. While they equal the default,
+    /// a lower limit lowers them.
     #[schemars(schema_with = "amounts")]
+    #[serde(deserialize_with = "read_amounts")]
     pub requests: BTreeMap<String, Quantity>,
-    /// Resource limits of the member's container. A memory limit must be at least `256Mi`.
+    /// Resource limits of the member's container. While they equal the default, a
+    /// higher request raises them. A memory limit must be at least `256Mi`.
     #[schemars(schema_with = "amounts")]
+    #[serde(deserialize_with = "read_amounts")]
     pub limits: BTreeMap<String, Quantity>,
 }
 
@@ -231,14 +242,22 @@ impl Default for ResourcesSpec {
     }
 }
 
-/// Schema of a map from resource names to quantities. As elsewhere in
-/// Kubernetes, a quantity may be a string or an integer (`cpu: 1`).
+/// Schema of a map from resource names to quantities. As in a pod, a quantity may be a string, an integer or a
+/// fraction (`cpu: 0.5`). A structural schema can allow all three only by leaving the type open.
 fn amounts(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
         "maxProperties": 16,
-        "additionalProperties": {"x-kubernetes-int-or-string": true},
+        "additionalProperties": {"x-kubernetes-preserve-unknown-fields": true},
     })
+}
+
+/// Reads every value that [`amounts`] allows as text, so that a value such as `true` is an invalid quantity and
+/// does not make the whole resource unreadable.
+fn read_amounts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Quantity>, D::Error> {
+    let values = BTreeMap::<String, Value>::deserialize(deserializer)?;
+    let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    Ok(values.into_iter().map(|(name, value)| (name, Quantity(text(value)))).collect())
 }
 
 /// Raft timing.

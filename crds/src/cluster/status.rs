@@ -12,8 +12,10 @@ use crate::cluster::ImageSpec;
 /// `pastSteps`.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[schemars(extend("default" = {"observedGeneration": 0}))]
 pub struct HoldfastClusterStatus {
-    /// The `metadata.generation` that this status describes.
+    /// The `metadata.generation` that this status describes. 0 until the first
+    /// reconcile, so that Helm and Flux wait for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// One-word summary for display: `Running`, `Hibernated`, `Unavailable` (no
@@ -91,8 +93,8 @@ pub struct HoldfastClusterStatus {
     /// - `Updating` (False): Some pods have an outdated pod template.
     /// - `StepUnderWay` (False): The operator is executing a step.
     /// - any reason of `Available` (False): `Available` is not True.
-    /// - any guard (False): The guard blocks the next step. `Paused` and
-    ///   `VolumeExpansion` alone leave the cluster Ready.
+    /// - any guard (False): The guard blocks the next step. `Paused` alone leaves
+    ///   the cluster Ready.
     ///
     /// `Reconciling`: The operator is working toward the spec and needs no user
     /// action.
@@ -103,8 +105,8 @@ pub struct HoldfastClusterStatus {
     ///   action.
     ///
     /// `Stalled`: The operator cannot continue without user action.
-    /// - any guard (True): The guard needs user action. `VolumeExpansion` is
-    ///   reported by `StorageReady` instead.
+    /// - any guard (True): The guard needs user action. `Ready` is False with the
+    ///   same reason.
     /// - `NotStalled` (False): No user action is needed.
     ///
     /// `Available`: The cluster has a leader and serves locks and writes.
@@ -145,6 +147,13 @@ pub struct HoldfastClusterStatus {
     /// - `Hibernated` (False): `spec.hibernate` is set.
     /// - `NotObserved` (Unknown): The state of every voter is unknown.
     ///
+    /// `PodsBlocked`: Kubernetes cannot create, schedule or start a pod.
+    /// - any other reason (True): Kubernetes' own reason, such as `FailedCreate` (a
+    ///   quota or admission rejects a pod or PVC), `Unschedulable`,
+    ///   `ImagePullBackOff`, `FailedMount` or `ProvisioningFailed`. The message
+    ///   names the object and quotes Kubernetes.
+    /// - `NotBlocked` (False): Kubernetes reports no such error.
+    ///
     /// `MembersUpToDate`: All pods have the current pod template.
     /// - `AllUpdated` (True): No pod is outdated.
     /// - `UpdatePending` (False): Outdated pods have yet to be restarted.
@@ -160,7 +169,7 @@ pub struct HoldfastClusterStatus {
     ///   a copy of the other.
     /// - `NotObserved` (Unknown): No member reports a cluster ID.
     ///
-    /// `StorageReady`: Every data PVC has its volume.
+    /// `StorageReady`: Every data PVC has a volume of the requested size.
     /// - `Bound` (True): All PVCs are bound.
     /// - `Pending` (False): A PVC is waiting for a volume.
     /// - `Lost` (False): The volume of a PVC no longer exists.
@@ -169,6 +178,9 @@ pub struct HoldfastClusterStatus {
     ///   may delay that.
     /// - `Expanding` (False): The volumes are being expanded to
     ///   `spec.storage.size`.
+    /// - any other reason (False): A volume is smaller than its PVC requests. The
+    ///   reason is that of the PVC's condition or event, such as `Resizing`,
+    ///   `FileSystemResizePending` or `ControllerResizeError`.
     /// - `ExpansionUnsupported` (False): The storage class does not allow volume
     ///   expansion.
     /// - `NotObserved` (Unknown): No PVC exists yet.
@@ -425,7 +437,9 @@ pub struct BlockedBy {
     /// Name of the guard, the safety check that blocks the step.
     ///
     /// Guards that need user action:
-    /// - `InvalidSpec`: The spec is invalid. The message lists the fields to fix.
+    /// - `InvalidSpec`: The spec is invalid, or the API server rejects its pod
+    ///   template. The message lists the fields to fix. The last valid spec stays
+    ///   in effect.
     /// - `OwnedByOtherOperator`: Another operator installation owns the cluster.
     ///   Reported only as an event and in `holdfast_operator_holds`.
     /// - `KeysMissing`: The Secret `NAME-keys` is missing or incomplete while pods
@@ -443,9 +457,15 @@ pub struct BlockedBy {
     ///   `Manual`. Delete its PVC and pod, or set the mode to `Auto`.
     /// - `ClaimTerminating`: A PVC deletion is blocked by a finalizer or would
     ///   destroy the only copy of the data, or a leftover PVC is in the way.
-    /// - `VolumeExpansion`: The storage class does not allow volume expansion. Set
-    ///   its `allowVolumeExpansion`, or revert `spec.storage.size`. Other changes
-    ///   continue.
+    /// - `VolumeExpansion`: The storage class or a quota does not allow the
+    ///   expansion, or it has failed or not finished within 10 minutes. Fix the
+    ///   cause, or revert `spec.storage.size`. Other changes continue.
+    /// - `PodBlocked`: `PodsBlocked` has been True for 10 seconds, or for 10
+    ///   minutes if the cause may clear by itself (scheduling, provisioning,
+    ///   mounting).
+    /// - `ApplyFailed`: The API server rejects a request of the operator, or an
+    ///   unrelated object has the name of one of the cluster's. The message gives
+    ///   the cause.
     /// - `RestoreFailed`: The backup could not be restored. Check the log of the
     ///   restore Job, then delete the Job to retry.
     ///

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_crds::{HoldfastBackup, HoldfastCluster, HoldfastConfig, yaml};
 use kube::CustomResourceExt;
-use kube::core::cel::{validate_cel, validate_cel_update};
+use kube::core::cel::{compile_schema, validate_cel, validate_cel_update, validate_compiled};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -227,6 +227,16 @@ fn each_rule_lets_through_and_refuses_what_it_should() {
             assert_eq!((case.judge)(broken, case.before.as_ref()), told, "{broken}");
         }
     }
+}
+
+/// The Rust type turns a number into a string, so this test evaluates the rule on JSON, as the API server does.
+#[test]
+fn a_volume_size_may_be_a_number_of_bytes() {
+    let rules = compile_schema(&schema_of(&HoldfastCluster::crd()));
+    let is_valid =
+        |size: u64| validate_compiled(&rules, &with("storage", json!({"size": size})), None).is_ok();
+    assert!(is_valid(1 << 30));
+    assert!(!is_valid((1 << 30) - 1));
 }
 
 /// `status` is written by the operator alone; the rules on it are those of a part that `spec` has too.

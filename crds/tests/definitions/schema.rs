@@ -43,14 +43,15 @@ fn every_schema_is_a_structural_one() {
         let schema = schema_of(&definition);
         for (path, node) in nodes(&schema) {
             let shown = format!("{}{path}", definition.spec.names.kind);
-            let is_int_or_string = node["x-kubernetes-int-or-string"] == true;
-            assert!(node["type"].is_string() != is_int_or_string, "{shown}: has no type, or two");
+            let is_untyped = node["x-kubernetes-int-or-string"] == true
+                || node["x-kubernetes-preserve-unknown-fields"] == true;
+            assert!(node["type"].is_string() != is_untyped, "{shown}: has no type, or two");
             for branch in ["$ref", "allOf", "anyOf", "oneOf", "not"] {
                 assert!(node[branch].is_null(), "{shown}: has {branch}");
             }
-            // A null that may stand there is not replaced by the default.
+            // A null that may stand there is not replaced by the default. A client cannot set the status at all.
             assert!(
-                node["nullable"].is_null() || node["default"].is_null(),
+                node["nullable"].is_null() || node["default"].is_null() || path == ".status",
                 "{shown}: null beats its default"
             );
             for key in node["x-kubernetes-list-map-keys"].as_array().into_iter().flatten() {
@@ -99,6 +100,15 @@ fn find_costly_rules(schema: &CompiledSchema, found: &mut Vec<String>) {
 fn an_empty_spec_is_filled_in_as_the_operator_would_read_it() {
     let filled = apply_defaults(&schema_of(&HoldfastCluster::crd()), &json!({"spec": {}}));
     assert_eq!(filled["spec"], serde_json::to_value(HoldfastClusterSpec::default()).unwrap());
+}
+
+/// kstatus takes a resource without `status.observedGeneration` for ready.
+#[test]
+fn a_new_resource_has_observed_generation_zero() {
+    for definition in yaml::definitions() {
+        let filled = apply_defaults(&schema_of(&definition), &json!({"spec": {}}));
+        assert_eq!(filled["status"]["observedGeneration"], 0, "{}", definition.spec.names.kind);
+    }
 }
 
 /// An API server without these defaults, or with older ones, must not make another cluster of the same resource.

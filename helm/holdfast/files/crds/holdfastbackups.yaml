@@ -63,6 +63,8 @@ spec:
             - message: spec is immutable; create a new HoldfastBackup
               rule: self == oldSelf
           status:
+            default:
+              observedGeneration: 0
             description: Observed state of the backup.
             nullable: true
             properties:
@@ -79,6 +81,8 @@ spec:
                 description: |-
                   Conditions of the backup. `Ready` is True once it has completed. If it
                   fails, `Stalled` is added with the status True and the same reason.
+                  It is also added while a Job or pod is blocked: after 10 seconds, or after
+                  10 minutes if the cause may clear by itself.
 
                   Reasons, with the phase that goes with each:
                   - `ClusterNotFound` (Pending): The HoldfastCluster does not exist or is
@@ -89,6 +93,10 @@ spec:
                     `HOLDFAST_IMAGE_REPOSITORY`.
                   - `ClaimNotFound` (Pending): The PVC does not exist.
                   - `ClaimBusy` (Pending): Another backup is being written to the same PVC.
+                  - `JobRefused` (Pending): The Job cannot be created. The operator retries.
+                  - any other reason (Pending): The Job's pod cannot be created or started.
+                    The reason and message are Kubernetes' own, such as `FailedCreate` or
+                    `Unschedulable`.
                   - `Running` (Running): A Job is writing the backup.
                   - `Completed` (Completed): The backup was written and verified.
                   - `JobFailed` (Failed): The Job failed. The message gives the cause.
@@ -139,16 +147,18 @@ spec:
                 nullable: true
                 type: string
               observedGeneration:
-                description: The `metadata.generation` that this status describes.
+                description: |-
+                  The `metadata.generation` that this status describes. 0 until the first
+                  reconcile, so that Helm and Flux wait for it.
                 format: int64
                 nullable: true
                 type: integer
               phase:
                 default: Pending
                 description: |-
-                  `Pending` (waiting for the cluster, the PVC or another backup to the same
-                  PVC), `Running`, `Completed` (written and verified) or `Failed` (see
-                  `conditions`).
+                  `Pending` (waiting for the cluster, the PVC, another backup to the same PVC,
+                  or a pod that is blocked), `Running`, `Completed` (written and verified) or
+                  `Failed` (see `conditions`).
                 enum:
                 - Pending
                 - Running

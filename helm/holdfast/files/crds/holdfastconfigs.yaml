@@ -156,6 +156,8 @@ spec:
             - message: clusterRef, namespace and key are immutable; create a new HoldfastConfig
               rule: self.clusterRef == oldSelf.clusterRef && self.__namespace__ == oldSelf.__namespace__ && self.key == oldSelf.key
           status:
+            default:
+              observedGeneration: 0
             description: Observed state of the key.
             nullable: true
             properties:
@@ -163,6 +165,8 @@ spec:
                 description: |-
                   Conditions of the key. `Synced` is True when the key has the desired value.
                   `Ready` is identical, for tools that wait for it.
+                  `Stalled` is added with the status True for `Conflict`, `Duplicate`,
+                  `InvalidSpec` and `Refused`.
 
                   Reasons, with the status that goes with each:
                   - `Synced` (True): The key has the desired value.
@@ -234,7 +238,9 @@ spec:
                 nullable: true
                 type: string
               observedGeneration:
-                description: The `metadata.generation` that this status describes.
+                description: |-
+                  The `metadata.generation` that this status describes. 0 until the first
+                  reconcile, so that Helm and Flux wait for it.
                 format: int64
                 nullable: true
                 type: integer
