@@ -6,10 +6,12 @@
 //!   Stalled      it cannot go on without somebody       MembersUpToDate   all pods have the present template
 //!   Progressing  what it is at                          RepairAllowed     a lost member would be replaced
 //!   Paused       it is told to change nothing           StorageReady · ClusterIdConsistent · Secured
+//!   PodsBlocked  Kubernetes cannot start a pod
 //! ```
 //!
 //! `Ready`, `Reconciling` and `Stalled` are those that tools know.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_api::cluster::{ClusterView, DiskRoom};
@@ -24,6 +26,7 @@ use crate::desired::Desired;
 use crate::entries::{Said, Truth, say};
 use crate::observed::{Observed, SlotSeen, VolumeState};
 use crate::plan::{Activity, Decision, Guard, Plan};
+use crate::stalls;
 
 /// Everything that conditions are made of.
 #[derive(Clone, Copy)]
@@ -35,8 +38,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) plan: &'a Plan,
 }
 
-fn said(truth: Truth, reason: &'static str, message: impl Into<String>) -> Said {
-    Said { truth, reason, message: message.into() }
+fn said(truth: Truth, reason: impl Into<Cow<'static, str>>, message: impl Into<String>) -> Said {
+    Said { truth, reason: reason.into(), message: message.into() }
 }
 
 /// All conditions. The time since when one has been so moves only when its status does.
@@ -49,9 +52,10 @@ pub(crate) fn of(facts: Facts<'_>, now: Timestamp) -> Vec<Condition> {
         ("Available", available),
         ("Progressing", facts.progressing()),
         ("Degraded", facts.degraded()),
+        (stalls::PODS_BLOCKED, facts.pods_blocked()),
         ("MembersUpToDate", facts.up_to_date()),
         ("ClusterIdConsistent", facts.cluster_id()),
-        ("StorageReady", facts.storage()),
+        (stalls::STORAGE_READY, facts.storage()),
         ("RepairAllowed", facts.repair()),
         ("Secured", facts.secured()),
         ("Paused", facts.paused()),
@@ -64,7 +68,7 @@ pub(crate) fn of(facts: Facts<'_>, now: Timestamp) -> Vec<Condition> {
     all
 }
 
-/// What is said of a resource that is not valid: it holds only itself. Everything else stays as it was.
+/// Sets the conditions of an invalid resource that has no earlier valid spec. The others stay as they were.
 pub(crate) fn invalid(all: &mut Vec<Condition>, message: &str, generation: Option<i64>, now: Timestamp) {
     for (kind, truth) in [("Ready", Truth::False), ("Reconciling", Truth::False), ("Stalled", Truth::True)] {
         say(all, kind, said(truth, Guard::InvalidSpec.name(), message), generation, now);
@@ -84,7 +88,9 @@ pub(crate) const fn needs_somebody(guard: Guard) -> bool {
         | Guard::ManualRepair
         | Guard::ClaimTerminating
         | Guard::VolumeExpansion
-        | Guard::RestoreFailed => true,
+        | Guard::RestoreFailed
+        | Guard::PodBlocked
+        | Guard::ApplyFailed => true,
         Guard::Paused
         | Guard::Unreachable
         | Guard::InFlight
@@ -96,12 +102,6 @@ pub(crate) const fn needs_somebody(guard: Guard) -> bool {
         | Guard::MachineUnreachable
         | Guard::EarlierResource => false,
     }
-}
-
-/// Whether a guard keeps a cluster from being as it should until somebody does something. Volumes that cannot grow serve as
-/// they did: only `StorageReady` tells of them.
-fn stands_still(guard: Guard) -> bool {
-    needs_somebody(guard) && guard != Guard::VolumeExpansion
 }
 
 impl<'a> Facts<'a> {
@@ -137,8 +137,13 @@ impl<'a> Facts<'a> {
     }
 
     fn ready(self, available: &Said) -> Said {
+        // `Available` has the longer message where both have the same reason.
+        let stalled = self.stalled();
+        if stalled.truth == Truth::True && stalled.reason != available.reason {
+            return Said { truth: Truth::False, ..stalled };
+        }
         if available.truth != Truth::True {
-            return said(Truth::False, available.reason, available.message.clone());
+            return said(Truth::False, available.reason.clone(), available.message.clone());
         }
         let (voters, wanted) = (self.quorum.map_or(0, |quorum| quorum.voters), self.desired.size.voters());
         if i64::from(voters) != i64::from(wanted) {
@@ -152,9 +157,8 @@ impl<'a> Facts<'a> {
         if matches!(self.plan.decision, Decision::Step(_)) {
             return said(Truth::False, "StepUnderWay", "a step is in progress");
         }
-        // What is paused may be as it should be, and so is all but its volumes when those cannot grow.
-        let is_lasting = |guard: Guard| matches!(guard, Guard::Paused | Guard::VolumeExpansion);
-        if let Some((guard, reason)) = self.held().find(|(guard, _)| !is_lasting(*guard)) {
+        // A paused cluster can still match its spec.
+        if let Some((guard, reason)) = self.held().find(|(guard, _)| *guard != Guard::Paused) {
             return said(Truth::False, guard.name(), reason);
         }
         if self.quorum.is_some_and(|quorum| quorum.healthy_voters < quorum.voters) {
@@ -169,7 +173,7 @@ impl<'a> Facts<'a> {
             Decision::Step(_) => said(Truth::True, self.doing(), "a step is in progress"),
             Decision::Hold(hold) => {
                 let waits = hold.reasons.iter().find(|blocked| !needs_somebody(blocked.guard));
-                let stands = hold.reasons.iter().any(|blocked| stands_still(blocked.guard));
+                let stands = hold.reasons.iter().any(|blocked| needs_somebody(blocked.guard));
                 match waits {
                     Some(waits) if !stands && waits.guard != Guard::Paused => {
                         said(Truth::True, waits.guard.name(), waits.reason.clone())
@@ -181,7 +185,7 @@ impl<'a> Facts<'a> {
     }
 
     fn stalled(self) -> Said {
-        match self.held().find(|(guard, _)| stands_still(*guard)) {
+        match self.held().find(|(guard, _)| needs_somebody(*guard)) {
             Some((guard, reason)) => said(Truth::True, guard.name(), reason),
             None => said(Truth::False, "NotStalled", "no manual action is required"),
         }
@@ -225,7 +229,7 @@ impl<'a> Facts<'a> {
             Decision::Hold(_) if self.is_held_by(Guard::Paused) => {
                 said(Truth::False, "Paused", "spec.paused is set")
             }
-            Decision::Hold(hold) => match self.held().find(|(guard, _)| stands_still(*guard)) {
+            Decision::Hold(hold) => match self.held().find(|(guard, _)| needs_somebody(*guard)) {
                 Some((_, reason)) => said(Truth::False, "Blocked", reason),
                 None if self.plan.activity == Activity::Idle => {
                     said(Truth::False, "Waiting", hold.next.clone())
@@ -275,6 +279,15 @@ impl<'a> Facts<'a> {
             return said(Truth::Unknown, "NotObserved", "the health of the voters is unknown");
         }
         said(Truth::False, "AsExpected", "all voters are healthy")
+    }
+
+    fn pods_blocked(self) -> Said {
+        let blocked = stalls::blocked_pods(self.desired, self.observed);
+        let Some((_, first)) = blocked.first() else {
+            return said(Truth::False, "NotBlocked", "Kubernetes reports no error in starting the pods");
+        };
+        let each: Vec<String> = blocked.iter().map(|(object, cause)| format!("{object}: {cause}")).collect();
+        said(Truth::True, first.reason.clone(), each.join("; "))
     }
 
     fn up_to_date(self) -> Said {
@@ -344,11 +357,17 @@ impl<'a> Facts<'a> {
                     return said(Truth::False, "MachineGone", message);
                 }
                 VolumeState::Pending => {
-                    let message = format!("PVC {} is not bound yet", of(&pod));
+                    let cause =
+                        claim.obstacle.as_ref().map(|cause| format!(" ({cause})")).unwrap_or_default();
+                    let message = format!("PVC {} is not bound yet{cause}", of(&pod));
                     return said(Truth::False, "Pending", message);
                 }
                 VolumeState::Bound | VolumeState::Unknown => {}
             }
+        }
+        if let Some((message, obstacle)) = stalls::unfinished_resize(self.desired, self.observed) {
+            let reason = obstacle.map_or("Expanding", |obstacle| &obstacle.reason);
+            return said(Truth::False, reason.to_owned(), message);
         }
         if let Some((_, reason)) = self.held().find(|(guard, _)| *guard == Guard::VolumeExpansion) {
             return said(Truth::False, "ExpansionUnsupported", reason);

@@ -32,7 +32,10 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Looks after the clusters of these namespaces, or of all, until it is told to stop.
 pub(crate) async fn run(context: Arc<Context>, namespaces: &[String], stop: CancellationToken) {
-    run_in_each(namespaces, &stop, |scope| Box::pin(watch(Arc::clone(&context), scope))).await;
+    tokio::select! {
+        () = run_in_each(namespaces, &stop, |scope| Box::pin(watch(Arc::clone(&context), scope))) => {}
+        () = Box::pin(context.monitor.run(&context.kube)) => {}
+    }
 }
 
 async fn watch(context: Arc<Context>, scope: Option<String>) {
@@ -104,7 +107,9 @@ fn note<T>(context: &Context, ended: Result<T, controller::Error<ReconcileError,
         Ok(_) | Err(controller::Error::ReconcilerFailed(..)) => {}
         // What belongs to a deleted cluster outlives it for a while.
         Err(controller::Error::ObjectNotFound(gone)) => {
-            context.memories.forget(gone.namespace.as_deref().unwrap_or_default(), &gone.name);
+            let namespace = gone.namespace.as_deref().unwrap_or_default();
+            context.memories.forget(namespace, &gone.name);
+            context.monitor.forget(namespace, &gone.name);
         }
         Err(controller::Error::QueueError(error)) => debug!(%error, "Kubernetes watch failed; restarting it"),
         Err(controller::Error::RunnerError(error)) => error!(%error, "cluster controller stopped"),

@@ -1,6 +1,7 @@
 //! What controllers share: where they look and how they tell, and what those of `HoldfastConfig` and `HoldfastBackup` are
 //! given.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -102,7 +103,7 @@ pub(crate) enum Truth {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Said {
     pub(crate) truth: Truth,
-    pub(crate) reason: &'static str,
+    pub(crate) reason: Cow<'static, str>,
     pub(crate) message: String,
 }
 
@@ -126,13 +127,27 @@ pub(crate) fn say(
         last_transition_time: since.map_or(Time(now), |condition| condition.last_transition_time.clone()),
         message,
         observed_generation: generation,
-        reason: reason.to_owned(),
+        reason: reason.into_owned(),
         status: status.to_owned(),
         type_: type_.to_owned(),
     };
     match earlier {
         Some(at) => conditions[at] = condition,
         None => conditions.push(condition),
+    }
+}
+
+/// Sets the condition `Stalled`, by which Helm and Flux stop waiting, to the reason and message of `cause`. Removes it
+/// if there is no cause.
+pub(crate) fn say_stalled(
+    conditions: &mut Vec<Condition>,
+    cause: Option<Said>,
+    generation: Option<i64>,
+    now: Timestamp,
+) {
+    match cause {
+        Some(cause) => say(conditions, "Stalled", Said { truth: Truth::True, ..cause }, generation, now),
+        None => conditions.retain(|condition| condition.type_ != "Stalled"),
     }
 }
 
@@ -171,8 +186,8 @@ mod tests {
     fn a_condition_keeps_its_time_while_its_status_stays() {
         let at = |seconds| Timestamp::from_second(seconds).unwrap();
         let mut conditions = Vec::new();
-        let mut tell = |truth, reason, seconds| {
-            let said = Said { truth, reason, message: String::new() };
+        let mut tell = |truth, reason: &'static str, seconds| {
+            let said = Said { truth, reason: reason.into(), message: String::new() };
             say(&mut conditions, "Synced", said, Some(seconds), at(seconds));
             let [condition] = &conditions[..] else { panic!("one condition a type") };
             (condition.last_transition_time.0, condition.observed_generation, condition.reason.clone())

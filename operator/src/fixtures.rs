@@ -72,6 +72,7 @@ pub(crate) fn observed(desired: &Desired, voters: u32) -> Observed {
             cluster_uid: Some(desired.identity.uid.clone()),
             cluster_id: Some(CLUSTER_ID.to_owned()),
             operator: Some("apps/holdfast".to_owned()),
+            obstacle: None,
         }),
         slots: slots.collect::<BTreeMap<_, _>>(),
         has_keys: true,
@@ -97,12 +98,15 @@ fn seen(desired: &Desired, slot: u32, voters: u32) -> SlotSeen {
         restarts: 0,
         machine: Some(Machine { name: format!("m{slot}"), state: MachineState::Ready }),
         created: Some(at(0)),
+        obstacle: None,
     };
     let claim = ClaimSeen {
         uid: format!("c{slot}"),
         is_deleting: false,
         volume: VolumeState::Bound,
         requested: Some(Quantity(desired.storage.size.0.clone())),
+        capacity: Some(desired.storage.size.clone()),
+        obstacle: None,
         cluster_id: Some(CLUSTER_ID.to_owned()),
         cluster_uid: Some(desired.identity.uid.clone()),
         foreign_finalizers: Vec::new(),

@@ -1,4 +1,4 @@
-//! Resources that are not valid. Each holds only itself: its cluster runs on as it is, and others are looked after.
+//! Reports resources that are invalid and have no earlier valid spec to continue with. Their pods, if any, keep running.
 
 use holdfast_crds::HoldfastCluster;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -17,6 +17,11 @@ use crate::reconcile::{Context, now};
 use crate::status::{self, Difference};
 use crate::validate::InvalidSpec;
 
+/// All errors of a spec in one message.
+pub(crate) fn describe(faults: &[InvalidSpec]) -> String {
+    faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
 /// Says what is wrong with a resource, in its status and once as an event.
 ///
 /// # Errors
@@ -28,7 +33,7 @@ pub(crate) async fn tell(
 ) -> Result<(), CallError> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     context.metrics.left_alone(&namespace, &name, Guard::InvalidSpec);
-    let message = faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    let message = describe(faults);
     let earlier = cluster.status.clone().unwrap_or_default();
     let next = status::of_invalid(&earlier, &message, cluster.metadata.generation, now());
     if status::difference(&earlier, &next) == Difference::None {
@@ -61,7 +66,7 @@ pub(crate) async fn tell_unreadable(context: &Context, broken: &InvalidObject) -
     }
     let patch = json!({
         "metadata": {"resourceVersion": raw.metadata.resource_version},
-        "status": {"conditions": next, "phase": Guard::InvalidSpec.name()},
+        "status": {"observedGeneration": metadata.generation, "conditions": next, "phase": Guard::InvalidSpec.name()},
     });
     let patched = clusters.patch_status(name, &changing(), &Patch::Merge(patch)).await;
     patched.map_err(failed("update the status of the invalid HoldfastCluster"))?;

@@ -104,6 +104,16 @@ impl CallError {
         is_forbidden(&self.source)
     }
 
+    /// Whether validation, authorization, a quota or an admission webhook rejected the request, so that a retry fails
+    /// too until a user acts. An unreachable webhook and overlapping disruption budgets come with the status 500.
+    #[must_use]
+    pub fn is_rejected(&self) -> bool {
+        let kube::Error::Api(status) = self.source.as_ref() else { return false };
+        let names = |cause: &str| status.message.contains(cause);
+        matches!(status.code, 400 | 403 | 422)
+            || (status.code == 500 && (names("webhook") || names("PodDisruptionBudget")))
+    }
+
     /// Whether the server refuses for the moment, as a disruption budget does.
     #[must_use]
     pub fn is_too_many_requests(&self) -> bool {

@@ -9,10 +9,12 @@
 //!   evidence    how each member does                   plan        exactly one of: a step, a hold with reasons, done
 //!   invariants  what no step may break                 conditions  what is told, in status
 //!   build       the objects, as pure functions         amount      quantities, compared
+//!   stalls      causes of no progress in Kubernetes
 //!   ──────────────────────────────────────────────────────────────────────────────────────────────────────────────
 //!   controller  watches, and asks for looks            reconcile   one look at one cluster, and at most one step
 //!   observe     asks the API server and the members    act         carries one step out
 //!   children    Services, keys, marks on pods          events      what happened
+//!   last_valid  the spec in effect while an edit is invalid
 //!   entries     config: HoldfastConfig · backup: HoldfastBackup
 //!   plugin      `kubectl holdfast`
 //!   run         the process: leadership, ops (probes and metrics), the first cluster of the chart
@@ -34,6 +36,7 @@ pub mod plan;
 pub mod build;
 
 mod conditions;
+mod stalls;
 mod status;
 
 pub mod kubernetes;
@@ -45,6 +48,7 @@ mod children;
 mod controller;
 mod events;
 mod invalid;
+mod last_valid;
 mod reconcile;
 
 pub mod entries;

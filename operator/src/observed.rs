@@ -2,6 +2,7 @@
 //! write it by hand.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use holdfast_api::cluster::{ClusterView, NodeId};
 use holdfast_api::gossip::GossipView;
@@ -51,6 +52,8 @@ pub struct StatefulSetSeen {
     pub cluster_id: Option<String>,
     /// The installation of the operator that owns it.
     pub operator: Option<String>,
+    /// Why it cannot create a missing pod or its PVC.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// A slot.
@@ -93,6 +96,8 @@ pub struct PodSeen {
     pub machine: Option<Machine>,
     /// When it was made.
     pub created: Option<Timestamp>,
+    /// Why it cannot be scheduled or started.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// How a container ended.
@@ -141,6 +146,10 @@ pub struct ClaimSeen {
     pub volume: VolumeState,
     /// How large it is to be.
     pub requested: Option<Quantity>,
+    /// The current size of its volume.
+    pub capacity: Option<Quantity>,
+    /// Why it is not bound, or why its volume is smaller than requested.
+    pub obstacle: Option<Obstacle>,
     /// The Holdfast cluster whose data it has.
     pub cluster_id: Option<String>,
     /// The uid of the `HoldfastCluster` that made it.
@@ -171,6 +180,41 @@ pub struct JobSeen {
     pub uid: String,
     /// How it stands.
     pub state: JobState,
+    /// Why its pod cannot be created or started.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// The cause that Kubernetes reports for an object that makes no progress.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Obstacle {
+    /// Kubernetes' reason, such as `FailedCreate` or `Unschedulable`.
+    pub reason: String,
+    /// Kubernetes' message.
+    pub message: String,
+    /// Whether it often clears by itself, as when an autoscaler adds a Kubernetes node.
+    pub may_clear: bool,
+}
+
+impl Obstacle {
+    /// Seconds after which an error counts as a stall. Controllers retry, and an event can outlive its cause.
+    pub(crate) const ERROR_SECONDS: i64 = 10;
+    /// Seconds after which a wait counts as a stall: the default progress deadline of a Deployment.
+    pub(crate) const WAIT_SECONDS: i64 = 600;
+
+    /// Whether it needs user action after it has lasted for `seconds`.
+    #[must_use]
+    pub const fn is_stall_after(&self, seconds: i64) -> bool {
+        (if self.may_clear { Self::WAIT_SECONDS } else { Self::ERROR_SECONDS }) <= seconds
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.message.as_str() {
+            "" => f.write_str(&self.reason),
+            message => write!(f, "{}: {message}", self.reason),
+        }
+    }
 }
 
 /// How a Job stands.

@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use jiff::Timestamp;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::metrics::Metrics;
 
@@ -22,6 +23,8 @@ pub(crate) struct Health {
     /// Whether the API server has ever answered. It may go away later: the operator waits for it, and a restart would
     /// not help.
     pub(crate) is_ready: Arc<AtomicBool>,
+    /// Why the first cluster has not passed its dry run.
+    pub(crate) first_cluster_error: watch::Receiver<Option<String>>,
 }
 
 /// Answers until the process ends.
@@ -45,10 +48,14 @@ async fn livez() -> &'static str {
 }
 
 async fn readyz(State(health): State<Health>) -> Response {
-    if health.is_ready.load(Ordering::Relaxed) {
-        return (StatusCode::OK, "ok\n").into_response();
+    if !health.is_ready.load(Ordering::Relaxed) {
+        return (StatusCode::SERVICE_UNAVAILABLE, "no response from the API server yet\n").into_response();
     }
-    (StatusCode::SERVICE_UNAVAILABLE, "no response from the API server yet\n").into_response()
+    let error = health.first_cluster_error.borrow().clone();
+    match error {
+        Some(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
+        None => (StatusCode::OK, "ok\n").into_response(),
+    }
 }
 
 async fn metrics(State(health): State<Health>) -> Response {

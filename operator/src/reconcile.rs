@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_crds::cluster::{Deletion, ImageSpec};
-use holdfast_crds::{HoldfastCluster, HoldfastClusterStatus};
+use holdfast_crds::{HoldfastCluster, HoldfastClusterSpec, HoldfastClusterStatus};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::core::DeserializeGuard;
@@ -22,18 +22,20 @@ use kube::{Api, Resource, ResourceExt};
 use tracing::{debug, info};
 
 use crate::act::{self, ActError, FINALIZER, Scene, Taken};
-use crate::children::ChildError;
+use crate::build::Headcount;
+use crate::children::{ChildError, Monitor};
 use crate::conditions::needs_somebody;
 use crate::desired::{Desired, Identity};
 use crate::events::{Events, Told};
 use crate::kubernetes::{CallError, KnownAbilities, failed};
+use crate::last_valid::{self, InEffect};
 use crate::metrics::{Ended, Metrics};
 use crate::observe::{self, Look};
 use crate::observed::{Observed, Slot};
 use crate::plan::{Blocked, Decision, Guard, Hold, Plan, Step, plan};
 use crate::status::{self, Difference};
-use crate::validate::{inherited_image, validate};
-use crate::{children, evidence, invalid, invariants};
+use crate::validate::inherited_image;
+use crate::{children, evidence, invalid, invariants, stalls};
 
 /// A resource that may not be one: one bad object holds only itself.
 pub(crate) type Guarded = DeserializeGuard<HoldfastCluster>;
@@ -62,10 +64,10 @@ pub(crate) struct Context {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) abilities: KnownAbilities,
     pub(crate) memories: Memories,
+    pub(crate) monitor: Monitor,
 }
 
-/// What is remembered of a cluster between two looks. Nothing depends on it: it only keeps the operator from repeating
-/// itself.
+/// What is remembered of a cluster between two looks. No step depends on it for its safety.
 #[derive(Debug, Default)]
 struct Memory {
     /// The uid of its resource.
@@ -80,6 +82,8 @@ struct Memory {
     words_written: Option<Instant>,
     /// What was warned of lately, and when.
     warnings: HashMap<String, Instant>,
+    /// A copy of the last valid spec, because `kubectl replace` drops the annotation that holds it.
+    last_valid: Option<HoldfastClusterSpec>,
 }
 
 /// The memories of all clusters, by namespace and name.
@@ -188,8 +192,10 @@ pub(crate) async fn reconcile(
         // All that is left to do is Kubernetes' own.
         return Ok(None);
     }
-    match validate(&cluster, &context.image) {
-        Ok(desired) => Box::pin(Visit::new(context, cluster, desired).go()).await.map(Some),
+    let remembered = || context.memories.with(&cluster.object_ref(&()), |memory| memory.last_valid.clone());
+    let last = last_valid::recorded(&cluster).or_else(remembered);
+    match Box::pin(last_valid::in_effect(&context.kube, &cluster, last, &context.image)).await? {
+        Ok(in_effect) => Box::pin(Visit::new(context, cluster, in_effect).go()).await.map(Some),
         Err(faults) => {
             invalid::tell(context, &cluster, &faults).await?;
             Ok(Some(LEFT_ALONE))
@@ -207,18 +213,28 @@ async fn read(context: &Context, namespace: &str, name: &str) -> Result<Option<G
     clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))
 }
 
-/// One look at a valid resource.
+/// One reconcile of a resource that has a valid spec in effect.
 struct Visit<'a> {
     context: &'a Context,
+    /// The resource, with the spec in effect in place of its own.
     cluster: HoldfastCluster,
     desired: Desired,
+    /// Faults that need user action and that the plan does not depend on.
+    stalls: Vec<Blocked>,
     reference: ObjectReference,
     now: Timestamp,
 }
 
 impl<'a> Visit<'a> {
-    fn new(context: &'a Context, cluster: HoldfastCluster, desired: Desired) -> Self {
-        Self { reference: cluster.object_ref(&()), context, cluster, desired, now: now() }
+    fn new(context: &'a Context, cluster: HoldfastCluster, in_effect: InEffect) -> Self {
+        let InEffect { spec, desired, faults } = in_effect;
+        let mut stalls = Vec::new();
+        if !faults.is_empty() {
+            let reason = format!("{}. The last valid spec stays in effect", invalid::describe(&faults));
+            stalls.push(Blocked { guard: Guard::InvalidSpec, reason });
+        }
+        let cluster = HoldfastCluster { spec, ..cluster };
+        Self { reference: cluster.object_ref(&()), context, cluster, desired, stalls, now: now() }
     }
 
     async fn go(mut self) -> Result<Duration, ReconcileError> {
@@ -234,9 +250,14 @@ impl<'a> Visit<'a> {
             return Ok(LEFT_ALONE);
         }
         status::settle(&self.desired, &mut look.observed, self.now);
+        self.context.monitor.update(&self.desired, &look);
         if !self.desired.is_deleting {
+            Box::pin(last_valid::record(&self.context.kube, &mut self.cluster)).await?;
+            let spec = self.cluster.spec.clone();
+            self.context.memories.with(&self.reference, |memory| memory.last_valid = Some(spec));
             Box::pin(self.surround(&mut look)).await;
         }
+        self.stalls.extend(stalls::pod(&self.desired, &look.observed, self.now));
         let plan = plan(&self.desired, &look.observed, self.now);
         Box::pin(self.write_status(&look.observed, &plan)).await?;
         match plan.decision {
@@ -266,7 +287,7 @@ impl<'a> Visit<'a> {
     }
 
     /// Keys, marks on pods, Services and the like. What fails is told, and holds back nothing.
-    async fn surround(&self, look: &mut Look) {
+    async fn surround(&mut self, look: &mut Look) {
         let Context { kube, abilities, .. } = self.context;
         let identity = &self.desired.identity;
         children::mark(kube, look, &identity.name, &identity.namespace, self.now).await;
@@ -282,8 +303,8 @@ impl<'a> Visit<'a> {
         }
         match abilities.get(kube).await {
             Ok(abilities) => {
-                let voters = status::voters(&look.observed);
-                let applied = Box::pin(children::apply(kube, &abilities, &self.desired, voters));
+                let headcount = Headcount::of(&identity.name, &look.observed);
+                let applied = Box::pin(children::apply(kube, &abilities, &self.desired, headcount));
                 troubles.extend(applied.await);
             }
             Err(error) => troubles.push(error.into()),
@@ -292,13 +313,17 @@ impl<'a> Visit<'a> {
         for trouble in troubles {
             debug!(cluster = identity.name, %trouble, "failed to apply a child resource");
             self.context.warn(&self.reference, "ChildNotApplied", trouble.to_string()).await;
+            if trouble.needs_user() {
+                self.stalls.push(Blocked { guard: Guard::ApplyFailed, reason: trouble.to_string() });
+            }
         }
     }
 
     /// Writes what is told and what has to be remembered, the step that is about to be taken among it.
     async fn write_status(&mut self, observed: &Observed, plan: &Plan) -> Result<(), ReconcileError> {
         let earlier = self.cluster.status.clone().unwrap_or_default();
-        let told = self.with_refusal(observed, plan);
+        let words = |step: &Step| step.in_words(&self.desired.identity.name, observed);
+        let told = self.with_refusal(observed, plan).blocked_by(self.stalls.clone(), words);
         let evidence = evidence::assess(&self.desired, observed, self.now);
         let mut next = status::next(&self.desired, observed, &evidence, &told, self.now);
         next.image.get_or_insert_with(|| inherited_image(&self.cluster, &self.context.image));
@@ -321,7 +346,8 @@ impl<'a> Visit<'a> {
             }),
         };
         if is_due {
-            self.cluster = act::write_status(&self.context.kube, &self.cluster, next).await?;
+            let written = act::write_status(&self.context.kube, &self.cluster, next).await?;
+            (self.cluster.metadata, self.cluster.status) = (written.metadata, written.status);
         }
         self.tell_holds(&earlier, &told).await;
         Ok(())
@@ -361,6 +387,7 @@ impl<'a> Visit<'a> {
         let Some(fresh) = fresh.and_then(|fresh| fresh.0.ok()).filter(|fresh| self.is_same(fresh)) else {
             return Ok(AT_ONCE);
         };
+        let fresh = HoldfastCluster { spec: self.cluster.spec.clone(), ..fresh };
         let look = Box::pin(observe::look(&self.context.kube, &fresh)).await?;
         if let Err(broken) = invariants::check(step, &self.desired, &look.observed, self.now) {
             debug!(cluster = identity.name, step = step.name(), %broken, "step skipped as unsafe or stale");
@@ -396,6 +423,12 @@ impl<'a> Visit<'a> {
         taken: Result<Taken, ActError>,
     ) -> Result<Duration, ReconcileError> {
         let Context { metrics, memories, .. } = self.context;
+        let taken = match taken {
+            Err(ActError::Kubernetes(error)) if error.is_rejected() => {
+                Ok(Taken::Held(Blocked { guard: Guard::ApplyFailed, reason: error.to_string() }))
+            }
+            other => other,
+        };
         let refused = match &taken {
             Ok(Taken::Held(blocked)) => Some((step.clone(), blocked.clone())),
             Ok(Taken::Done | Taken::UnderWay) | Err(_) => None,

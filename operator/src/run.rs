@@ -9,18 +9,21 @@ use kube::{Api, Client, Config};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::RunArgs;
+use crate::children::Monitor;
 use crate::ending::Ending;
 use crate::entries::EntriesContext;
 use crate::events::Events;
+use crate::first_cluster::FirstCluster;
 use crate::kubernetes::{KnownAbilities, account, client};
 use crate::leadership::{Candidate, lead};
 use crate::metrics::Metrics;
 use crate::ops::{Health, serve};
 use crate::reconcile::{Context, Memories};
-use crate::{backup, config, controller, first_cluster, telemetry};
+use crate::{backup, config, controller, telemetry};
 
 /// Is the operator until it is told to stop.
 #[must_use]
@@ -53,13 +56,24 @@ async fn run(args: &RunArgs) -> Result<(), Ending> {
         metrics: Arc::clone(&metrics),
         is_ready: Arc::clone(&is_ready),
     };
-    let work = Work { args: args.clone(), kube, namespace, identity, metrics: Arc::clone(&metrics) };
+    let first_cluster = args.first_cluster().map(|config_map| FirstCluster {
+        kube: kube.clone(),
+        namespace: namespace.clone(),
+        config_map,
+    });
+    let unchecked = first_cluster.as_ref().map(|_| "the first cluster has not been checked yet".to_owned());
+    let (unready, first_cluster_error) = watch::channel(unchecked);
+    if let Some(first_cluster) = first_cluster.clone() {
+        tokio::spawn(async move { Box::pin(first_cluster.check(&unready)).await });
+    }
+    let work =
+        Work { args: args.clone(), kube, namespace, identity, metrics: Arc::clone(&metrics), first_cluster };
     let stop = CancellationToken::new();
     tokio::select! {
         led = lead(&candidate, &stop, |term| Box::pin(work.clone().until(term))) => {
             led.map_err(|ended| Ending::Defect(ended.to_string()))
         }
-        served = serve(listener, Health { metrics, is_ready }) => match served {
+        served = serve(listener, Health { metrics, is_ready, first_cluster_error }) => match served {
             Ok(()) => Err(Ending::Defect("the server for probes and metrics stopped".to_owned())),
             Err(source) => Err(Ending::Address { addr, source }),
         },
@@ -91,12 +105,13 @@ struct Work {
     namespace: String,
     identity: String,
     metrics: Arc<Metrics>,
+    first_cluster: Option<FirstCluster>,
 }
 
 impl Work {
     /// Does it until the end of the term. Nothing is kept from one term to the next.
     async fn until(self, term: CancellationToken) {
-        let Self { args, kube, namespace, identity, metrics } = self;
+        let Self { args, kube, namespace, identity, metrics, first_cluster } = self;
         let context = Context {
             kube: kube.clone(),
             operator: args.id(&namespace),
@@ -105,13 +120,14 @@ impl Work {
             metrics,
             abilities: KnownAbilities::default(),
             memories: Memories::default(),
+            monitor: Monitor::default(),
         };
         let namespaces = args.namespaces();
-        let entries =
-            EntriesContext { kube: kube.clone(), namespaces: namespaces.clone(), image: args.image() };
+        let entries = EntriesContext { kube, namespaces: namespaces.clone(), image: args.image() };
+        let recorder = entries.recorder();
         let first_cluster = async {
-            match args.first_cluster() {
-                Some(config_map) => first_cluster::run(kube, namespace, config_map).await,
+            match first_cluster {
+                Some(first_cluster) => first_cluster.run(&recorder).await,
                 None => pending().await,
             }
         };

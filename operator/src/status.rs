@@ -71,13 +71,7 @@ pub(crate) fn next(
     }
 }
 
-/// How many nodes vote, if a leader says so.
-pub(crate) fn voters(observed: &Observed) -> Option<u32> {
-    let voters = observed.led()?.members.iter().filter(|member| member.role == MemberRole::Voter);
-    u32::try_from(voters.count()).ok()
-}
-
-/// The status of a resource that is not valid: what was known of its cluster, and what is wrong.
+/// The status of an invalid resource that has no earlier valid spec: the last known state, and what is wrong.
 pub(crate) fn of_invalid(
     earlier: &HoldfastClusterStatus,
     message: &str,
@@ -181,8 +175,14 @@ fn phase(desired: &Desired, observed: &Observed, plan: &Plan) -> &'static str {
         return "Deleting";
     }
     if let Decision::Hold(hold) = &plan.decision {
-        let telling =
-            [Guard::Paused, Guard::AllDataLost, Guard::ForeignData, Guard::QuorumLost, Guard::Unreachable];
+        let telling = [
+            Guard::InvalidSpec,
+            Guard::Paused,
+            Guard::AllDataLost,
+            Guard::ForeignData,
+            Guard::QuorumLost,
+            Guard::Unreachable,
+        ];
         let mut guards = hold.reasons.iter().map(|blocked| blocked.guard);
         if let Some(guard) = guards.find(|guard| telling.contains(guard)) {
             return guard.name();

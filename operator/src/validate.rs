@@ -69,7 +69,8 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     check_rules(cluster, &mut faults);
     let size = size(*replicas, &mut faults);
     let image = whole_image(image, &inherited_image(cluster, defaults), &mut faults);
-    check_resources(resources, &mut faults);
+    let resources = with_defaults_adjusted(resources);
+    check_resources(&resources, &mut faults);
     check_labels("spec.podTemplate.labels", &own.labels, &mut faults);
     check_keys("spec.podTemplate.annotations", &own.annotations, &mut faults);
     check_labels("spec.scheduling.nodeSelector", &scheduling.node_selector, &mut faults);
@@ -80,7 +81,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     }
     let pods = PodShape {
         image,
-        resources: resources.clone(),
+        resources,
         raft: raft.clone(),
         snapshot_megabytes_per_second: *snapshot_megabytes_per_second,
         log: log.clone(),
@@ -211,6 +212,24 @@ fn whole_image(own: &ImageSpec, inherited: &ImageSpec, faults: &mut Faults) -> I
         pull_policy: image.pull_policy.unwrap_or(PullPolicy::IfNotPresent),
         pull_secrets: image.pull_secrets.into_iter().map(|secret| secret.name).collect(),
     }
+}
+
+/// Resolves a request above its limit in favour of the side that differs from the default. The API server fills in
+/// defaults before the operator reads the spec, so a map that equals its default counts as omitted.
+fn with_defaults_adjusted(resources: &ResourcesSpec) -> ResourcesSpec {
+    let (defaults, mut adjusted) = (ResourcesSpec::default(), resources.clone());
+    for (name, limit) in &resources.limits {
+        let Some(request) = resources.requests.get(name) else { continue };
+        if Amount::of(request).zip(Amount::of(limit)).is_none_or(|(request, limit)| request <= limit) {
+            continue;
+        }
+        if resources.limits == defaults.limits {
+            adjusted.limits.insert(name.clone(), request.clone());
+        } else if resources.requests == defaults.requests {
+            adjusted.requests.insert(name.clone(), limit.clone());
+        }
+    }
+    adjusted
 }
 
 fn check_resources(resources: &ResourcesSpec, faults: &mut Faults) {

@@ -11,7 +11,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::observed::JobState;
+use crate::observed::{JobState, Obstacle};
 
 /// What a Job leaves, in its last words and in the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +52,8 @@ pub(super) struct JobFound {
     pub(super) state: JobState,
     /// What the last of its pods left as a termination message.
     pub(super) last_words: Option<String>,
+    /// Why its pod cannot be created or started.
+    pub(super) obstacle: Option<Obstacle>,
 }
 
 /// What a backup that has not begun waits for.
@@ -94,6 +96,8 @@ pub(super) enum Deed {
     MakeJob,
     /// Leave the Job alone.
     LetRun,
+    /// Report whether the Job's pod runs, or why it does not.
+    Follow(Option<Obstacle>),
     /// Write down what the Job reports.
     Complete(Report),
     /// Write down why there is no backup.
@@ -158,7 +162,7 @@ fn begin(start: &Start) -> Deed {
 fn follow(job: &JobFound) -> Deed {
     let last_words = job.last_words.as_deref().unwrap_or_default();
     match &job.state {
-        JobState::Running => Deed::LetRun,
+        JobState::Running => Deed::Follow(job.obstacle.clone()),
         JobState::Succeeded => match serde_json::from_str(last_words) {
             Ok(report) => Deed::Complete(report),
             // The pod went with its machine before anybody read what it said. Another one says it again.
@@ -185,7 +189,7 @@ mod tests {
 
     fn job(state: JobState, last_words: &str) -> JobFound {
         let last_words = Some(last_words.to_owned());
-        JobFound { uid: "j1".to_owned(), is_deleting: false, state, last_words }
+        JobFound { uid: "j1".to_owned(), is_deleting: false, state, last_words, obstacle: None }
     }
 
     #[test]

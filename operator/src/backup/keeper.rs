@@ -21,12 +21,14 @@ use crate::backup::{Guarded, standing};
 use crate::build::image_reference;
 use crate::entries::{EntriesContext, tell};
 use crate::kubernetes::{CallError, failed, is_not_found, making};
-use crate::observe::job_state;
+use crate::last_valid;
+use crate::observe::{job_obstacle, job_state};
+use crate::observed::Obstacle;
 
 /// How often a backup that waits looks whether it still has to.
 const WAITING: Duration = Duration::from_secs(10);
-/// How often a Job is looked at though nothing was heard of it.
-const RUNNING: Duration = Duration::from_secs(60);
+/// How often a Job is polled. Its watch does not report a pod that is rejected or fails to start.
+const RUNNING: Duration = Duration::from_secs(5);
 /// How much longer than its Job a backup may take: the Job may have to be made again for what it said.
 const OVERTIME: SignedDuration = SignedDuration::from_secs(600);
 
@@ -69,6 +71,14 @@ impl Keeper {
         match decide(&stage, job.as_ref()) {
             Deed::Rest => return Ok(Action::await_change()),
             Deed::LetRun => return Ok(Action::requeue(RUNNING)),
+            Deed::Follow(obstacle) => {
+                let status = match obstacle {
+                    Some(obstacle) => standing::blocked(backup, obstacle, now),
+                    None => standing::begun(backup, now),
+                };
+                self.write(backup, status).await?;
+                return Ok(Action::requeue(RUNNING));
+            }
             Deed::Wait(told) => {
                 self.write(backup, standing::waiting(backup, told, now)).await?;
                 return Ok(Action::requeue(WAITING));
@@ -96,8 +106,10 @@ impl Keeper {
     async fn stage(&self, backup: &HoldfastBackup) -> Result<Stage, CallError> {
         let status = backup.status.clone().unwrap_or_default();
         match status.phase {
-            BackupPhase::Pending => Ok(Stage::Pending(self.start(backup).await?)),
-            BackupPhase::Running => {
+            BackupPhase::Pending if !standing::is_active(&status) => {
+                Ok(Stage::Pending(self.start(backup).await?))
+            }
+            BackupPhase::Pending | BackupPhase::Running => {
                 let allowed = SignedDuration::from_secs(backup.spec.deadline_seconds.into()) + OVERTIME;
                 let is_overdue = status
                     .started
@@ -114,7 +126,11 @@ impl Keeper {
         let clusters: Api<HoldfastCluster> = self.beside(backup);
         let cluster = match clusters.get_opt(cluster_ref).await.map_err(failed("read the HoldfastCluster"))? {
             Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => ClusterSeen::Missing,
-            Some(cluster) if cluster.spec.hibernate => ClusterSeen::Hibernating,
+            Some(cluster)
+                if last_valid::recorded(&cluster).map_or(cluster.spec.hibernate, |spec| spec.hibernate) =>
+            {
+                ClusterSeen::Hibernating
+            }
             Some(_) => ClusterSeen::There,
             None => ClusterSeen::Missing,
         };
@@ -124,8 +140,7 @@ impl Keeper {
         let others =
             backups.list(&ListParams::default()).await.map_err(failed("list the HoldfastBackups"))?;
         let is_written = |other: &&HoldfastBackup| {
-            let phase = other.status.as_ref().map(|status| status.phase);
-            other.spec.claim_name == *claim_name && phase == Some(BackupPhase::Running)
+            other.spec.claim_name == *claim_name && other.status.as_ref().is_some_and(standing::is_active)
         };
         let busy = others.items.iter().filter_map(|other| other.0.as_ref().ok()).find(is_written);
         Ok(Start {
@@ -150,6 +165,7 @@ impl Keeper {
             is_deleting: job.metadata.deletion_timestamp.is_some(),
             state: job_state(&job),
             last_words: last_words(&pods.items),
+            obstacle: Box::pin(job_obstacle(&self.kube, &job, &pods.items)).await,
         }))
     }
 
@@ -161,7 +177,10 @@ impl Keeper {
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             Err(error) => {
                 let error = failed("create the backup Job")(error);
-                self.tell(backup, EventType::Warning, "JobRefused", &error.to_string()).await;
+                let (reason, message) = ("JobRefused".to_owned(), error.to_string());
+                self.tell(backup, EventType::Warning, &reason, &message).await;
+                let obstacle = Obstacle { reason, message, may_clear: !error.is_rejected() };
+                self.write(backup, standing::blocked(backup, obstacle, Timestamp::now())).await?;
                 Err(error)
             }
         }
@@ -214,9 +233,68 @@ fn last_words(pods: &[Pod]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::last_words;
+    use holdfast_crds::HoldfastBackup;
+    use jiff::{SignedDuration, Timestamp};
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::{from_value, json};
+
+    use super::{EntriesContext, Keeper, last_words};
+    use crate::fixtures::api_server::ApiServer;
+    use crate::fixtures::image;
+
+    const BACKUP: &str = "holdfastbackups/monday";
+
+    /// Reconciles once, and returns the phase and each condition.
+    async fn step(server: &ApiServer) -> Vec<String> {
+        let keeper =
+            Keeper::new(&EntriesContext { kube: server.client(), namespaces: Vec::new(), image: image() });
+        let read = || from_value::<HoldfastBackup>(server.object(BACKUP).unwrap()).unwrap();
+        let _ = Box::pin(keeper.step(&read())).await.unwrap();
+        let status = read().status.unwrap();
+        let conditions =
+            status.conditions.iter().map(|one| format!("{}={} {}", one.type_, one.status, one.message));
+        std::iter::once(format!("{:?}", status.phase)).chain(conditions).collect()
+    }
+
+    /// A backup that began a minute ago, and whose Job has failed to create a pod.
+    fn with_forbidden_pod() -> ApiServer {
+        let metadata = |name: &str, uid: &str| json!({"name": name, "namespace": "apps", "uid": uid});
+        let started = (Timestamp::now() - SignedDuration::from_secs(60)).to_string();
+        let backup = json!({
+            "metadata": metadata("monday", "b1"),
+            "spec": {"clusterRef": "prod", "claimName": "nightly"},
+            "status": {"phase": "Running", "started": started},
+        });
+        ApiServer::with([
+            (BACKUP, backup),
+            ("jobs/backup-b1", json!({"metadata": metadata("backup-b1", "j1")})),
+            ("events/e1", json!({"metadata": {}, "reason": "FailedCreate", "message": "forbidden"})),
+        ])
+    }
+
+    #[tokio::test]
+    async fn a_backup_whose_pod_is_forbidden_is_stalled_until_the_pod_exists() {
+        let server = with_forbidden_pod();
+        for _ in 0..2 {
+            let expected =
+                ["Pending", "Ready=False FailedCreate: forbidden", "Stalled=True FailedCreate: forbidden"];
+            assert_eq!(step(&server).await, expected);
+        }
+        let pod = json!({"metadata": {"ownerReferences": [{"uid": "j1"}]}});
+        server.edit(|objects| drop(objects.insert("pods/p1".to_owned(), pod)));
+        assert_eq!(step(&server).await, ["Running", "Ready=False a Job is writing the backup"]);
+    }
+
+    #[tokio::test]
+    async fn a_blocked_backup_that_times_out_keeps_the_cause() {
+        let server = with_forbidden_pod();
+        step(&server).await;
+        let failed =
+            json!({"conditions": [{"type": "Failed", "status": "True", "reason": "DeadlineExceeded"}]});
+        server.edit(|objects| objects.get_mut("jobs/backup-b1").unwrap()["status"] = failed);
+        let expected = ["Failed", "Ready=False DeadlineExceeded; it was blocked by FailedCreate: forbidden"];
+        assert_eq!(step(&server).await[..2], expected);
+    }
 
     #[test]
     fn the_pod_that_succeeded_has_the_last_word() {

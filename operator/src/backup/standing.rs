@@ -6,55 +6,79 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::backup::decide::{Report, Told};
-use crate::entries::{Said, Truth, say};
+use crate::entries::{Said, Truth, say, say_stalled};
+use crate::observed::Obstacle;
 
 /// The condition that says whether the backup is there.
 const READY: &str = "Ready";
-/// The condition that says that there will be none.
-const STALLED: &str = "Stalled";
 
 /// It waits.
 pub(super) fn waiting(backup: &HoldfastBackup, told: Told, now: Timestamp) -> HoldfastBackupStatus {
     let Told { reason, message } = told;
-    at(backup, BackupPhase::Pending, Said { truth: Truth::False, reason, message }, now)
+    at(backup, BackupPhase::Pending, Said { truth: Truth::False, reason: reason.into(), message }, false, now)
 }
 
-/// It begins.
+/// It begins, or its pod runs.
 pub(super) fn begun(backup: &HoldfastBackup, now: Timestamp) -> HoldfastBackupStatus {
     let message = "a Job is writing the backup".to_owned();
-    let said = Said { truth: Truth::False, reason: "Running", message };
-    HoldfastBackupStatus { started: Some(Time(now)), ..at(backup, BackupPhase::Running, said, now) }
+    let said = Said { truth: Truth::False, reason: "Running".into(), message };
+    let mut status = at(backup, BackupPhase::Running, said, false, now);
+    status.started.get_or_insert(Time(now));
+    status
+}
+
+/// It has begun, but its Job or pod cannot be created or started.
+pub(super) fn blocked(backup: &HoldfastBackup, obstacle: Obstacle, now: Timestamp) -> HoldfastBackupStatus {
+    let started = backup.status.as_ref().and_then(|status| status.started.as_ref());
+    let is_stalled =
+        started.is_some_and(|started| obstacle.is_stall_after(now.duration_since(started.0).as_secs()));
+    let said = Said { truth: Truth::False, message: obstacle.to_string(), reason: obstacle.reason.into() };
+    at(backup, BackupPhase::Pending, said, is_stalled, now)
+}
+
+/// Whether a backup has begun and not ended. A blocked one is `Pending`, but its Job can start at any time.
+pub(super) fn is_active(status: &HoldfastBackupStatus) -> bool {
+    status.phase == BackupPhase::Running || (status.phase == BackupPhase::Pending && status.started.is_some())
 }
 
 /// It is there.
 pub(super) fn completed(backup: &HoldfastBackup, report: Report, now: Timestamp) -> HoldfastBackupStatus {
     let Report { file, revision, bytes, cluster_id } = report;
     let message = "the backup was written and verified".to_owned();
-    let said = Said { truth: Truth::True, reason: "Completed", message };
+    let said = Said { truth: Truth::True, reason: "Completed".into(), message };
     HoldfastBackupStatus {
         file: Some(file),
         revision: i64::try_from(revision).ok(),
         bytes: i64::try_from(bytes).ok(),
         cluster_id: Some(cluster_id),
         ended: Some(Time(now)),
-        ..at(backup, BackupPhase::Completed, said, now)
+        ..at(backup, BackupPhase::Completed, said, false, now)
     }
 }
 
 /// There is none, and there will be none.
 pub(super) fn given_up(backup: &HoldfastBackup, told: Told, now: Timestamp) -> HoldfastBackupStatus {
-    let Told { reason, message } = told;
-    let said = Said { truth: Truth::False, reason, message };
-    let stalled = Said { truth: Truth::True, ..said.clone() };
-    let mut status = at(backup, BackupPhase::Failed, said, now);
-    say(&mut status.conditions, STALLED, stalled, backup.metadata.generation, now);
-    HoldfastBackupStatus { ended: Some(Time(now)), ..status }
+    let Told { reason, mut message } = told;
+    // The Job of a blocked backup reports only that its deadline has passed.
+    let blocked = backup.status.iter().filter(|status| status.phase == BackupPhase::Pending);
+    if let Some(cause) = blocked.flat_map(|status| &status.conditions).find(|one| one.type_ == READY) {
+        message = format!("{message}; it was blocked by {}", cause.message);
+    }
+    let said = Said { truth: Truth::False, reason: reason.into(), message };
+    HoldfastBackupStatus { ended: Some(Time(now)), ..at(backup, BackupPhase::Failed, said, true, now) }
 }
 
-fn at(backup: &HoldfastBackup, phase: BackupPhase, said: Said, now: Timestamp) -> HoldfastBackupStatus {
+fn at(
+    backup: &HoldfastBackup,
+    phase: BackupPhase,
+    said: Said,
+    is_stalled: bool,
+    now: Timestamp,
+) -> HoldfastBackupStatus {
     let mut status = backup.status.clone().unwrap_or_default();
     let generation = backup.metadata.generation;
-    say(&mut status.conditions, READY, said, generation, now);
+    say(&mut status.conditions, READY, said.clone(), generation, now);
+    say_stalled(&mut status.conditions, is_stalled.then_some(said), generation, now);
     HoldfastBackupStatus { observed_generation: generation, phase, ..status }
 }
 

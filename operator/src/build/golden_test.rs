@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 
 use holdfast_crds::HoldfastCluster;
 use holdfast_crds::cluster::ImageSpec;
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Serialize;
 
 use super::{
-    budget, client_service, first_claim, keys, labels, matching, nodes_service, pod_template, restore_job,
-    selected, selector, service_monitor, spec_hash, stateful_set,
+    Headcount, budget, client_service, first_claim, keys, labels, matching, nodes_service, pod_template,
+    restore_job, selected, selector, service_monitor, spec_hash, stateful_set,
 };
 use crate::desired::Desired;
 use crate::validate::validate;
@@ -52,7 +51,8 @@ fn objects(desired: &Desired) -> String {
         objects.extend([yaml(&first_claim(desired)), yaml(&restore_job(desired, backup))]);
     }
     objects.push(yaml(&stateful_set(desired, voters, Some("c-1"), "holdfast-system/holdfast")));
-    objects.extend(budget(desired, voters).map(|budget| yaml(&budget)));
+    let count = usize::try_from(voters).unwrap();
+    objects.extend(budget(desired, Headcount { voters: count, pods: count }).map(|budget| yaml(&budget)));
     if desired.has_service_monitor {
         objects.push(yaml(&service_monitor(desired)));
     }
@@ -125,11 +125,22 @@ fn what_finds_nodes_finds_nothing_else() {
     assert_eq!(selector(&desired.identity), "app.kubernetes.io/name=holdfast-node,holdfast.dev/cluster=full");
 }
 
+/// The hashes of release 7091c85. Never change them: a pod with another hash is outdated, and the operator restarts it.
 #[test]
-fn a_budget_lets_one_voter_go_and_never_the_quorum() {
-    let desired = desired("minimal");
-    let needed = |voters| budget(&desired, voters).map(|budget| budget.spec.unwrap().min_available.unwrap());
-    let all: Vec<_> = (0..8).map(needed).collect();
-    let expected = [None, None, Some(2), Some(2), Some(3), Some(4), Some(5), Some(6)];
-    assert_eq!(all, expected.map(|needed| needed.map(IntOrString::Int)));
+fn an_operator_upgrade_restarts_no_pod() {
+    assert_eq!(desired("minimal").spec_hash.0, "65b1b9719b7a3e6e");
+    assert_eq!(desired("full").spec_hash.0, "83d471de17d9aac3");
+}
+
+#[test]
+fn the_budget_and_the_services_select_pods_by_their_template() {
+    let desired = desired("full");
+    let template = pod_template(&desired.identity, &desired.pods).metadata.unwrap().labels.unwrap();
+    let budget = budget(&desired, Headcount { voters: 5, pods: 5 }).unwrap().spec.unwrap().selector.unwrap();
+    assert_eq!(budget.match_expressions, None);
+    let services =
+        [client_service(&desired), nodes_service(&desired)].map(|service| service.spec.unwrap().selector);
+    for selector in services.into_iter().chain([budget.match_labels]) {
+        assert!(selector.unwrap().iter().all(|(label, value)| template.get(label) == Some(value)));
+    }
 }

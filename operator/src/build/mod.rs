@@ -4,7 +4,7 @@
 //!   keys            Secret: what guards the cluster; made once
 //!   service         Services: `<cluster>` for clients, `<cluster>-nodes` with a name for each node; ServiceMonitor
 //!   stateful_set    StatefulSet and claims          pod    the template, and the hash by which an outdated pod is known
-//!   budget          PodDisruptionBudget: voters that may be evicted
+//!   budget          PodDisruptionBudget: how many pods must stay available
 //!   restore         Job: a backup becomes the data of the first node
 //! ```
 //!
@@ -31,7 +31,7 @@ use kube::Resource;
 
 use crate::desired::Identity;
 
-pub use budget::budget;
+pub use budget::{Headcount, budget};
 pub use keys::keys;
 pub(crate) use pod::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 pub use pod::{pod_template, spec_hash};

@@ -1,4 +1,4 @@
-//! Marks on pods: the label by which the disruption budget counts voters, and conditions for people who look at pods.
+//! Marks on pods: a role label and conditions, for people who look at pods.
 //!
 //! They say what the leader says. While nobody leads, they stay as they are.
 
@@ -104,8 +104,7 @@ fn marks(observed: &Observed, cluster: &str) -> BTreeMap<Slot, Mark> {
     marks.collect()
 }
 
-/// The member in a pod that does not answer: a voter if there is one of that name, so that the budget counts it as
-/// missing.
+/// The member in a pod that does not answer: a voter if there is one of that name.
 fn silent<'a>(led: &'a ClusterView, pod: &str) -> Option<&'a MemberView> {
     let of_pod = || led.members.iter().filter(|member| member.name == pod);
     of_pod().find(|member| member.role == MemberRole::Voter).or_else(|| of_pod().next())
@@ -115,7 +114,7 @@ fn silent<'a>(led: &'a ClusterView, pod: &str) -> Option<&'a MemberView> {
 const fn role(role: MemberRole) -> &'static str {
     match role {
         MemberRole::Voter => "voter",
-        // An observer never votes, as far as a budget is concerned.
+        // An observer does not vote either.
         MemberRole::Learner | MemberRole::Observer => "learner",
     }
 }
@@ -144,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_has_no_vote_in_the_budget() {
+    fn a_learner_is_labelled_as_one() {
         let mut observed = observed(&desired(|_| {}), 3);
         let leader = observed.slots.get_mut(&Slot(0)).and_then(|slot| slot.answer.as_mut()).unwrap();
         leader.cluster.members[1].role = MemberRole::Learner;

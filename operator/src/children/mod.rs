@@ -5,6 +5,8 @@
 //! as they are.
 
 mod marks;
+mod monitor;
+mod readiness;
 
 use std::fmt::Debug;
 
@@ -17,12 +19,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::build;
+use crate::build::{self, Headcount};
 use crate::desired::Desired;
 use crate::kubernetes::{Abilities, CallError, changing, failed, is_forbidden, making};
 use crate::observed::Observed;
 
 pub(crate) use marks::mark;
+pub(crate) use monitor::Monitor;
 
 /// Why something around the pods is not as it is wanted.
 #[derive(Debug, thiserror::Error)]
@@ -57,23 +60,32 @@ impl ChildError {
             Self::Foreign { .. } | Self::NoServiceMonitors => false,
         }
     }
+
+    /// Whether the cluster lacks an object until a user acts. A ServiceMonitor is promised only where its CRD exists.
+    pub(crate) fn needs_user(&self) -> bool {
+        match self {
+            Self::Kubernetes(error) => error.is_rejected(),
+            Self::Foreign { .. } => true,
+            Self::NoServiceMonitors => false,
+        }
+    }
 }
 
-/// Makes everything around the pods as it is wanted. `voters` is how many there are, if anybody could say.
+/// Makes everything around the pods as it is wanted. `headcount` is unknown without a leader.
 ///
 /// Returns what could not be done.
 pub(crate) async fn apply(
     kube: &kube::Client,
     abilities: &Abilities,
     desired: &Desired,
-    voters: Option<u32>,
+    headcount: Option<Headcount>,
 ) -> Vec<ChildError> {
     let services: Api<Service> = Api::namespaced(kube.clone(), &desired.identity.namespace);
     let (nodes, clients) = (plain(&build::nodes_service(desired)), plain(&build::client_service(desired)));
     let (nodes, clients, budget, monitor) = tokio::join!(
         put(&services, desired, &nodes, "apply the headless Service"),
         put(&services, desired, &clients, "apply the client Service"),
-        budget(kube, abilities, desired, voters),
+        budget(kube, abilities, desired, headcount),
         service_monitor(kube, abilities, desired),
     );
     [nodes, clients, budget, monitor].into_iter().filter_map(Result::err).collect()
@@ -112,11 +124,11 @@ async fn budget(
     kube: &kube::Client,
     abilities: &Abilities,
     desired: &Desired,
-    voters: Option<u32>,
+    headcount: Option<Headcount>,
 ) -> Result<(), ChildError> {
     // Nobody knows how many vote: then the budget stays as strict as it is.
-    let (Some(kind), Some(voters)) = (&abilities.budgets, voters) else { return Ok(()) };
-    let Some(budget) = build::budget(desired, voters) else {
+    let (Some(kind), Some(headcount)) = (&abilities.budgets, headcount) else { return Ok(()) };
+    let Some(budget) = build::budget(desired, headcount) else {
         return remove(kube, kind, desired, &names::stateful_set(&desired.identity.name)).await;
     };
     let mut budget = plain(&budget);
@@ -210,7 +222,7 @@ mod tests {
         let desired = desired(|spec| spec.monitoring.service_monitor = true);
         let abilities = Abilities { budgets: None, service_monitors: None };
         let kube = server.client();
-        let troubles = Box::pin(apply(&kube, &abilities, &desired, Some(3))).await;
+        let troubles = Box::pin(apply(&kube, &abilities, &desired, None)).await;
         let troubles: Vec<String> = troubles.iter().map(ToString::to_string).collect();
         let [foreign, missing] = &troubles[..] else { panic!("{troubles:?}") };
         assert!(

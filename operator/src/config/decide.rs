@@ -177,6 +177,12 @@ impl Reason {
         }
     }
 
+    /// Whether the key stays out of sync until a user acts. A missing cluster, namespace or source may be applied in
+    /// the same release, and drift is either tolerated or about to be corrected.
+    pub(super) const fn is_stall(self) -> bool {
+        matches!(self, Self::Conflict | Self::Duplicate | Self::InvalidSpec | Self::Refused)
+    }
+
     /// Whether the value is in sync: a cluster that does not answer may well have it.
     pub(super) const fn truth(self) -> Truth {
         match self {

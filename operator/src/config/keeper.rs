@@ -167,6 +167,10 @@ impl Keeper {
                 (Store::NoCluster, None)
             }
             Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => (Store::ClusterDeleting, None),
+            // Its Service may not exist yet, and DNS would cache that for every client.
+            Some(cluster) if cluster.status.as_ref().is_none_or(|status| status.conditions.is_empty()) => {
+                (Store::Silent("the operator has not created it yet".to_owned()), None)
+            }
             Some(cluster) => match self.links.to(&self.kube, &cluster).await {
                 Ok(link) => (link.see(&target.namespace, &target.key).await, Some(link)),
                 Err(error) => (Store::Silent(error.to_string()), None),

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::config::decide::{Reason, Remembered, Standing};
-use crate::entries::{Said, Truth, say};
+use crate::entries::{Said, Truth, say, say_stalled};
 
 /// The condition that says whether the store has what is wanted.
 pub(super) const SYNCED: &str = "Synced";
@@ -67,16 +67,22 @@ pub(super) fn next(
             status.history_id = Some(history.clone());
             status.revision = revision;
             status.value_sha256 = sha256;
-            Said { truth: Truth::True, reason: SYNCED, message: "the key has the desired value".to_owned() }
+            Said {
+                truth: Truth::True,
+                reason: SYNCED.into(),
+                message: "the key has the desired value".to_owned(),
+            }
         }
         Standing::Hindered(hindrance) => Said {
             truth: hindrance.reason.truth(),
-            reason: hindrance.reason.name(),
+            reason: hindrance.reason.name().into(),
             message: hindrance.message.clone(),
         },
     };
     say(&mut status.conditions, SYNCED, said.clone(), generation, now);
-    say(&mut status.conditions, READY, said, generation, now);
+    say(&mut status.conditions, READY, said.clone(), generation, now);
+    let is_stalled = matches!(standing, Standing::Hindered(hindrance) if hindrance.reason.is_stall());
+    say_stalled(&mut status.conditions, is_stalled.then_some(said), generation, now);
     status
 }
 
@@ -122,6 +128,18 @@ mod tests {
         assert_eq!(told, [("Synced", "False", "Drifted"), ("Ready", "False", "Drifted")]);
         config.status = Some(status);
         assert_eq!(remembered(&config), Some(version));
+    }
+
+    #[test]
+    fn a_conflict_is_stalled_until_the_key_is_in_sync() {
+        let mut config = resource("color", "red");
+        let conflict = Standing::Hindered(Hindrance::new(Reason::Conflict, "the key already exists"));
+        let status = next(&config, &conflict, None, at(1));
+        let stalled = status.conditions.iter().find(|one| one.type_ == "Stalled").unwrap();
+        assert_eq!((&*stalled.status, &*stalled.reason), ("True", "Conflict"));
+        config.status = Some(status);
+        let synced = Standing::Synced(Remembered { history: "1f".to_owned(), revision: 7 });
+        assert!(next(&config, &synced, None, at(2)).conditions.iter().all(|one| one.type_ != "Stalled"));
     }
 
     #[test]

@@ -171,7 +171,8 @@ impl KubernetesSays {
 /// Why a pod does not take requests, as far as Kubernetes tells.
 fn trouble(pod: &PodSeen) -> String {
     if pod.is_pending {
-        return "pod is not scheduled yet".to_owned();
+        let cause = pod.obstacle.as_ref().map(|obstacle| format!(" ({obstacle})")).unwrap_or_default();
+        return format!("pod is not scheduled yet{cause}");
     }
     let end = pod.unsettled_end().map(|end| match end.message.trim() {
         "" => format!("container exited with code {}", end.exit_code),
@@ -179,7 +180,7 @@ fn trouble(pod: &PodSeen) -> String {
     });
     match (&pod.waiting_reason, end) {
         (Some(reason), Some(end)) => format!("{reason}, {end}"),
-        (Some(reason), None) => reason.clone(),
+        (Some(reason), None) => pod.obstacle.as_ref().map_or_else(|| reason.clone(), ToString::to_string),
         (None, Some(end)) => format!("restarted after the {end}"),
         (None, None) => "pod is not ready".to_owned(),
     }

@@ -14,11 +14,9 @@ use kube::api::ListParams;
 use tracing::{debug, info};
 
 use crate::kubernetes::{account, is_forbidden, is_not_found};
+use crate::observe::affinity;
 use crate::observe::objects::requested;
 use crate::observed::{MachineState, Slot, VolumeState};
-
-/// The label by which volumes name the machine that they are on.
-const LABEL_HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Says once what the operator does without.
 fn note(what: &'static str, error: &kube::Error) {
@@ -76,12 +74,12 @@ pub(super) async fn volume(
     match (phase, name) {
         (Some("Lost"), _) => VolumeState::Lost,
         (Some("Bound"), Some(_)) if is_in_use => VolumeState::Bound,
-        (Some("Bound"), Some(name)) => bound(kube, name).await,
+        (Some("Bound"), Some(name)) => bound(kube, claim, name).await,
         _ => VolumeState::Pending,
     }
 }
 
-async fn bound(kube: &kube::Client, name: &str) -> VolumeState {
+async fn bound(kube: &kube::Client, claim: &PersistentVolumeClaim, name: &str) -> VolumeState {
     let volumes: Api<PersistentVolume> = Api::all(kube.clone());
     let volume = match volumes.get(name).await {
         Ok(volume) => volume,
@@ -91,33 +89,21 @@ async fn bound(kube: &kube::Client, name: &str) -> VolumeState {
             return VolumeState::Unknown;
         }
     };
-    let homes = homes(&volume);
-    let Some(first) = homes.iter().next() else { return VolumeState::Bound };
+    let Some(home) = affinity::home(&volume, claim) else { return VolumeState::Bound };
     let nodes: Api<Node> = Api::all(kube.clone());
-    let names = homes.iter().cloned().collect::<Vec<_>>().join(",");
-    let there = ListParams::default().labels(&format!("{LABEL_HOSTNAME} in ({names})"));
-    match nodes.list_metadata(&there).await {
-        Ok(found) if found.items.is_empty() => VolumeState::OnGoneMachine(first.clone()),
-        Ok(_) => VolumeState::Bound,
-        Err(error) => {
-            note("Nodes", &error);
-            VolumeState::Unknown
+    for term in affinity::terms(&volume) {
+        match nodes.list_metadata(&ListParams::default().labels_from(&affinity::candidates(term))).await {
+            Ok(found) if found.iter().any(|node| affinity::matches(term, &node.metadata)) => {
+                return VolumeState::Bound;
+            }
+            Ok(_) => {}
+            Err(error) => {
+                note("Nodes", &error);
+                return VolumeState::Unknown;
+            }
         }
     }
-}
-
-/// The only machines that have a volume, by their host names; none if it can be reached from anywhere, or from a zone.
-fn homes(volume: &PersistentVolume) -> BTreeSet<String> {
-    let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
-    let mut homes = BTreeSet::new();
-    for term in affinity.map(|selector| selector.node_selector_terms.as_slice()).unwrap_or_default() {
-        let expressions = term.match_expressions.as_deref().unwrap_or_default();
-        let names = expressions.iter().find(|one| one.key == LABEL_HOSTNAME && one.operator == "In");
-        // Any of the terms may hold, so one that names no machine lets the volume be anywhere.
-        let Some(names) = names.and_then(|one| one.values.as_ref()) else { return BTreeSet::new() };
-        homes.extend(names.iter().cloned());
-    }
-    homes
+    VolumeState::OnGoneMachine(home)
 }
 
 /// Whether volumes of the claims' class can grow. Asked only when one has another size than is wanted.
@@ -141,9 +127,10 @@ pub(super) async fn can_grow(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::{Value, from_value, json};
 
-    use super::{MachineState, Node, PersistentVolume, homes, state};
+    use super::{MachineState, Node, VolumeState, state, volume};
+    use crate::fixtures::api_server::ApiServer;
 
     #[test]
     fn a_machine_is_ready_only_when_its_kubelet_says_so() {
@@ -159,20 +146,74 @@ mod tests {
         assert_eq!(state(&from_value(json!({"metadata": {}})).unwrap()), MachineState::Unknown);
     }
 
-    #[test]
-    fn a_volume_is_bound_to_machines_only_if_every_term_names_some() {
-        let volume = |terms: serde_json::Value| -> PersistentVolume {
-            from_value(
-                json!({"metadata": {}, "spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": terms}}}}),
-            )
-            .unwrap()
-        };
-        let term = |key: &str, value: &str| json!({"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]});
-        let on = |host: &str| term("kubernetes.io/hostname", host);
-        let zone = term("topology.kubernetes.io/zone", "z1");
-        assert_eq!(homes(&volume(json!([on("m1")]))), ["m1".to_owned()].into());
-        assert_eq!(homes(&volume(json!([on("m1"), on("m2")]))).len(), 2);
-        assert!(homes(&volume(json!([on("m1"), zone]))).is_empty());
-        assert!(homes(&from_value(json!({"metadata": {}, "spec": {}})).unwrap()).is_empty());
+    /// The state of a volume that was provisioned for the deleted Node m2, while only the Node m1 exists.
+    async fn state_of(source: &str, terms: Value) -> VolumeState {
+        let labels = json!({"kubernetes.io/hostname": "m1", "topology.topolvm.io/node": "m1", "zone": "a", "disks": "4"});
+        let spec = json!({source: {}, "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}});
+        let server = ApiServer::with([
+            ("nodes/m1", json!({"metadata": {"name": "m1", "labels": labels}})),
+            ("persistentvolumes/v1", json!({"metadata": {}, "spec": spec})),
+        ]);
+        let metadata = json!({"annotations": {"volume.kubernetes.io/selected-node": "m2"}});
+        let claim = json!({"metadata": metadata, "spec": {"volumeName": "v1"}, "status": {"phase": "Bound"}});
+        Box::pin(volume(&server.client(), &from_value(claim).unwrap(), false)).await
+    }
+
+    fn requirement(key: &str, operator: &str, value: &str) -> Value {
+        json!({"key": key, "operator": operator, "values": [value]})
+    }
+
+    fn on(key: &str, value: &str) -> Value {
+        json!({"matchExpressions": [requirement(key, "In", value)]})
+    }
+
+    #[tokio::test]
+    async fn a_local_volume_is_gone_with_its_node_whatever_the_topology_key() {
+        for (source, term, home) in [
+            ("csi", on("kubernetes.io/hostname", "m3"), "m3"),
+            ("csi", on("topology.topolvm.io/node", "m3"), "m3"),
+            ("csi", on("example.com/server", "m2"), "m2"),
+            ("local", on("example.com/server", "s7"), "s7"),
+            ("csi", json!({"matchFields": [requirement("metadata.name", "In", "m3")]}), "m3"),
+        ] {
+            assert_eq!(
+                state_of(source, json!([term])).await,
+                VolumeState::OnGoneMachine(home.to_owned()),
+                "{term}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_volume_is_kept_if_a_node_matches_or_if_it_is_not_local() {
+        let (gone, empty_zone) =
+            (on("kubernetes.io/hostname", "m2"), on("topology.ebs.csi.aws.com/zone", "b"));
+        for terms in [
+            json!([]),
+            json!([gone, on("topology.topolvm.io/node", "m1")]),
+            json!([{"matchFields": [requirement("metadata.name", "In", "m1")]}]),
+            json!([empty_zone]),
+            json!([gone, empty_zone]),
+        ] {
+            assert_eq!(state_of("csi", terms.clone()).await, VolumeState::Bound, "{terms}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_must_meet_every_requirement_of_a_term() {
+        for (key, operator, value, is_met) in [
+            ("zone", "In", "a", true),
+            ("zone", "In", "b", false),
+            ("zone", "NotIn", "a", false),
+            ("rack", "NotIn", "a", true),
+            ("zone", "Exists", "", true),
+            ("zone", "DoesNotExist", "", false),
+            ("disks", "Gt", "3", true),
+            ("disks", "Lt", "4", false),
+        ] {
+            let both = [requirement("kubernetes.io/hostname", "In", "m1"), requirement(key, operator, value)];
+            let state = state_of("csi", json!([{"matchExpressions": both}])).await;
+            assert_eq!(state == VolumeState::Bound, is_met, "{key} {operator} {value}");
+        }
     }
 }

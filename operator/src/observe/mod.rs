@@ -3,12 +3,15 @@
 //! ```text
 //!   objects()   StatefulSet · pods · claims · keys · restoring Job     what the API server has
 //!               machines · volumes · storage class                     as far as the operator may look: else "unknown"
-//!   ask()       GET /v1/cluster · /v1/cluster/gossip of each pod       in parallel, 2 s each, by the pod's own address
+//!               events of objects that are behind                      why Kubernetes makes no progress
+//!   Probes      GET /v1/cluster · /v1/cluster/gossip of each pod       in parallel, 2 s each, by the pod's own address
 //! ```
 
+mod affinity;
 mod answers;
 mod machines;
 mod objects;
+mod obstacles;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,11 +24,12 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
 use crate::kubernetes::{CallError, failed};
-use crate::members::{Members, admin_token};
-use crate::observed::{Observed, Slot, SlotSeen};
+use crate::members::{Members, QUESTION, admin_token};
+use crate::observed::{ClaimSeen, Observed, PodSeen, Slot, SlotSeen};
 
-pub(crate) use answers::answer;
+pub(crate) use answers::{Probes, answer};
 pub(crate) use objects::job_state;
+pub(crate) use obstacles::of_job as job_obstacle;
 
 /// One look.
 #[derive(Debug)]
@@ -45,7 +49,8 @@ pub struct Look {
 /// [`CallError`] names what could not be read. Nodes that do not answer are no error.
 pub(crate) async fn look(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Look, CallError> {
     let mut look = Box::pin(objects(kube, cluster)).await?;
-    ask(&mut look, cluster).await;
+    let probes = Probes::new(&look, &cluster.name_any(), &cluster.namespace().unwrap_or_default(), QUESTION);
+    probes.ask(&mut look.observed).await;
     Ok(look)
 }
 
@@ -71,6 +76,10 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<L
         async { secrets.get_opt(&names::keys_secret(&name)).await.map_err(failed("read the keys Secret")) },
         restoring_job(kube, cluster, &name, &namespace),
     )?;
+    let mut restore_seen = restore.as_ref().map(objects::job);
+    if let (Some(seen), Some(job)) = (&mut restore_seen, &restore) {
+        seen.obstacle = Box::pin(obstacles::of_job(kube, job, &pods.items)).await;
+    }
     let in_slots = |pod: Pod| Some((Slot(names::slot_of_pod(&name, &pod.name_any())?), pod));
     let pods: BTreeMap<Slot, Pod> = pods.items.into_iter().filter_map(in_slots).collect();
     let in_slots =
@@ -79,12 +88,16 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<L
         claims.items.into_iter().filter_map(in_slots).collect();
     let (slots, can_grow_volumes) =
         tokio::join!(slots(kube, &pods, &claims), machines::can_grow(kube, cluster, &claims));
+    let mut stateful_set = set.as_ref().map(objects::stateful_set);
+    if let (Some(seen), Some(set)) = (&mut stateful_set, &set) {
+        seen.obstacle = Box::pin(obstacles::of_stateful_set(kube, set, &pods)).await;
+    }
     let observed = Observed {
         status: cluster.status.clone().unwrap_or_default(),
-        stateful_set: set.as_ref().map(objects::stateful_set),
+        stateful_set,
         slots,
         has_keys: keys.as_ref().is_some_and(objects::has_keys),
-        restore: restore.as_ref().map(objects::job),
+        restore: restore_seen,
         can_grow_volumes,
     };
     Ok(Look { observed, members: Members::new(keys.as_ref().and_then(admin_token)), pods })
@@ -111,33 +124,21 @@ async fn slots(
     claims: &BTreeMap<Slot, PersistentVolumeClaim>,
 ) -> BTreeMap<Slot, SlotSeen> {
     let machines: BTreeSet<&str> = pods.values().filter_map(objects::machine_of).collect();
-    let volumes = claims.iter().map(|(slot, claim)| async move {
+    let claims = claims.iter().map(|(slot, claim)| async move {
         let is_in_use = pods.get(slot).is_some_and(objects::is_ready);
-        (*slot, machines::volume(kube, claim, is_in_use).await)
+        let volume = machines::volume(kube, claim, is_in_use).await;
+        let obstacle = obstacles::of_claim(kube, claim).await;
+        (*slot, ClaimSeen { obstacle, ..objects::claim(claim, volume) })
     });
-    let (machines, volumes) = tokio::join!(machines::states(kube, machines), join_all(volumes));
+    let obstacles = pods.values().map(|pod| obstacles::of_pod(kube, pod));
+    let (machines, claims, obstacles) =
+        tokio::join!(machines::states(kube, machines), join_all(claims), join_all(obstacles));
     let mut slots: BTreeMap<Slot, SlotSeen> = BTreeMap::new();
-    for (slot, pod) in pods {
-        slots.entry(*slot).or_default().pod = Some(objects::pod(pod, &machines));
+    for ((slot, pod), obstacle) in pods.iter().zip(obstacles) {
+        slots.entry(*slot).or_default().pod = Some(PodSeen { obstacle, ..objects::pod(pod, &machines) });
     }
-    for (slot, volume) in volumes {
-        slots.entry(slot).or_default().claim = claims.get(&slot).map(|claim| objects::claim(claim, volume));
+    for (slot, claim) in claims {
+        slots.entry(slot).or_default().claim = Some(claim);
     }
     slots
-}
-
-/// Asks each pod that has an address, all at once.
-async fn ask(look: &mut Look, cluster: &HoldfastCluster) {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let members = &look.members;
-    let questions = look.observed.slots.iter().filter_map(|(slot, seen)| {
-        let address = seen.pod.as_ref()?.ip.clone()?;
-        let pod = names::pod(&name, slot.0);
-        let host = format!("{pod}.{}.{namespace}.", names::nodes_service(&name));
-        Some(async move { (*slot, answers::of(members, &address, &pod, &host).await) })
-    });
-    let answers = join_all(questions).await;
-    for (slot, answer) in answers {
-        look.observed.slots.entry(slot).or_default().answer = answer;
-    }
 }

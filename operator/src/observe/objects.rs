@@ -50,12 +50,18 @@ pub(super) fn stateful_set(set: &StatefulSet) -> StatefulSetSeen {
             .or_else(|| cluster.map(|cluster| cluster.uid.clone())),
         cluster_id: annotation(&set.metadata, names::ANNOTATION_CLUSTER_ID),
         operator: annotation(&set.metadata, names::ANNOTATION_OPERATOR),
+        obstacle: None,
     }
 }
 
 /// How large a claim is to be.
 pub(super) fn requested(claim: &PersistentVolumeClaim) -> Option<Quantity> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage").cloned()
+}
+
+/// The current size of a PVC's volume.
+pub(super) fn capacity(claim: &PersistentVolumeClaim) -> Option<Quantity> {
+    claim.status.as_ref()?.capacity.as_ref()?.get("storage").cloned()
 }
 
 pub(super) fn claim(claim: &PersistentVolumeClaim, volume: VolumeState) -> ClaimSeen {
@@ -65,6 +71,8 @@ pub(super) fn claim(claim: &PersistentVolumeClaim, volume: VolumeState) -> Claim
         is_deleting: claim.metadata.deletion_timestamp.is_some(),
         volume,
         requested: requested(claim),
+        capacity: capacity(claim),
+        obstacle: None,
         cluster_id: annotation(&claim.metadata, names::ANNOTATION_CLUSTER_ID),
         cluster_uid: annotation(&claim.metadata, names::ANNOTATION_CLUSTER_UID),
         foreign_finalizers: foreign.cloned().collect(),
@@ -114,6 +122,7 @@ pub(super) fn pod(pod: &Pod, machines: &BTreeMap<String, MachineState>) -> PodSe
         restarts: node.map_or(0, |container| u32::try_from(container.restart_count).unwrap_or(0)),
         machine: machine_of(pod).map(machine),
         created: pod.creation_timestamp().map(|time| time.0),
+        obstacle: None,
     }
 }
 
@@ -146,7 +155,7 @@ pub(super) fn has_keys(secret: &Secret) -> bool {
 }
 
 pub(super) fn job(job: &Job) -> JobSeen {
-    JobSeen { uid: job.uid().unwrap_or_default(), state: job_state(job) }
+    JobSeen { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None }
 }
 
 /// How a Job stands, by its conditions.

@@ -59,6 +59,24 @@ pub struct Plan {
     pub look_again: Duration,
 }
 
+impl Plan {
+    /// The plan as the status reports it, with causes that the plan itself does not depend on. An invalid spec comes
+    /// first, because conditions show the first cause.
+    pub(crate) fn blocked_by(self, causes: Vec<Blocked>, words: impl FnOnce(&Step) -> String) -> Self {
+        if causes.is_empty() {
+            return self;
+        }
+        let mut hold = match self.decision {
+            Decision::Hold(hold) => hold,
+            Decision::Step(step) => Hold { next: words(&step), reasons: Vec::new() },
+            Decision::Done => Hold { next: "finish reconciling".to_owned(), reasons: Vec::new() },
+        };
+        hold.reasons.extend(causes);
+        hold.reasons.sort_by_key(|blocked| blocked.guard != Guard::InvalidSpec);
+        Self { decision: Decision::Hold(hold), activity: self.activity, look_again: self.look_again }
+    }
+}
+
 /// The decision.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
@@ -177,12 +195,16 @@ pub enum Guard {
     ClaimTerminating,
     /// The machine of a pod does not answer.
     MachineUnreachable,
-    /// The volumes cannot grow.
+    /// The volumes cannot be expanded, or an expansion does not finish.
     VolumeExpansion,
     /// The backup could not be restored.
     RestoreFailed,
     /// A StatefulSet of an earlier resource is still being deleted.
     EarlierResource,
+    /// Kubernetes cannot create, schedule or start a pod.
+    PodBlocked,
+    /// The API server rejects a request of the operator, or a foreign object has the name of one of the cluster's.
+    ApplyFailed,
 }
 
 impl Guard {
@@ -211,6 +233,8 @@ impl Guard {
             Self::VolumeExpansion => "VolumeExpansion",
             Self::RestoreFailed => "RestoreFailed",
             Self::EarlierResource => "EarlierResource",
+            Self::PodBlocked => "PodBlocked",
+            Self::ApplyFailed => "ApplyFailed",
         }
     }
 }

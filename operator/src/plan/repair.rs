@@ -19,6 +19,7 @@ use crate::plan::scaling::delete_claim;
 use crate::plan::{
     Activity, Blocked, Decision, Guard, Hold, PodReason, Proposal, Situation, Step, bring_back, volumes,
 };
+use crate::stalls;
 
 /// A node that runs, and that nobody has heard for so long, is started again.
 const HANGS_SECONDS: i64 = 120;
@@ -147,7 +148,8 @@ pub(super) fn report(situation: &Situation<'_>) -> Option<Proposal> {
         );
         blocked(Guard::VolumeExpansion, reason)
     });
-    let reasons: Vec<Blocked> = ailments.chain(left).chain(claims).chain(small).collect();
+    let resize = stalls::resize(situation.desired, situation.observed, situation.now);
+    let reasons: Vec<Blocked> = ailments.chain(left).chain(claims).chain(small).chain(resize).collect();
     let is_starting = reasons.iter().any(|blocked| blocked.guard == Guard::VoterNotHealthy);
     let activity = if is_starting { Activity::Restarting } else { Activity::Idle };
     let hold = Hold { next: "finish reconciling".to_owned(), reasons };

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use holdfast_crds::cluster::{BootstrapSpec, FromBackup, HoldfastClusterSpec};
-use serde_json::json;
+use holdfast_crds::names::ANNOTATION_LAST_VALID_SPEC;
+use kube::core::Status;
+use serde_json::{Value, json};
 
 use super::{AT_ONCE, Context, Memories, reconcile};
+use crate::children::Monitor;
 use crate::events::Events;
 use crate::fixtures::api_server::ApiServer;
 use crate::fixtures::{NAME, cluster, image};
@@ -31,14 +34,16 @@ fn context(server: &ApiServer) -> Context {
         metrics: Arc::new(Metrics::new()),
         abilities: KnownAbilities::default(),
         memories: Memories::default(),
+        monitor: Monitor::default(),
         kube,
     }
 }
 
-/// What was changed, but for events and Services.
+/// What was changed, but for events, Services and the record of the last valid spec.
 fn changes(server: &ApiServer) -> Vec<String> {
     let mut changes = server.changes();
     changes.retain(|change| !change.contains(" events") && !change.contains(" services"));
+    changes.retain(|change| *change != format!("PATCH {CLUSTER}"));
     changes
 }
 
@@ -123,4 +128,139 @@ async fn what_lasts_is_not_warned_of_with_every_look() {
     let mut events = server.changes();
     events.retain(|change| change.contains(" events"));
     assert_eq!(events, ["POST events"; 3], "one warning and two steps");
+}
+
+/// Reconciles so many times with one operator process.
+async fn run(context: &Context, times: usize) {
+    for _ in 0..times {
+        Box::pin(reconcile(context, "apps", NAME)).await.unwrap();
+    }
+}
+
+/// Edits the resource as a user does.
+fn edit(server: &ApiServer, change: impl FnOnce(&mut Value)) {
+    server.edit(|objects| {
+        let cluster = objects.get_mut(CLUSTER).unwrap();
+        cluster["metadata"]["generation"] = json!(8);
+        change(cluster);
+    });
+}
+
+#[track_caller]
+fn assert_stalled(server: &ApiServer, reason: &str, text: &str) {
+    let cluster = server.object(CLUSTER).unwrap();
+    assert_eq!(cluster["status"]["observedGeneration"], cluster["metadata"]["generation"]);
+    let conditions = cluster["status"]["conditions"].as_array().unwrap();
+    let condition = |kind: &str| conditions.iter().find(|one| one["type"] == kind).unwrap();
+    assert_eq!(condition("Reconciling")["status"], "False");
+    for (kind, status) in [("Ready", "False"), ("Stalled", "True")] {
+        let found = condition(kind);
+        assert!(found["status"] == status && found["reason"] == reason, "{found}");
+        assert!(found["message"].as_str().unwrap().contains(text), "{found}");
+    }
+}
+
+/// The log level in the StatefulSet's pod template.
+fn log_level(server: &ApiServer) -> Option<Value> {
+    let set = server.object("statefulsets/prod")?;
+    let variables = set["spec"]["template"]["spec"]["containers"][0]["env"].as_array().unwrap();
+    variables.iter().find(|one| one["name"] == "HOLDFAST_LOG_LEVEL").map(|one| one["value"].clone())
+}
+
+fn make_invalid(cluster: &mut Value) {
+    cluster["spec"]["log"]["level"] = json!("debug");
+    cluster["spec"]["podTemplate"]["labels"] = json!({"team": "not valid!"});
+}
+
+#[tokio::test]
+async fn a_restarted_operator_continues_with_the_last_valid_spec() {
+    let server = server(|_| {});
+    run(&context(&server), 1).await;
+    edit(&server, make_invalid);
+    run(&context(&server), 2).await;
+    assert_eq!(log_level(&server), Some(json!("info")), "no part of the edit applies");
+    assert_stalled(&server, "InvalidSpec", "spec.podTemplate.labels.team");
+    let cluster = server.object(CLUSTER).unwrap();
+    assert_eq!(
+        (&cluster["status"]["phase"], &cluster["status"]["replicas"]),
+        (&json!("InvalidSpec"), &json!(1))
+    );
+}
+
+#[tokio::test]
+async fn the_last_valid_spec_survives_a_replace_of_the_resource() {
+    let server = server(|_| {});
+    let operator = context(&server);
+    run(&operator, 1).await;
+    edit(&server, |cluster| {
+        make_invalid(cluster);
+        cluster["metadata"]["annotations"] = json!({});
+    });
+    run(&operator, 1).await;
+    assert_eq!(log_level(&server), Some(json!("info")));
+    assert!(
+        server.object(CLUSTER).unwrap()["metadata"]["annotations"][ANNOTATION_LAST_VALID_SPEC].is_string()
+    );
+}
+
+#[tokio::test]
+async fn an_invalid_spec_can_pause_the_operator_and_a_copied_record_does_not_count() {
+    for (pointer, value) in [("/spec/paused", json!(true)), ("/metadata/uid", json!("u2"))] {
+        let server = server(|_| {});
+        run(&context(&server), 1).await;
+        edit(&server, |cluster| {
+            make_invalid(cluster);
+            *cluster.pointer_mut(pointer).unwrap() = value;
+        });
+        run(&context(&server), 2).await;
+        assert_eq!(log_level(&server), None, "{pointer}");
+        assert_stalled(&server, "InvalidSpec", "spec.podTemplate.labels.team");
+    }
+}
+
+/// An API server that rejects one request.
+fn rejecting(request: &'static str, code: u16, message: &'static str) -> ApiServer {
+    server(|_| {})
+        .meanwhile(move |asked, _| (asked == request).then(|| Status::failure(message, "").with_code(code)))
+}
+
+#[tokio::test]
+async fn a_pod_template_that_the_api_server_rejects_is_an_invalid_edit() {
+    let server = rejecting("PATCH statefulsets/prod", 422, "denied by a policy");
+    let operator = context(&server);
+    run(&operator, 1).await;
+    edit(&server, |cluster| cluster["spec"]["log"]["level"] = json!("debug"));
+    run(&operator, 2).await;
+    assert_eq!(log_level(&server), Some(json!("info")));
+    assert_stalled(&server, "InvalidSpec", "denied by a policy");
+}
+
+#[tokio::test]
+async fn a_rejected_step_or_child_object_stalls_the_cluster_with_the_servers_message() {
+    for request in ["POST statefulsets", "PATCH services/prod"] {
+        let server = rejecting(request, 403, "exceeded quota");
+        run(&context(&server), 3).await;
+        assert_stalled(&server, "ApplyFailed", "exceeded quota");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_that_a_quota_rejects_is_reported_with_the_event() {
+    let server = server(|_| {});
+    let operator = context(&server);
+    run(&operator, 2).await;
+    server.edit(|objects| {
+        objects.get_mut("statefulsets/prod").unwrap()["metadata"]["uid"] = json!("s1");
+        let event = json!({"metadata": {}, "reason": "FailedCreate", "message": "exceeded quota"});
+        objects.insert("events/e1".to_owned(), event);
+    });
+    run(&operator, 1).await;
+    edit(&server, |cluster| {
+        let mut conditions = cluster["status"]["conditions"].as_array_mut().unwrap().iter_mut();
+        let blocked = conditions.find(|one| one["type"] == "PodsBlocked").unwrap();
+        assert_eq!(blocked["reason"], "FailedCreate");
+        blocked["lastTransitionTime"] = json!("2020-01-01T00:00:00Z");
+    });
+    run(&operator, 1).await;
+    assert_stalled(&server, "PodBlocked", "StatefulSet prod: FailedCreate: exceeded quota");
 }

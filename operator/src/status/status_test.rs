@@ -121,11 +121,14 @@ fn only_what_waits_for_somebody_is_stalled() {
 }
 
 #[test]
-fn a_cluster_whose_volumes_cannot_grow_is_ready_and_says_so() {
+fn a_cluster_whose_volumes_cannot_be_expanded_is_stalled_and_available() {
     let observed = observed(&desired(|_| {}), 3);
     let status = status(&observed, &held(Guard::VolumeExpansion, Activity::Idle), 10);
-    assert_eq!(said(&status, "Ready"), ("True", "AsDesired"));
-    assert_eq!((said(&status, "Stalled").0, said(&status, "Reconciling").0), ("False", "False"));
+    assert_eq!(
+        (said(&status, "Ready"), said(&status, "Available").0),
+        (("False", "VolumeExpansion"), "True")
+    );
+    assert_eq!((said(&status, "Stalled").0, said(&status, "Reconciling").0), ("True", "False"));
     assert_eq!(said(&status, "StorageReady"), ("False", "ExpansionUnsupported"));
 }
 

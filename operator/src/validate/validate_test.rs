@@ -53,9 +53,13 @@ fn each_fault_is_named_with_what_would_be_right() {
         (json!({"replicas": 4}), "spec.replicas: 4 members tolerate no more failures than 3; use 3 or 5"),
         (json!({"replicas": 9}), "spec.replicas: must be at most 7, because every write waits for a quorum"),
         (
-            json!({"resources": {"requests": {"memory": "2Gi"}}}),
-            "spec.resources.limits.memory: the limit 1Gi is below the request 2Gi; raise the limit or lower \
+            json!({"resources": {"requests": {"memory": "3Gi"}, "limits": {"memory": "2Gi"}}}),
+            "spec.resources.limits.memory: the limit 2Gi is below the request 3Gi; raise the limit or lower \
              the request",
+        ),
+        (
+            json!({"resources": {"requests": {"cpu": true}}}),
+            "spec.resources.requests.cpu: \"true\" is not a non-negative quantity, such as 250m or 512Mi",
         ),
         (
             json!({"resources": {"requests": {}, "limits": {"memory": "255Mi"}}}),
@@ -85,6 +89,26 @@ fn each_fault_is_named_with_what_would_be_right() {
     ] {
         assert_eq!(faults(&spec), [told], "{spec}");
     }
+}
+
+/// The requests and limits that the pods get.
+fn resources(given: &Value) -> Value {
+    json!(wanted(&cluster(&json!({"resources": given})), &operator("1.0")).pods.resources)
+}
+
+#[test]
+fn a_default_limit_follows_the_request_and_a_default_request_the_limit() {
+    assert_eq!(resources(&json!({"requests": {"memory": "2Gi"}}))["limits"], json!({"memory": "2Gi"}));
+    assert_eq!(resources(&json!({"requests": {"memory": "768Mi"}}))["limits"], json!({"memory": "1Gi"}));
+    let lowered = resources(&json!({"limits": {"memory": "256Mi", "cpu": "100m"}}));
+    assert_eq!(lowered["requests"], json!({"memory": "256Mi", "cpu": "100m"}));
+}
+
+#[test]
+fn a_quantity_may_be_a_number() {
+    let given = json!({"requests": {"cpu": 0.5}, "limits": {"cpu": 2}});
+    assert_eq!(resources(&given), json!({"requests": {"cpu": "0.5"}, "limits": {"cpu": "2"}}));
+    assert_eq!(faults(&json!({"storage": {"size": 2_000_000_000}})), Vec::<String>::new());
 }
 
 #[test]

@@ -213,7 +213,7 @@ impl World {
         let claim = Claim { uid, is_deleting: false, machine: None, size, cluster_id: None, disk };
         self.claims.insert(0, claim);
         self.begin_cluster(0, "restored");
-        self.restore = Some(JobSeen { uid: self.uid("job"), state: JobState::Running });
+        self.restore = Some(JobSeen { uid: self.uid("job"), state: JobState::Running, obstacle: None });
     }
 }
 

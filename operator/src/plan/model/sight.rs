@@ -31,6 +31,7 @@ impl World {
             cluster_uid: Some(self.desired.identity.uid.clone()),
             cluster_id: set.cluster_id.clone(),
             operator: None,
+            obstacle: None,
         });
         Observed {
             status: self.status.clone(),
@@ -75,6 +76,7 @@ impl World {
             has_been_ready: pod.is_started,
             machine: pod.machine.map(machine),
             created: Some(pod.created),
+            obstacle: None,
         }
     }
 
@@ -84,6 +86,8 @@ impl World {
             is_deleting: claim.is_deleting,
             volume: if claim.machine.is_some() { VolumeState::Bound } else { VolumeState::Pending },
             requested: Some(claim.size.clone()),
+            capacity: Some(claim.size.clone()),
+            obstacle: None,
             cluster_id: claim.cluster_id.clone(),
             cluster_uid: Some(self.desired.identity.uid.clone()),
             foreign_finalizers: Vec::new(),

@@ -426,7 +426,6 @@ spec:
     matchLabels:
       app.kubernetes.io/name: holdfast-node
       holdfast.dev/cluster: full
-      holdfast.dev/role: voter
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

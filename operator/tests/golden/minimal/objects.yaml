@@ -306,4 +306,3 @@ spec:
     matchLabels:
       app.kubernetes.io/name: holdfast-node
       holdfast.dev/cluster: minimal
-      holdfast.dev/role: voter
