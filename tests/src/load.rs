@@ -6,22 +6,31 @@
 //! ```
 //!
 //! Both run in the same pod: whoever wants the history runs the second command there. The history is judged elsewhere.
+//!
+//! Every member starts with a writer that keeps one connection to it, so a member that stops serving always shows as a gap
+//! between that writer's acknowledged writes.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, Parser, Subcommand};
+use holdfast_api::cluster::ClusterView;
 use tokio_util::sync::CancellationToken;
 
 use crate::harness::description::description;
-use crate::harness::{Seen, Workload, WorkloadOptions, poll_every};
+use crate::harness::{Seen, Workload, WorkloadOptions, poll, poll_every};
 use crate::history::{Header, Ledger, Recording};
 
 /// What `run` says when the load is under way.
 pub const WORKING: &str = "the load is under way";
+/// The default timeout of a call. A client that gives up early and reconnects would hide how long a member lets it hang.
+pub const TIMEOUT_SECONDS: u64 = 30;
+/// One for each member of the largest cluster under test.
+const WRITERS: u32 = 5;
 /// So many operations are a load.
 const WORKING_MIN: usize = 50;
 /// Bound on the time until then.
@@ -58,15 +67,18 @@ enum Command {
 
 #[derive(Clone, Debug, Args)]
 struct RunArgs {
-    /// Where the cluster takes requests; several for clients that choose one each time
-    #[arg(long, value_name = "URL", value_delimiter = ',', required = true)]
-    endpoint: Vec<String>,
+    /// The address that spreads connections over the members
+    #[arg(long, value_name = "URL")]
+    endpoint: String,
     /// What the names of all keys and locks begin with; a cluster must not have seen it before
     #[arg(long, value_name = "NAME")]
     scope: String,
     /// The seed of all choices
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
+    /// The timeout of a call
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS)]
+    timeout: u64,
 }
 
 /// The load, which two cores can bear beside a Kubernetes.
@@ -75,10 +87,9 @@ pub fn workload(seed: u64, scope: &str) -> WorkloadOptions {
         seed,
         config_clients: 2,
         lock_clients: 2,
-        writers: 3,
+        writers: WRITERS,
         scope: format!("{scope}-"),
         rounds: u32::MAX,
-        call_limit: Duration::from_secs(3),
         wait_ms_max: 1_000,
         pace: Duration::from_millis(50),
         ..WorkloadOptions::default()
@@ -96,7 +107,10 @@ pub async fn main(options: Options) -> Result<()> {
 async fn run(args: RunArgs, folder: &Path) -> Result<()> {
     // Compiling the schemas takes a while. At the first response, that would count as an outage.
     description();
-    let work = Workload::new(workload(args.seed, &args.scope), args.endpoint);
+    let call_limit = Duration::from_secs(args.timeout);
+    let pools = writer_pools(&args.endpoint, call_limit).await?;
+    let options = WorkloadOptions { call_limit, ..workload(args.seed, &args.scope) };
+    let work = Workload::new(options, vec![args.endpoint]).with_writer_pools(pools);
     let stop = CancellationToken::new();
     let order = async {
         work.recorder().wait_telling(WORKING_MIN, START_LIMIT).await?;
@@ -115,6 +129,24 @@ async fn run(args: RunArgs, folder: &Path) -> Result<()> {
     std::fs::rename(&unfinished, folder.join(HISTORY)).context("name the history")?;
     // The pod ends when this process does, and with it the folder.
     std::future::pending().await
+}
+
+/// A pool for each writer, with one open connection. Connects until every member has one of them.
+async fn writer_pools(endpoint: &str, timeout: Duration) -> Result<Vec<reqwest::Client>> {
+    let pool = || reqwest::Client::builder().no_proxy().timeout(timeout).build();
+    let mut by_member = BTreeMap::new();
+    let mut connect = async || {
+        let pool = pool()?;
+        let view: ClusterView = pool.get(format!("{endpoint}/v1/cluster")).send().await?.json().await?;
+        by_member.insert(view.node_id, pool);
+        let is_complete = view.members.iter().all(|member| by_member.contains_key(&member.id));
+        ensure!(is_complete, "reached only {:?}", by_member.keys());
+        Ok(())
+    };
+    let look = async || connect().await.map_or_else(|error| Seen::NotYet(format!("{error:#}")), Seen::Ready);
+    poll("a connection to every member", START_LIMIT, look).await?;
+    let connected = by_member.into_values().map(Ok).chain(std::iter::repeat_with(pool));
+    Ok(connected.take(usize::try_from(WRITERS)?).collect::<reqwest::Result<_>>()?)
 }
 
 async fn finish(folder: &Path) -> Result<()> {
@@ -145,7 +177,7 @@ mod tests {
         let options = Options::try_parse_from(line).unwrap();
         assert_eq!(options.folder, Path::new("/load"));
         let Command::Run(args) = options.command else { panic!("it runs") };
-        assert_eq!((args.endpoint, args.seed), (vec!["http://a:7700".to_owned()], 7));
+        assert_eq!((args.endpoint.as_str(), args.seed, args.timeout), ("http://a:7700", 7, 30));
         assert!(Options::try_parse_from(["holdfast-load", "run"]).is_err());
     }
 

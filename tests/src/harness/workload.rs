@@ -124,12 +124,19 @@ pub struct Workload {
     options: WorkloadOptions,
     endpoints: Vec<String>,
     recorder: Recorder,
+    writer_pools: Vec<reqwest::Client>,
 }
 
 impl Workload {
     /// Prepares clients for the base URLs `endpoints`; nothing is sent yet.
     pub fn new(options: WorkloadOptions, endpoints: Vec<String>) -> Self {
-        Self { options, endpoints, recorder: Recorder::default() }
+        Self { options, endpoints, recorder: Recorder::default(), writer_pools: Vec::new() }
+    }
+
+    /// Gives the writers these connection pools, in order, instead of the one that all clients share.
+    #[must_use]
+    pub fn with_writer_pools(self, writer_pools: Vec<reqwest::Client>) -> Self {
+        Self { writer_pools, ..self }
     }
 
     /// Runs all clients until their rounds are over or `stop` is cancelled; each ends with its last call
@@ -138,7 +145,9 @@ impl Workload {
         let mut clients = JoinSet::new();
         let http = reqwest::Client::builder().no_proxy().timeout(self.options.call_limit).build()?;
         let writers = self.options.writer_ids();
+        let mut writer_pools = self.writer_pools.iter();
         for id in 0..writers.end {
+            let http = if writers.contains(&id) { writer_pools.next().unwrap_or(&http) } else { &http };
             let client = WorkloadClient {
                 calls: CallClient::new(http.clone(), self.recorder.clone(), ClientId(id)),
                 options: self.options.clone(),

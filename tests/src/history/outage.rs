@@ -6,21 +6,23 @@ use std::time::Duration;
 use crate::history::{Call, ClientId, History, Outcome};
 
 /// The longest time for which any of `writers`, who do nothing but write, had no write acknowledged; `None` when none of them
-/// wrote. What did not end counts until the client's last write had failed.
+/// wrote. An outage that did not end counts until the client's last write had failed or timed out.
 pub fn longest_outage(history: &History, writers: &Range<u32>) -> Option<Duration> {
     writers.clone().filter_map(|writer| longest_of(history, ClientId(writer))).max()
 }
 
 fn longest_of(history: &History, client: ClientId) -> Option<Duration> {
     let own = history.operations.iter().filter(|op| op.client == client);
-    let mut writes: Vec<_> = own.filter(|op| matches!(op.call, Call::Write { .. })).collect();
+    let mut writes: Vec<_> = own.clone().filter(|op| matches!(op.call, Call::Write { .. })).collect();
     writes.sort_by_key(|op| op.invoked_ns);
     let (first, last) = (writes.first()?, writes.last()?);
     let acknowledged = writes.iter().filter_map(|op| match op.outcome {
         Outcome::Ok { at_ns, .. } => Some(at_ns),
         Outcome::Refused { .. } | Outcome::Unknown => None,
     });
-    let end_ns = last.completed_ns().unwrap_or(last.invoked_ns);
+    // A write that timed out has no time of completion, but the client's next call starts then.
+    let next_ns = own.map(|op| op.invoked_ns).filter(|at_ns| last.invoked_ns < *at_ns).min();
+    let end_ns = last.completed_ns().or(next_ns).unwrap_or(last.invoked_ns);
     let mut from_ns = first.invoked_ns;
     let lengths = acknowledged.chain([end_ns]).map(|until_ns| {
         let length = until_ns.saturating_sub(from_ns);
@@ -75,5 +77,11 @@ mod tests {
         assert_eq!(longest_ns(vec![write(2, 5, done(10)), write(2, 20, refused(90))]), Some(80));
         assert_eq!(longest_ns(vec![write(2, 5, refused(90))]), Some(85));
         assert_eq!(longest_ns(Vec::new()), None);
+    }
+
+    #[test]
+    fn a_last_write_that_times_out_counts_until_the_next_call() {
+        let read = Operation { call: Call::Read { key: Key::new("k") }, ..write(1, 500, Outcome::Unknown) };
+        assert_eq!(longest_ns(vec![write(1, 0, done(10)), write(1, 20, Outcome::Unknown), read]), Some(490));
     }
 }
