@@ -54,6 +54,7 @@ crds:
 
 # An initial HoldfastCluster in the release namespace. The operator creates it and applies it again whenever these
 # values change. Uninstalling the release keeps it. If you delete it, it is not recreated until these values change.
+# Helm rejects an invalid spec, but `--wait` waits only for the operator; the release notes show how to wait for the cluster.
 cluster:
   enabled: false
   name: holdfast

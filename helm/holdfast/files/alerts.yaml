@@ -49,7 +49,7 @@ groups:
           description: "`kubectl holdfast status` shows which member is unhealthy and why."
       - alert: HoldfastNeedsSomebody
         expr: >-
-          holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed"}
+          holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed"}
           > 0
         for: 15m
         labels:

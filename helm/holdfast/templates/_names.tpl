@@ -1,6 +1,8 @@
 {{/* Name of the operator's objects: `holdfast-operator` for a release named `holdfast`. */}}
 {{- define "holdfast.operator" -}}
-{{- $release := ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) (contains .Chart.Name .Release.Name) -}}
+{{- /* In a subchart, the chart's name is its alias, which may have capitals and underscores. */ -}}
+{{- $chart := .Chart.Name | lower | replace "_" "-" -}}
+{{- $release := ternary .Release.Name (printf "%s-%s" .Release.Name $chart) (contains $chart .Release.Name) -}}
 {{- printf "%s-operator" ($release | trunc 50 | trimSuffix "-") -}}
 {{- end -}}
 

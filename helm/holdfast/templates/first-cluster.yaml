@@ -2,6 +2,7 @@
 {{- if and .Values.watchNamespaces (not (has .Release.Namespace .Values.watchNamespaces)) }}
 {{- fail (printf "cluster.enabled creates a cluster in namespace %s, which is not watched: add it to watchNamespaces" .Release.Namespace) }}
 {{- end }}
+{{- include "holdfast.validateSpec" .Values.cluster.spec }}
 # The operator creates the initial HoldfastCluster from this ConfigMap, because a Helm release cannot install both a
 # CRD and a resource of that kind.
 apiVersion: v1
