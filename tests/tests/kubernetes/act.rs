@@ -1,14 +1,18 @@
 //! Acts and their scenes: what is tried, how long it took, and what one needs to see when it failed.
 
+use std::cell::{Cell, RefCell};
 use std::io::Write as _;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use futures_util::future::LocalBoxFuture;
 
 use crate::kube::Kube;
 use crate::program::run;
 use crate::release::repository;
+
+/// Selects steps by parts of their titles, separated by commas. All steps run if it is unset or empty.
+pub(crate) const STEPS_ENV: &str = "HOLDFAST_E2E_STEPS";
 
 /// Scenes that share a namespace and what is in it. The first that fails ends the act, not the others.
 #[derive(Debug)]
@@ -17,12 +21,17 @@ pub(crate) struct Act {
     /// The cluster, in the namespace of the act.
     pub(crate) kube: Kube,
     began: Instant,
+    /// Whether any step was selected.
+    pub(crate) has_steps: Cell<bool>,
+    /// The time bounds that were exceeded.
+    exceeded: RefCell<Vec<String>>,
 }
 
 impl Act {
     /// An act in a namespace of its own name.
     pub(crate) fn new(name: &'static str, kube: &Kube) -> Self {
-        Self { name, kube: kube.within(name), began: Instant::now() }
+        let (kube, began) = (kube.within(name), Instant::now());
+        Self { name, kube, began, has_steps: Cell::default(), exceeded: RefCell::default() }
     }
 
     /// Says something, at once: not through `println!`, which the test runner keeps to itself.
@@ -30,6 +39,33 @@ impl Act {
         let seconds = self.began.elapsed().as_secs();
         // Whoever reads it may have gone; the verdict is the test's own.
         let _ = writeln!(std::io::stdout(), "{:>8} {seconds:4} s  {text}", self.name);
+    }
+
+    /// Reports a measured time. If it exceeds its bound, the suite goes on and fails at its end.
+    pub(crate) fn bound(&self, what: &str, time: Duration, max: Duration) {
+        let verdict = if time <= max { "within" } else { "FAILED, more than" };
+        let line = format!("{what}: {} ms ({verdict} {max:?})", time.as_millis());
+        self.say(&line);
+        if max < time {
+            self.exceeded.borrow_mut().push(line);
+        }
+    }
+
+    /// Whether the step with this title is to run.
+    pub(crate) fn selects(&self, title: &str) -> bool {
+        let is_selected =
+            std::env::var(STEPS_ENV).unwrap_or_default().split(',').any(|part| title.contains(part));
+        self.has_steps.set(self.has_steps.get() || is_selected);
+        is_selected
+    }
+
+    /// Runs a scene that no other depends on, if it is selected.
+    pub(crate) fn step<'a>(
+        &'a self,
+        title: &'a str,
+        step: impl Future<Output = Result<()>> + 'a,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        if self.selects(title) { self.scene(title, step) } else { Box::pin(async { Ok(()) }) }
     }
 
     /// Plays a scene that shows what it is called.
@@ -60,12 +96,16 @@ impl Act {
             if !is_wanted {
                 return None;
             }
-            let opened = self.kube.kubectl(&["create", "namespace", self.name]).await;
-            let played = match opened {
-                Ok(_) => scenes.await,
-                Err(error) => Err(error),
+            let played = async {
+                self.kube.kubectl(&["create", "namespace", self.name]).await?;
+                let restricted = "pod-security.kubernetes.io/enforce=restricted";
+                self.kube.kubectl(&["label", "namespace", self.name, restricted]).await?;
+                scenes.await?;
+                let exceeded = self.exceeded.take();
+                ensure!(exceeded.is_empty(), "{exceeded:#?}");
+                Ok(())
             };
-            let Err(error) = played else {
+            let Err(error) = played.await else {
                 self.say("all shown");
                 return None;
             };

@@ -1,57 +1,109 @@
 //! Changes that somebody wants, under a steady load: no client may be kept from writing for long.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use holdfast_crds::names;
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::json;
+use k8s_openapi::jiff::Timestamp;
+use serde_json::{Value, json};
 
 use crate::act::Act;
 use crate::clients::Clients;
 use crate::cluster::{Cluster, Members, ids, leader, voters};
+use crate::examples::{self, follow};
+use crate::machines::Machines;
 use crate::patience::{PATIENCE, insist};
 use crate::pods;
-use crate::release::TAGS;
-use crate::steps::steps_of;
+use crate::release::{Release, TAGS};
+use crate::steps::{Steps, steps_of};
 
-pub(crate) async fn play(act: &Act, cluster: &Cluster) -> Result<()> {
-    act.scene("three voters become five and three again", scaling(act, cluster)).await?;
+const DELETED_LEADER: &str = "the leader's pod is deleted, and leads no more before it ends";
+
+pub(crate) async fn play(
+    act: &Act,
+    cluster: &Cluster,
+    release: &Release,
+    machines: Option<&Machines>,
+) -> Result<()> {
+    let scaling = async {
+        let before = grow(act, cluster).await?;
+        shrink(act, cluster, release, machines, &before).await
+    };
+    act.step("three voters become five, and three again with the operator killed", scaling).await?;
     let rolling = rolling(act, cluster);
-    act.scene("another image restarts one pod after the other, the leader's last", rolling).await?;
-    act.scene("the leader's pod is deleted, and leads no more before it ends", deleted_leader(act, cluster))
-        .await
+    act.step("a rolling change restarts one pod after the other, the leader's last", rolling).await?;
+    act.step(DELETED_LEADER, deleted_leader(act, cluster)).await
 }
 
 pub(crate) async fn smoke(act: &Act, cluster: &Cluster) -> Result<()> {
-    let growth = async {
-        let clients = Clients::start(cluster, "growth", None).await?;
-        grow(cluster).await?;
-        act.say(&clients.finish().await?.voluntary()?.to_string());
-        Ok(())
-    };
-    act.scene("three voters become five", growth).await?;
-    act.scene("the leader's pod is deleted, and leads no more before it ends", deleted_leader(act, cluster))
-        .await
+    act.step("three voters become five", async { grow(act, cluster).await.map(drop) }).await?;
+    act.step(DELETED_LEADER, deleted_leader(act, cluster)).await
 }
 
 /// Scales to five voters, and returns the members that there were before.
-async fn grow(cluster: &Cluster) -> Result<Members> {
+async fn grow(act: &Act, cluster: &Cluster) -> Result<Members> {
     let before = ids(&cluster.settled().await?);
-    cluster.scale(5).await?.text()?;
+    let clients = Clients::start(cluster, "growth", None).await?;
+    follow(&cluster.kube, examples::CHANGE).await?;
     let grown = cluster.settled().await?;
+    clients.finish().await?.voluntary(act, "scaling from 3 to 5");
     let is_kept = before.iter().all(|(name, id)| ids(&grown).get(name) == Some(id));
     ensure!(voters(&grown) == 5 && is_kept, "{before:?} became {:?}", ids(&grown));
     Ok(before)
 }
 
-async fn scaling(act: &Act, cluster: &Cluster) -> Result<()> {
-    cluster.settled().await?;
-    let clients = Clients::start(cluster, "scaling", None).await?;
-    let before = grow(cluster).await?;
-    cluster.scale(3).await?.text()?;
+/// Scales to three voters. The clients are new, so that some are connected to the members that leave.
+async fn shrink(
+    act: &Act,
+    cluster: &Cluster,
+    release: &Release,
+    machines: Option<&Machines>,
+    before: &Members,
+) -> Result<()> {
+    let clients = Clients::start(cluster, "shrinking", None).await?;
+    match machines {
+        Some(machines) => shrink_and_kill_operator(cluster, release, machines).await?,
+        None => drop(cluster.scale(3).await?.text()?),
+    }
     let shrunk = ids(&cluster.settled().await?);
-    ensure!(shrunk == before, "{before:?} became {shrunk:?}");
+    ensure!(shrunk == *before, "{before:?} became {shrunk:?}");
     claims_are(cluster, 3).await?;
-    act.say(&clients.finish().await?.voluntary()?.to_string());
+    clients.finish().await?.voluntary(act, "scaling from 5 to 3");
     Ok(())
+}
+
+/// Kills the operator after its first `RemoveMember`. The next one starts only when the pod of the removed member, which
+/// keeps running, has failed its readiness probe.
+async fn shrink_and_kill_operator(cluster: &Cluster, release: &Release, machines: &Machines) -> Result<()> {
+    let operators = release.operators("Running").await?;
+    let operator = pods::name(operators.first().context("no operator runs")?);
+    let operator = machines.target(release.kube.namespace(), operator).await?;
+    let (mut steps, began) = (Steps::follow(&cluster.kube)?, Timestamp::now());
+    let stopped = async {
+        loop {
+            let taken = steps.next().await?;
+            if taken.step == "RemoveMember" && began < taken.at {
+                // Killed at once, it would be restarted by the kubelet.
+                return operator.stop();
+            }
+        }
+    };
+    let stopped = async { tokio::time::timeout(PATIENCE, stopped).await.context("no member was removed")? };
+    tokio::try_join!(stopped, async { cluster.scale(3).await?.text() })?;
+    release.scale_to_zero().await?;
+    operator.kill();
+    release.gone().await?;
+    let removed = names::pod(&cluster.name, 4);
+    insist("the removed member to leave the Service", PATIENCE, async || {
+        let serving = cluster.in_service().await?;
+        ensure!(!serving.contains(&removed), "{serving:?} are in it");
+        Ok(())
+    })
+    .await?;
+    let is_left = cluster.pod(&removed).await.is_ok_and(|pod| pod.metadata.deletion_timestamp.is_none());
+    ensure!(is_left, "the operator was killed too late: {removed} is deleted");
+    // The next operator need not wait for the lease to expire.
+    release.kube.kubectl(&["delete", "leases", "--all"]).await?;
+    release.start().await
 }
 
 /// Waits until there are so many claims: those of nodes that left for ever go as well.
@@ -69,10 +121,15 @@ async fn rolling(act: &Act, cluster: &Cluster) -> Result<()> {
     let old = cluster.pods().await?;
     let earlier = steps_of(cluster).await?.last().map(|step| step.at);
     let clients = Clients::start(cluster, "rolling", None).await?;
-    cluster.edit(&json!({ "image": { "tag": TAGS[1] } })).await?;
+    // A request above the default limit, and a quantity that is a number with a fraction.
+    let resources = json!({ "requests": { "memory": "2Gi", "cpu": 0.5 } });
+    cluster.edit(&json!({ "image": { "tag": TAGS[1] }, "resources": resources })).await?;
     let order = replacements(cluster, &old).await?;
     let after = cluster.settled().await?;
-    act.say(&clients.finish().await?.voluntary()?.to_string());
+    clients.finish().await?.voluntary(act, "rolling change");
+    let pod: Value = serde_json::to_value(cluster.pod(leader(&after)).await?)?;
+    let resources = &pod["spec"]["containers"][0]["resources"];
+    ensure!(resources["requests"] == json!({ "memory": "2Gi", "cpu": "500m" }), "a pod has {resources}");
     ensure!(ids(&after) == ids(&before), "{:?} became {:?}", ids(&before), ids(&after));
     ensure!(
         order.last().map(String::as_str) == Some(leader(&before)),
@@ -126,7 +183,7 @@ async fn deleted_leader(act: &Act, cluster: &Cluster) -> Result<()> {
     cluster.kube.kubectl(&["delete", "pod", pods::name(&pod), "--wait=false"]).await?;
     cluster.replaced(&pod).await?;
     let after = cluster.settled().await?;
-    act.say(&clients.finish().await?.voluntary()?.to_string());
+    clients.finish().await?.voluntary(act, "deletion of the leader's pod");
     ensure!(ids(&after) == ids(&before), "{:?} became {:?}", ids(&before), ids(&after));
     Ok(())
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::act::Act;
 use crate::clients::Clients;
-use crate::cluster::{Cluster, Members, ids, is_held_by};
+use crate::cluster::{Cluster, Members, ids, is, is_held_by, voters};
 use crate::images::spec;
 use crate::patience::{PATIENCE, insist};
 use crate::release::Release;
@@ -15,16 +15,15 @@ const KEY: &str = "kept/in-claims";
 
 pub(crate) async fn play(act: &Act, cluster: &Cluster, release: &Release) -> Result<()> {
     cluster.put(KEY, "yes").await?;
-    act.scene("a StatefulSet deleted by hand comes back, and no pod ends", orphaned(cluster)).await?;
-    act.scene("a voter whose disk is gone is replaced, and answers for nobody", emptied(act, cluster))
+    act.step("a StatefulSet deleted by hand comes back, and no pod ends", orphaned(cluster)).await?;
+    act.step("a voter whose disk is gone is replaced, even after an invalid edit", emptied(act, cluster))
         .await?;
-    act.scene("a claim that is being deleted costs its member and nothing else", terminating(cluster))
+    act.step("a claim that is being deleted costs its member and nothing else", terminating(cluster)).await?;
+    act.step("an erased status and an empty first slot found no second cluster", erased(cluster, release))
         .await?;
-    act.scene("an erased status and an empty first slot found no second cluster", erased(cluster, release))
+    act.step("a cluster sleeps and wakes with its data, and stands still when paused", asleep(cluster))
         .await?;
-    act.scene("a cluster sleeps and wakes with its data, and stands still when paused", asleep(cluster))
-        .await?;
-    act.scene("a new resource takes over old claims only when told to", recreated(cluster)).await
+    act.step("a new resource takes over old claims only when told to", recreated(cluster)).await
 }
 
 async fn kept(cluster: &Cluster) -> Result<()> {
@@ -62,10 +61,9 @@ async fn take_claim(cluster: &Cluster, slot: u32, with_pod: bool) -> Result<()> 
     Ok(())
 }
 
-/// Waits until another node votes in this slot, the old one was removed for ever, and the others are who they were.
-async fn replaced(cluster: &Cluster, slot: u32, before: &Members) -> Result<()> {
-    let name = names::pod(&cluster.name, slot);
-    let old = before.get(&name).with_context(|| format!("{name} was a member"))?;
+/// Waits until another node votes under this name, the old one was removed for ever, and the others are who they were.
+pub(crate) async fn replaced(cluster: &Cluster, name: &str, before: &Members) -> Result<()> {
+    let old = before.get(name).with_context(|| format!("{name} was a member"))?;
     let what = format!("{old} to be removed");
     insist(&what, PATIENCE, async || {
         let view = cluster.view().await?;
@@ -76,17 +74,31 @@ async fn replaced(cluster: &Cluster, slot: u32, before: &Members) -> Result<()> 
     let after = ids(&cluster.settled().await?);
     for (member, id) in before {
         let is_same = after.get(member) == Some(id);
-        ensure!(is_same != (*member == name), "{before:?} became {after:?}");
+        ensure!(is_same != (member == name), "{before:?} became {after:?}");
     }
     ensure!(after.len() == before.len(), "{before:?} became {after:?}");
-    kept(cluster).await
+    Ok(())
 }
 
 async fn emptied(act: &Act, cluster: &Cluster) -> Result<()> {
     let before = ids(&cluster.settled().await?);
     let clients = Clients::start(cluster, "emptied", None).await?;
+    // The API server accepts this label, and the operator does not.
+    cluster.edit(&json!({ "podTemplate": { "labels": { "team": "not valid!" } } })).await?;
+    cluster.until("to reject the edit", |resource| is_held_by(resource, "InvalidSpec")).await?;
     take_claim(cluster, 1, true).await?;
-    replaced(cluster, 1, &before).await?;
+    let old = before.get(&names::pod(&cluster.name, 1)).context("slot 1 has a member")?;
+    insist("the replacement while the spec is invalid", PATIENCE, async || {
+        let view = cluster.view().await?;
+        ensure!(view.removed.contains(old) && voters(&view) == before.len(), "{view:?}");
+        Ok(())
+    })
+    .await?;
+    cluster.checked().await?;
+    ensure!(is(&cluster.read().await?, "Stalled"), "the invalid edit is not reported");
+    cluster.edit(&json!({ "podTemplate": { "labels": null } })).await?;
+    replaced(cluster, &names::pod(&cluster.name, 1), &before).await?;
+    kept(cluster).await?;
     act.say(&clients.finish().await?.to_string());
     Ok(())
 }
@@ -95,7 +107,8 @@ async fn terminating(cluster: &Cluster) -> Result<()> {
     let before = ids(&cluster.settled().await?);
     let claims = cluster.claims().await?;
     take_claim(cluster, 2, false).await?;
-    replaced(cluster, 2, &before).await?;
+    replaced(cluster, &names::pod(&cluster.name, 2), &before).await?;
+    kept(cluster).await?;
     let after = cluster.claims().await?;
     let changed: Vec<&String> = claims.keys().filter(|name| claims.get(*name) != after.get(*name)).collect();
     ensure!(changed == [&names::claim(&cluster.name, 2)], "{changed:?} were replaced");
@@ -115,7 +128,8 @@ async fn erased(cluster: &Cluster, release: &Release) -> Result<()> {
     take_claim(cluster, 0, true).await?;
     cluster.ended(&pod).await?;
     release.start().await?;
-    replaced(cluster, 0, &before).await?;
+    replaced(cluster, &names::pod(&cluster.name, 0), &before).await?;
+    kept(cluster).await?;
     let now = cluster.view().await?.cluster_id;
     ensure!(now == lineage, "cluster {lineage:?} became {now:?}");
     Ok(())

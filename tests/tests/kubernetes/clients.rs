@@ -10,6 +10,7 @@ use holdfast_tests::history::{Budget, Recording, check, longest_outage};
 use holdfast_tests::load;
 use serde_json::json;
 
+use crate::act::Act;
 use crate::cluster::Cluster;
 use crate::kube::Kube;
 use crate::patience::{PATIENCE, insist};
@@ -17,9 +18,10 @@ use crate::seed;
 
 const IMAGE: &str = "local/holdfast-load:dev";
 const PROGRAM: &str = "/usr/local/bin/holdfast-load";
-/// How long a voluntary step may keep a client from writing. On a quiet machine it is about a second, which the suite prints;
-/// this leaves room for one that does much else, and none for a step that costs the cluster its quorum.
-const VOLUNTARY_OUTAGE_MAX: Duration = Duration::from_secs(5);
+/// The longest gap between a client's acknowledged writes that a voluntary change may cause.
+const VOLUNTARY_GAP_MAX: Duration = Duration::from_secs(2);
+/// The timeout of calls while a Kubernetes node is silent: nothing else moves a client off its connection to that node.
+const SILENCE_TIMEOUT_SECONDS: u64 = 3;
 /// Fewer acknowledged writes, or grants, would say little.
 const WRITES_MIN: usize = 100;
 const GRANTS_MIN: usize = 5;
@@ -44,16 +46,31 @@ pub(crate) struct Findings {
 impl Clients {
     /// Puts them to work under names that begin with `scope`, on this machine if it matters, and waits until they are.
     pub(crate) async fn start(cluster: &Cluster, scope: &str, machine: Option<&str>) -> Result<Self> {
+        Self::with_timeout(cluster, scope, machine, load::TIMEOUT_SECONDS).await
+    }
+
+    /// The same, before another Kubernetes node than theirs goes silent.
+    pub(crate) async fn start_for_silence(cluster: &Cluster, scope: &str, machine: &str) -> Result<Self> {
+        Self::with_timeout(cluster, scope, Some(machine), SILENCE_TIMEOUT_SECONDS).await
+    }
+
+    async fn with_timeout(
+        cluster: &Cluster,
+        scope: &str,
+        machine: Option<&str>,
+        seconds: u64,
+    ) -> Result<Self> {
         let kube = cluster.kube.clone();
         let pod = format!("clients-{scope}");
         let service = names::client_service(&cluster.name);
         let endpoint = format!("http://{service}.{}.svc:7700", kube.namespace());
-        let seed = seed()?.to_string();
+        let (seed, timeout) = (seed()?.to_string(), seconds.to_string());
         let container = json!({
             "name": "clients",
             "image": IMAGE,
             "imagePullPolicy": "IfNotPresent",
-            "command": [PROGRAM, "run", "--endpoint", endpoint, "--scope", scope, "--seed", seed],
+            "command": [PROGRAM, "run", "--endpoint", endpoint, "--scope", scope, "--seed", seed, "--timeout", timeout],
+            "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
             // Answers are held against the description of the API, which the image has where this leads to.
             "env": [{ "name": "CARGO_MANIFEST_DIR", "value": "/tests" }],
             "volumeMounts": [{ "name": "load", "mountPath": "/load" }],
@@ -61,7 +78,7 @@ impl Clients {
         let mut spec = json!({
             "restartPolicy": "Never",
             "terminationGracePeriodSeconds": 1,
-            "securityContext": { "runAsUser": 65532, "runAsNonRoot": true },
+            "securityContext": { "runAsUser": 65532, "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
             "containers": [container],
             "volumes": [{ "name": "load", "emptyDir": {} }],
         });
@@ -116,10 +133,10 @@ impl Clients {
 }
 
 impl Findings {
-    /// The same, if nobody was kept from writing for longer than a voluntary step may.
-    pub(crate) fn voluntary(self) -> Result<Self> {
-        ensure!(self.outage <= VOLUNTARY_OUTAGE_MAX, "nobody was to wait for long, and still: {self}");
-        Ok(self)
+    /// Reports them, and fails the suite if the gap is too long for a voluntary change.
+    pub(crate) fn voluntary(self, act: &Act, change: &str) {
+        act.say(&self.to_string());
+        act.bound(&format!("longest write gap, {change}"), self.outage, VOLUNTARY_GAP_MAX);
     }
 }
 

@@ -117,7 +117,17 @@ impl Cluster {
     pub(crate) async fn view_of(&self, pod: &str) -> Result<ClusterView> {
         let namespace = self.kube.namespace();
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:7700/proxy/v1/cluster");
-        self.kube.json(&["get", "--raw", &path]).await
+        // A pod on a silent Kubernetes node never responds.
+        self.kube.json(&["get", "--raw", &path, "--request-timeout=3s"]).await
+    }
+
+    /// The pods to which the client Service sends new connections.
+    pub(crate) async fn in_service(&self) -> Result<Vec<String>> {
+        let selector = format!("kubernetes.io/service-name={}", names::client_service(&self.name));
+        let slices: Vec<Value> = self.kube.list("endpointslices", &selector).await?;
+        let endpoints = slices.iter().filter_map(|slice| slice["endpoints"].as_array()).flatten();
+        let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
+        Ok(ready.filter_map(|endpoint| endpoint["targetRef"]["name"].as_str().map(str::to_owned)).collect())
     }
 
     /// Its pods, by slot.
@@ -229,7 +239,7 @@ impl Cluster {
 }
 
 /// The token of the only holder of a lock, as `holdfast lock get` prints it.
-pub(crate) fn fencing_token(lock: &str) -> Result<u64> {
+fn fencing_token(lock: &str) -> Result<u64> {
     let lock: LockView = serde_json::from_str(lock).with_context(|| format!("read the lock in {lock:?}"))?;
     let [holder] = &lock.holders[..] else { bail!("lock {} has {} holders", lock.name, lock.holders.len()) };
     Ok(holder.fencing_token)

@@ -6,10 +6,14 @@ use serde_json::{Value, json};
 
 use crate::act::Act;
 use crate::cluster::Cluster;
+use crate::examples::{self, Terminal, follow};
+use crate::kube::Kube;
 use crate::patience::{PATIENCE, insist};
 
-/// The claim that backups are written to.
+/// The claim that the example writes its backup to.
 const CLAIM: &str = "backups";
+/// Where the example of a restore wants the name of the file.
+const FILE: &str = "FILE";
 const KEY: &str = "kept/through-backup";
 const LOCK: &str = "nightly";
 
@@ -22,8 +26,9 @@ pub(crate) struct Backup {
 }
 
 pub(crate) async fn play(act: &Act, cluster: &Cluster) -> Result<Backup> {
-    act.scene("a value follows its resource, whoever changes it", value(cluster)).await?;
-    act.scene("a backup is taken to a volume", backup(cluster)).await
+    act.step("a value follows its resource, whoever changes it", value(cluster)).await?;
+    act.step("the example reads the admin token", token(&act.kube)).await?;
+    act.scene("the examples take a backup and restore it", backup(cluster)).await
 }
 
 impl Backup {
@@ -44,14 +49,13 @@ impl Backup {
 
 async fn value(cluster: &Cluster) -> Result<()> {
     let (kube, key, object) = (&cluster.kube, "app/color", "holdfastconfigs/color");
-    let spec = json!({ "clusterRef": cluster.name, "key": key, "value": "blue" });
-    kube.make("HoldfastConfig", "color", &spec).await?;
+    follow(kube, examples::CONFIG).await?;
     kube.wait(object, "condition=Synced", PATIENCE).await?;
-    becomes(cluster, key, Some("blue")).await?;
-    cluster.put(key, "red").await?;
-    becomes(cluster, key, Some("blue")).await?;
-    kube.patch(object, &json!({ "spec": { "value": "green" } })).await?;
     becomes(cluster, key, Some("green")).await?;
+    cluster.put(key, "red").await?;
+    becomes(cluster, key, Some("green")).await?;
+    kube.patch(object, &json!({ "spec": { "value": "blue" } })).await?;
+    becomes(cluster, key, Some("blue")).await?;
     kube.delete(object).await?;
     becomes(cluster, key, None).await?;
 
@@ -71,23 +75,34 @@ async fn becomes(cluster: &Cluster, key: &str, wanted: Option<&str>) -> Result<(
     .await
 }
 
+async fn token(kube: &Kube) -> Result<()> {
+    let script = format!("{}\necho ${{#HOLDFAST_TOKEN}}", examples::TOKEN.scripts()?.join("\n"));
+    let length: usize = Terminal::open(kube).await?.run(&script).await?.trim().parse()?;
+    ensure!(16 <= length, "the token has {length} characters");
+    Ok(())
+}
+
 async fn backup(cluster: &Cluster) -> Result<Backup> {
     let kube = &cluster.kube;
     cluster.put(KEY, "yes").await?;
     let before = cluster.token(LOCK).await?;
-    let claim =
-        json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
-    kube.make("PersistentVolumeClaim", CLAIM, &claim).await?;
-    let spec = json!({ "clusterRef": cluster.name, "claimName": CLAIM });
-    kube.make("HoldfastBackup", "first", &spec).await?;
-    let object = "holdfastbackups/first";
-    kube.wait(object, "jsonpath={.status.phase}=Completed", PATIENCE).await?;
-    let taken: HoldfastBackup = kube.json(&["get", object, "-o", "json"]).await?;
+    let (terminal, scripts) = (Terminal::open(kube).await?, examples::BACKUP.scripts()?);
+    let at = scripts.iter().position(|script| script.contains(FILE)).context("no example restores")?;
+    let (take, restore) = scripts.split_at(at);
+    terminal.run(&take.join("\n")).await?;
+    let taken: HoldfastBackup = kube.json(&["get", "holdfastbackups/monday", "-o", "json"]).await?;
     let status = taken.status.context("it has a status")?;
     let file = status.file.context("it names its file")?;
     ensure!(status.cluster_id == cluster.view().await?.cluster_id, "it is of {:?}", status.cluster_id);
     // Tokens of after the backup were given out as well, and the backup does not know them.
     let last_token = cluster.token(LOCK).await?;
     ensure!(before < last_token, "token {last_token} was given out after {before}");
-    Ok(Backup { file, last_token })
+    for script in restore {
+        terminal.run(&script.replace(FILE, &file)).await?;
+    }
+    let (backup, restored) = (Backup { file, last_token }, Cluster::named(kube, "again"));
+    restored.settled().await?;
+    backup.is_in(&restored).await?;
+    restored.delete().await?;
+    Ok(backup)
 }

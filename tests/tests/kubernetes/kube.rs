@@ -72,10 +72,7 @@ impl Kube {
 
     /// Makes or changes an object of Holdfast or of the core of Kubernetes.
     pub(crate) async fn make(&self, kind: &str, name: &str, spec: &Value) -> Result<()> {
-        let version = if kind.starts_with("Holdfast") { "holdfast.dev/v1alpha1" } else { "v1" };
-        let metadata = json!({ "name": name });
-        let manifest = json!({ "apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec });
-        self.apply(&manifest.to_string()).await
+        self.apply(&manifest(kind, name, spec).to_string()).await
     }
 
     /// Changes a part of an object.
@@ -123,6 +120,12 @@ impl Kube {
         named.extend(args);
         named
     }
+}
+
+/// An object of Holdfast or of the core of Kubernetes.
+pub(crate) fn manifest(kind: &str, name: &str, spec: &Value) -> Value {
+    let version = if kind.starts_with("Holdfast") { "holdfast.dev/v1alpha1" } else { "v1" };
+    json!({ "apiVersion": version, "kind": kind, "metadata": { "name": name }, "spec": spec })
 }
 
 /// A time as kubectl takes it.

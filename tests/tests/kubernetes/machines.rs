@@ -31,7 +31,7 @@ impl Machines {
         std::env::var_os(SCRIPTS_ENV).map(|scripts| Self { scripts: PathBuf::from(scripts) })
     }
 
-    /// Cuts the power of a machine.
+    /// Cuts the power of a machine. No connection to it is reset.
     pub(crate) async fn kill(&self, machine: &str) -> Result<()> {
         self.node("kill", machine).await
     }
@@ -100,6 +100,12 @@ impl Target {
     /// Whether there is nothing to kill.
     pub(crate) fn is_empty(&self) -> bool {
         self.processes.is_empty()
+    }
+
+    /// Stops them at once (SIGSTOP).
+    pub(crate) fn stop(&self) -> Result<()> {
+        let stopped = self.processes.iter().try_for_each(|process| pidfd_send_signal(process, Signal::STOP));
+        stopped.context("stop a process")
     }
 
     /// Kills them at once (SIGKILL). Whoever has ended before needs no killing.

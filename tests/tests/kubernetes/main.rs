@@ -2,14 +2,14 @@
 //!
 //! ```text
 //!   smoke     what CI runs: the beginning of the tour, growth to five voters, and the deletion of the leader's pod
-//!   tour      one installation for all namespaces: the README's example, refusals, changes and losses under load, helm
+//!   tour      one installation for all namespaces: the examples, refusals, changes and losses under load, helm
 //!   life      an operator for one namespace: values, backups, and operators that are killed after each kind of step
-//!   mishaps   another one: broken images, claims and status taken away by hand, two operators at once
+//!   mishaps   another one: broken images, claims and status taken away by hand, quotas, two operators at once
 //! ```
 //!
 //! The tour has the Kubernetes cluster for itself, because it also measures; then the last two share it. `make e2e` runs
-//! the smoke suite, and `make e2e SUITES=tour,life` others. Without that variable nothing is touched, whatever
-//! `KUBECONFIG` may say, and the test passes.
+//! the smoke suite, and `make e2e SUITES=tour,life` others; `STEPS=drain,rolling` selects steps by parts of their titles.
+//! Without `make e2e` nothing is touched, whatever `KUBECONFIG` may say, and the test passes.
 
 mod act;
 mod changes;
@@ -17,6 +17,8 @@ mod claims;
 mod clients;
 mod cluster;
 mod entries;
+mod evictions;
+mod examples;
 mod images;
 mod killer;
 mod killings;
@@ -29,6 +31,7 @@ mod program;
 mod release;
 mod releases;
 mod rivals;
+mod stalls;
 mod steps;
 mod table;
 mod tour;
@@ -39,8 +42,8 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::soak;
 use serde_json::json;
 
-use crate::act::Act;
-use crate::cluster::Cluster;
+use crate::act::{Act, STEPS_ENV};
+use crate::cluster::{Cluster, is};
 use crate::images::Broken;
 use crate::kube::Kube;
 use crate::machines::Machines;
@@ -84,11 +87,14 @@ async fn holdfast_keeps_its_promises_on_kubernetes() -> Result<()> {
     let [one, other] = &acts;
     let (one, other) = tokio::join!(
         one.play_if(wanted.contains(&"life"), life(one, machines.as_ref())),
-        other.play_if(wanted.contains(&"mishaps"), mishaps(other)),
+        other.play_if(wanted.contains(&"mishaps"), mishaps(other, machines.as_ref())),
     );
     failed.extend(one.into_iter().chain(other));
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
-    leave(&kube).await
+    leave(&kube).await?;
+    let has_steps = [&smoke, &tour].into_iter().chain(&acts).any(|act| act.has_steps.get());
+    ensure!(has_steps, "{STEPS_ENV} selects no step of {wanted:?}");
+    Ok(())
 }
 
 /// The suite takes the definitions away, and with them every cluster that there is; and its namespaces, with all that is in
@@ -141,43 +147,50 @@ async fn life(act: &Act, machines: Option<&Machines>) -> Result<()> {
     let (chart, alone) = (chart(), values_within(act.kube.namespace()));
     let mut values = alone.clone();
     let spec = json!({ "replicas": 1, "storage": { "size": "1Gi" } });
-    values["cluster"] = json!({ "enabled": true, "name": "first", "spec": spec });
-    let first = Cluster::named(&act.kube, "first");
+    values["cluster"] = json!({ "enabled": true, "name": tour::CLUSTER, "spec": spec });
+    let first = Cluster::named(&act.kube, tour::CLUSTER);
     let installed = async {
         let name = release_within(&act.kube);
         let release = Release::install(&act.kube, &name, &chart, &values).await?;
+        let output = release.follow_notes().await?;
+        ensure!(output.contains("helm-test"), "the notes ran no test of the chart: {output}");
         first.settled().await?;
-        release.test().await?;
         anyhow::Ok(release)
     };
     let release =
-        act.scene("helm installs an operator for one namespace, and a first cluster", installed).await?;
+        act.scene("helm installs an operator and a first cluster, and its notes run", installed).await?;
     let backup = entries::play(act, &first).await?;
     let left_alone = async {
         release.upgrade(&chart, &alone).await?;
         first.delete().await
     };
-    act.scene("a first cluster that the chart no longer wants can be deleted", left_alone).await?;
-    killings::play(act, &release, machines, &backup).await
+    act.step("a first cluster that the chart no longer wants can be deleted", left_alone).await?;
+    let killed = killings::play(act, &release, machines, &backup);
+    act.step("operators are killed after every kind of step", killed).await
 }
 
-async fn mishaps(act: &Act) -> Result<()> {
-    let (chart, values) = (chart(), values_within(act.kube.namespace()));
-    let name = release_within(&act.kube);
-    let installed = Release::install(&act.kube, &name, &chart, &values);
-    let release = act.scene("helm installs an operator for another namespace", installed).await?;
-    let founded = async {
-        let cluster = Cluster::create(&act.kube, "victim", &images::spec(3)).await?;
-        cluster.settled().await?;
-        anyhow::Ok(cluster)
+async fn mishaps(act: &Act, machines: Option<&Machines>) -> Result<()> {
+    const HEALED: &str = "after all repair timers nothing of the stalled cluster is lost, and it heals";
+    let release = Release::named(&act.kube, &release_within(&act.kube));
+    let cluster = Cluster::named(&act.kube, "victim");
+    let installed = async {
+        let values = values_within(act.kube.namespace());
+        release.install_as_subchart(&values, &cluster.name, &images::spec(3)).await?;
+        ensure!(is(&cluster.read().await?, "Ready"), "helm returned before the cluster was ready");
+        Ok(())
     };
-    let cluster = act.scene("it founds a cluster", founded).await?;
-    let broken =
-        act.scene("another cluster stalls over an image that is none", Broken::begin(&act.kube)).await?;
+    act.scene("helm installs the operator as a subchart, and waits for a cluster", installed).await?;
+    let mut broken = None;
+    if act.selects(HEALED) {
+        let stalled = Broken::begin(&act.kube);
+        broken = Some(act.scene("another cluster stalls over an image that is none", stalled).await?);
+    }
     let grown = images::broken_growth(&cluster);
-    act.scene("three voters become five though the image was broken at first", grown).await?;
+    act.step("three voters become five though the image was broken at first", grown).await?;
     claims::play(act, &cluster, &release).await?;
     rivals::play(act, &release).await?;
-    act.scene("after all repair timers nothing of the stalled cluster is lost, and it heals", broken.end())
-        .await
+    act.scene("the chart's notes create a cluster and acquire a lock", release.follow_notes()).await?;
+    stalls::play(act, &Cluster::named(&act.kube, tour::CLUSTER), machines).await?;
+    let Some(broken) = broken else { return Ok(()) };
+    act.scene(HEALED, broken.end()).await
 }

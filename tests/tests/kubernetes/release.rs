@@ -1,18 +1,21 @@
 //! An installation of the operator by helm.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use holdfast_tests::harness::Scratch;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::kube::Kube;
+use crate::examples::Terminal;
+use crate::kube::{Kube, manifest};
 use crate::patience::{PATIENCE, insist};
 use crate::pods;
 
 /// Where the images of the suite are, without a tag. There is no registry: every machine has them.
-pub(crate) const REPOSITORY: &str = "local/holdfast";
+const REPOSITORY: &str = "local/holdfast";
 /// The tag that everything runs with at first, and another one for changes.
 pub(crate) const TAGS: [&str; 2] = ["dev", "dev2"];
 
@@ -51,9 +54,38 @@ pub(crate) fn values_within(namespace: &str) -> Value {
 }
 
 impl Release {
+    /// One that is installed, or will be.
+    pub(crate) fn named(kube: &Kube, name: &str) -> Self {
+        Self { kube: kube.clone(), name: name.to_owned() }
+    }
+
+    /// Installs a parent chart with this chart as its dependency and a cluster of its own, with `--wait`.
+    pub(crate) async fn install_as_subchart(
+        &self,
+        values: &Value,
+        cluster: &str,
+        spec: &Value,
+    ) -> Result<()> {
+        let parent = Scratch::new()?;
+        let dependency = json!({ "name": "holdfast", "version": "*", "condition": "holdfast.enabled" });
+        let about =
+            json!({ "apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency] });
+        fs::write(parent.path().join("Chart.yaml"), about.to_string())?;
+        fs::create_dir(parent.path().join("charts"))?;
+        std::os::unix::fs::symlink(chart(), parent.path().join("charts/holdfast"))?;
+        fs::create_dir(parent.path().join("templates"))?;
+        let manifest = serde_yaml::to_string(&manifest("HoldfastCluster", cluster, spec))?;
+        fs::write(parent.path().join("templates/cluster.yaml"), manifest)?;
+        let mut values = json!({ "global": { "team": "a" }, "holdfast": values });
+        values["holdfast"]["enabled"] = json!(true);
+        let parent = parent.path().to_str().context("the chart has a path in UTF-8")?;
+        let install = ["install", &self.name, parent, "--wait", "--timeout=4m", "--render-subchart-notes"];
+        self.kube.helm_with(&install, &values).await
+    }
+
     /// Installs a chart, and waits until the operator runs.
     pub(crate) async fn install(kube: &Kube, name: &str, chart: &Path, values: &Value) -> Result<Self> {
-        let release = Self { kube: kube.clone(), name: name.to_owned() };
+        let release = Self::named(kube, name);
         release.install_again(chart, values).await?;
         Ok(release)
     }
@@ -80,8 +112,13 @@ impl Release {
 
     /// Ends the operator, and lets no other one start.
     pub(crate) async fn stop(&self) -> Result<()> {
-        self.scale("--replicas=0").await?;
+        self.scale_to_zero().await?;
         self.gone().await
+    }
+
+    /// Lets no other operator start after the present one.
+    pub(crate) async fn scale_to_zero(&self) -> Result<()> {
+        self.scale("--replicas=0").await
     }
 
     /// Starts the operator again.
@@ -102,7 +139,7 @@ impl Release {
     }
 
     /// Waits until no operator is left, not even one that says goodbye.
-    async fn gone(&self) -> Result<()> {
+    pub(crate) async fn gone(&self) -> Result<()> {
         insist("the operator to end", PATIENCE, async || {
             let left = self.operators("").await?.len();
             ensure!(left == 0, "{left} pods are left");
@@ -111,9 +148,13 @@ impl Release {
         .await
     }
 
-    /// Runs the tests of the chart.
-    pub(crate) async fn test(&self) -> Result<()> {
-        self.kube.helm(&["test", &self.name, "--logs", "--timeout", "120s"]).await.map(drop)
+    /// Runs the commands of the release's notes, which are the indented lines, and returns their output.
+    pub(crate) async fn follow_notes(&self) -> Result<String> {
+        let notes = self.kube.helm(&["get", "notes", &self.name]).await?;
+        let commands: Vec<&str> = notes.lines().filter(|line| line.starts_with("  ")).collect();
+        ensure!(!commands.is_empty(), "the notes have no command:\n{notes}");
+        // From another namespace: the notes must name their own.
+        Terminal::open(&self.kube.within("default")).await?.run(&commands.join("\n")).await
     }
 
     /// The Deployment of the operator.

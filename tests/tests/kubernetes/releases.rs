@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::act::Act;
 use crate::cluster::Cluster;
+use crate::examples::{self, follow};
 use crate::patience::{PATIENCE, insist};
 use crate::pods::Runs;
 use crate::release::{Release, TAGS, chart, values};
@@ -28,9 +29,9 @@ pub(crate) async fn upgraded(cluster: &Cluster, release: &Release) -> Result<()>
 
 pub(crate) async fn play(act: &Act, cluster: &Cluster, release: &Release) -> Result<()> {
     let adopted = adopted(cluster, release);
-    act.scene("helm uninstall leaves the cluster alone, and an older chart adopts it", adopted).await?;
-    act.scene("helm upgrade brings a newer definition", redefined(cluster, release)).await?;
-    act.scene("without crds.keep the definitions go, and the data stays", removed(cluster, release)).await
+    act.step("helm uninstall leaves the cluster alone, and an older chart adopts it", adopted).await?;
+    act.step("helm upgrade brings a newer definition", redefined(cluster, release)).await?;
+    act.step("without crds.keep the definitions go, and the data stays", removed(cluster, release)).await
 }
 
 /// Changes something that needs no restart, so that the operator has to look, and compares who runs.
@@ -44,10 +45,17 @@ async fn undisturbed(cluster: &Cluster, grace_seconds: u32, runs: &Runs) -> Resu
 
 async fn adopted(cluster: &Cluster, release: &Release) -> Result<()> {
     let runs = cluster.runs().await?;
-    cluster.put("kept/by-helm", "yes").await?;
-    release.uninstall().await?;
-    let value = cluster.value("kept/by-helm").await?;
-    ensure!(value.as_deref() == Some("yes"), "without an operator the value is {value:?}");
+    let (kube, config) = (&cluster.kube, "holdfastconfigs/color");
+    follow(kube, examples::CONFIG).await?;
+    kube.wait(config, "condition=Synced", PATIENCE).await?;
+    follow(kube, examples::UNINSTALL).await?;
+    release.gone().await?;
+    kube.kubectl(&["delete", config, "--wait=false"]).await?;
+    follow(kube, examples::FINALIZERS).await?;
+    let left = kube.kubectl(&["get", config, "--ignore-not-found", "-o", "name"]).await?;
+    ensure!(left.is_empty(), "{left} is not deleted");
+    let value = cluster.value("app/color").await?;
+    ensure!(value.as_deref() == Some("green"), "without an operator the value is {value:?}");
     let older = older_chart()?;
     release.install_again(older.path(), &values(TAGS[1])).await?;
     cluster.edit(&json!({ "repair": { FIELD: 4 } })).await?;

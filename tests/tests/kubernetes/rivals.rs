@@ -23,7 +23,7 @@ const TWINS: [(&str, u32); 3] = [("twin-a", 3), ("twin-b", 1), ("twin-c", 1)];
 
 pub(crate) async fn play(act: &Act, release: &Release) -> Result<()> {
     let founded = founded_by_two(&act.kube, release);
-    act.scene("two operators that both lead found one cluster where one is wanted", founded).await
+    act.step("two operators that both lead found one cluster where one is wanted", founded).await
 }
 
 async fn founded_by_two(kube: &Kube, release: &Release) -> Result<()> {

@@ -1,0 +1,56 @@
+//! The PodDisruptionBudget keeps the quorum, with and without the operator.
+
+use anyhow::{Result, bail, ensure};
+use holdfast_crds::names;
+
+use crate::cluster::{Cluster, ids};
+use crate::patience::{PATIENCE, insist};
+use crate::pods;
+use crate::program::Said;
+use crate::release::Release;
+
+/// The API server's reason for refusing an eviction.
+const REFUSED: &str = "disruption budget";
+
+pub(crate) async fn second_eviction(cluster: &Cluster) -> Result<()> {
+    let pods = cluster.pods().await?;
+    let [first, second, ..] = &pods[..] else { bail!("there are too few pods") };
+    // The budget is counted anew after each change of the pods.
+    insist("the eviction of one pod", PATIENCE, async || cluster.kube.evict(pods::name(first)).await?.text())
+        .await?;
+    let reason = cluster.kube.evict(pods::name(second)).await?.refusal()?;
+    ensure!(reason.contains(REFUSED), "refused because {reason:?}");
+    cluster.replaced(first).await?;
+    cluster.settled().await.map(drop)
+}
+
+/// Needs each member on a Kubernetes node of its own.
+pub(crate) async fn second_drain(cluster: &Cluster, release: &Release) -> Result<()> {
+    let before = ids(&cluster.settled().await?);
+    release.stop().await?;
+    let mut nodes = Vec::new();
+    for pod in cluster.pods().await? {
+        cluster.kube.kubectl(&["delete", "pod", pods::name(&pod), "--wait=false"]).await?;
+        nodes.push(pods::machine(&cluster.replaced(&pod).await?).to_owned());
+    }
+    let [first, second, ..] = &nodes[..] else { bail!("there are too few pods") };
+    let drained = async {
+        drain(cluster, first, "--timeout=120s").await?.text()?;
+        let reason = drain(cluster, second, "--timeout=3s").await?.refusal()?;
+        ensure!(reason.contains(REFUSED), "refused because {reason:?}");
+        cluster.put("written/while-drained", "yes").await
+    };
+    let drained = drained.await;
+    // In any case, for the sake of the other suites.
+    cluster.kube.kubectl(&["uncordon", first, second]).await?;
+    drained?;
+    release.start().await?;
+    let after = ids(&cluster.settled().await?);
+    ensure!(after == before, "{before:?} became {after:?}");
+    Ok(())
+}
+
+async fn drain(cluster: &Cluster, node: &str, timeout: &str) -> Result<Said> {
+    let members = format!("--pod-selector={}={}", names::LABEL_CLUSTER, cluster.name);
+    cluster.kube.ask(&["drain", node, &members, timeout]).await
+}
