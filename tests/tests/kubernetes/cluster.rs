@@ -1,6 +1,7 @@
 //! One `HoldfastCluster`: its resource, its pods, and what the nodes themselves say.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_api::cluster::{ClusterView, Health, MemberRole, NodeId};
@@ -19,6 +20,8 @@ use crate::{pods, table};
 const HOLDFAST: &str = "/usr/local/bin/holdfast";
 /// Its exit code when there is no such key.
 const NOT_FOUND: i32 = 3;
+/// Bound on a request to a pod, which may be on a silent Kubernetes node.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Members by name, with their ids.
 pub(crate) type Members = BTreeMap<String, NodeId>;
@@ -117,8 +120,8 @@ impl Cluster {
     pub(crate) async fn view_of(&self, pod: &str) -> Result<ClusterView> {
         let namespace = self.kube.namespace();
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:7700/proxy/v1/cluster");
-        // A pod on a silent Kubernetes node never responds.
-        self.kube.json(&["get", "--raw", &path, "--request-timeout=3s"]).await
+        let view = tokio::time::timeout(VIEW_TIMEOUT, self.kube.json(&["get", "--raw", &path])).await;
+        view.with_context(|| format!("{pod} does not respond"))?
     }
 
     /// The pods to which the client Service sends new connections.
