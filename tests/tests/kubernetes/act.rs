@@ -102,7 +102,7 @@ impl Act {
                 self.kube.kubectl(&["label", "namespace", self.name, restricted]).await?;
                 scenes.await?;
                 let exceeded = self.exceeded.take();
-                ensure!(exceeded.is_empty(), "{exceeded:#?}");
+                ensure!(exceeded.is_empty(), "bounds were exceeded: {exceeded:?}");
                 Ok(())
             };
             let Err(error) = played.await else {
