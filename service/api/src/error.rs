@@ -628,6 +628,12 @@ impl Problem {
         self
     }
 
+    /// Sets `type` to the code's page under the path at which a proxy publishes the API, such as `/holdfast`.
+    pub fn with_type_prefix(mut self, prefix: &str) -> Self {
+        self.type_uri = format!("{prefix}/errors/{}", self.code);
+        self
+    }
+
     /// Sets the request id.
     pub fn with_request_id(mut self, request_id: impl Into<String>) -> Self {
         self.request_id = Some(request_id.into());

@@ -86,10 +86,10 @@ pub struct ListQuery {
     #[serde(default)]
     pub limit: Option<u32>,
     /// The `next_cursor` of the previous page.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "non_empty")]
     pub cursor: Option<String>,
     /// Include the values (config lists only).
-    #[serde(default)]
+    #[serde(default, deserialize_with = "flag")]
     pub values: bool,
     /// List the items as of this revision (config lists only). A cursor already pins the revision of its
     /// list.
@@ -104,6 +104,29 @@ pub struct ListQuery {
     pub min_revision: Option<u64>,
 }
 
+/// Deserializes an empty string as absent: httpx and Go send `cursor=` for the first page.
+fn non_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<String>::deserialize(deserializer)?.filter(|text| !text.is_empty()))
+}
+
+/// Deserializes a boolean in the spellings of common languages: `true`, `True` or `1`, and their opposites.
+fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected `true` or `false`")]
+    enum Flag {
+        Bool(bool),
+        Text(String),
+    }
+    match Flag::deserialize(deserializer)? {
+        Flag::Bool(flag) => Ok(flag),
+        Flag::Text(text) => match text.to_ascii_lowercase().as_str() {
+            "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err(D::Error::custom(format!("expected `true` or `false`, got {text:?}"))),
+        },
+    }
+}
+
 /// Query parameters for the history of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
@@ -113,7 +136,7 @@ pub struct HistoryQuery {
     #[serde(default)]
     pub limit: Option<u32>,
     /// The `next_cursor` of the previous page.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "non_empty")]
     pub cursor: Option<String>,
     /// Read consistency: `linearizable` (the default), or `stale` to read the node's local state.
     #[serde(default)]

@@ -21,8 +21,9 @@ use crate::http::App;
 use crate::http::dispatch::{Call, dispatch};
 use crate::http::error::{self, ApiError};
 use crate::http::read::{self, Cursor, Page, ReadMode};
+use crate::http::request::conditions::{ReadCondition, WriteCondition};
 use crate::http::request::{self, Context, OCTETS, content_type};
-use crate::http::{item, respond};
+use crate::http::{item, respond, write};
 use crate::seeded_bugs::{self, SeededBug};
 
 /// The namespace and key of a path.
@@ -52,33 +53,31 @@ pub(crate) async fn put(
     touched.extend(session.clone().map(|session| Resource::Session(Some(session))));
     app.authorize(&context, Verb::Write, &touched)?;
     let value = request::value_body(&context, body).await?;
-    let put = PutConfig {
-        namespace: namespace.clone(),
-        key,
-        value: value.clone(),
-        content_type: content_type(&context)?,
-        session,
-        managed_by: context.managed_by()?,
-        precondition: context.precondition()?,
-        guard: context.guard()?,
-    };
+    let (content_type, managed_by) = (content_type(&context)?, context.managed_by()?);
+    let (condition, guard) = (WriteCondition::of(&context)?, context.guard()?);
     let replay = context.replay_key(namespace.as_str(), &value)?;
     let replays = replay.is_some();
     let same_body = |_| value.clone();
     dispatch(&app, Call::same(&context, &same_body, replays), || async {
-        let mut put = put.clone();
+        let precondition = condition.precondition(&app, &namespace, &key).await?;
+        let mut put = PutConfig {
+            namespace: namespace.clone(),
+            key: key.clone(),
+            value: value.clone(),
+            content_type: content_type.clone(),
+            session: session.clone(),
+            managed_by: managed_by.clone(),
+            precondition,
+            guard: guard.clone(),
+        };
         if seeded_bugs::active(SeededBug::GuardBeforePropose) {
             Box::pin(check_guard_early(&app, &put.namespace, &mut put.guard)).await?;
         }
-        let applied = app
-            .raft
-            .propose(Command::PutConfig(put), replay)
-            .await
-            .map_err(|failure| error::from_propose(failure, replays))?;
-        match applied.outcome.map_err(error::from_rejection)? {
+        let (success, revision) = write::propose(&app, Command::PutConfig(put), replay).await?;
+        match success {
             Success::ConfigPut { mod_revision, version, .. } => {
                 let status = if version == 1 { StatusCode::CREATED } else { StatusCode::OK };
-                let mut response = respond::empty(status, applied.revision);
+                let mut response = respond::empty(status, revision);
                 response.headers_mut().insert(http::header::ETAG, etag(mod_revision));
                 Ok(response)
             }
@@ -115,32 +114,22 @@ pub(crate) async fn delete(
     let (context, _) = Context::without_query(request)?;
     let (namespace, key) = place(path)?;
     app.authorize(&context, Verb::Write, &[Resource::Key(namespace.clone(), key.clone())])?;
-    let delete = DeleteConfig {
-        namespace: namespace.clone(),
-        key,
-        precondition: context.precondition()?,
-        guard: context.guard()?,
-    };
+    let (condition, guard) = (WriteCondition::of(&context)?, context.guard()?);
     let replay = context.replay_key(namespace.as_str(), b"")?;
     let replays = replay.is_some();
     let no_body = |_| Bytes::new();
     dispatch(&app, Call::same(&context, &no_body, replays), || async {
-        let applied = app
-            .raft
-            .propose(Command::DeleteConfig(delete.clone()), replay)
-            .await
-            .map_err(|failure| error::from_propose(failure, replays))?;
-        let _: Success = applied.outcome.map_err(error::from_rejection)?;
-        Ok(respond::no_content(applied.revision))
+        let precondition = condition.precondition(&app, &namespace, &key).await?;
+        let delete = DeleteConfig {
+            namespace: namespace.clone(),
+            key: key.clone(),
+            precondition,
+            guard: guard.clone(),
+        };
+        let (_, revision) = write::propose(&app, Command::DeleteConfig(delete), replay).await?;
+        Ok(respond::no_content(revision))
     })
     .await
-}
-
-/// Whether the reader's copy is the current one (`If-None-Match`).
-fn is_current(context: &Context, revision: Revision) -> Result<bool, ApiError> {
-    let Some(tags) = context.header("if-none-match")? else { return Ok(false) };
-    let current = ETag(revision.as_u64()).to_string();
-    Ok(tags.split(',').map(str::trim).any(|tag| tag == "*" || tag.trim_start_matches("W/") == current))
 }
 
 /// `GET …/config/{key…}`: the raw value.
@@ -155,6 +144,7 @@ pub(crate) async fn get(
     let query: ReadQuery = read::query(&context)?;
     let mode = ReadMode::from_parameters(query.consistency, query.min_revision)?;
     let at = query.at_revision.map(Revision::new);
+    let condition = ReadCondition::of(&context)?;
     read::read(&app, &context, mode, |store| {
         let meta = store.meta()?;
         if let Some(refusal) = refuse_place(store, &namespace, at, meta.revision)? {
@@ -165,7 +155,7 @@ pub(crate) async fn get(
             Some(at) => store.config_at(&namespace, &key, at, meta.compacted_revision)?,
         };
         match found {
-            ConfigAt::Item(item) => Ok(value(&context, item, meta.revision)),
+            ConfigAt::Item(item) => Ok(value(&condition, item, meta.revision)),
             ConfigAt::Absent => {
                 let detail = format!("the key {key} does not exist");
                 Ok(Err(ApiError::new(ErrorCode::KeyNotFound, detail)))
@@ -190,16 +180,19 @@ pub(crate) fn refuse_place(
     Ok(missing.then(|| error::from_rejection(Rejection::NamespaceNotFound)))
 }
 
-fn value(context: &Context, item: domain::ConfigItem, revision: Revision) -> Result<Response, ApiError> {
-    let unchanged = is_current(context, item.mod_revision)?;
-    let mut response = if unchanged {
-        respond::empty(StatusCode::NOT_MODIFIED, revision)
-    } else {
+fn value(
+    condition: &ReadCondition,
+    item: domain::ConfigItem,
+    revision: Revision,
+) -> Result<Response, ApiError> {
+    let mut response = if condition.needs_value(item.mod_revision)? {
         let media_type =
             HeaderValue::from_str(&item.content_type).unwrap_or(HeaderValue::from_static(OCTETS));
         let mut response = respond::with_revision(Response::new(Body::from(item.value)), revision);
         response.headers_mut().insert(http::header::CONTENT_TYPE, media_type);
         response
+    } else {
+        respond::empty(StatusCode::NOT_MODIFIED, revision)
     };
     response.headers_mut().insert(http::header::ETAG, etag(item.mod_revision));
     Ok(response)

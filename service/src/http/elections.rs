@@ -18,7 +18,7 @@ use crate::http::dispatch::{Call, dispatch};
 use crate::http::error::{self, ApiError};
 use crate::http::locks::{self, QUEUE_SHOWN_MAX};
 use crate::http::request::{self, Context, content_type, invalid_header};
-use crate::http::respond;
+use crate::http::{respond, write};
 
 /// `GET …/elections/{name}`.
 pub(crate) async fn get(
@@ -72,13 +72,9 @@ pub(crate) async fn proclaim(
     let replays = replay.is_some();
     let same_body = |_| value.clone();
     dispatch(&app, Call::same(&context, &same_body, replays), || async {
-        let applied = app
-            .raft
-            .propose(Command::Proclaim(proclaim.clone()), replay)
-            .await
-            .map_err(|failure| error::from_propose(failure, replays))?;
-        match applied.outcome.map_err(error::from_rejection)? {
-            Success::Proclaimed { .. } => Ok(respond::no_content(applied.revision)),
+        let (success, revision) = write::propose(&app, Command::Proclaim(proclaim.clone()), replay).await?;
+        match success {
+            Success::Proclaimed { .. } => Ok(respond::no_content(revision)),
             other => Err(error::unexpected_outcome(&other)),
         }
     })

@@ -20,9 +20,10 @@ use crate::http::config::{etag, place, refuse_place};
 use crate::http::dispatch::{Call, dispatch};
 use crate::http::error::{self, ApiError};
 use crate::http::read::{self, ReadMode};
+use crate::http::request::conditions::WriteCondition;
 use crate::http::request::{self, Context};
 use crate::http::text_diff::{self, Side};
-use crate::http::{item, respond};
+use crate::http::{item, respond, write};
 
 fn key_not_found(key: &ConfigKey) -> ApiError {
     ApiError::new(ErrorCode::KeyNotFound, format!("the key {key} has no versions in the retained history"))
@@ -148,27 +149,26 @@ pub(crate) async fn rollback(
     let (namespace, key) = place(path)?;
     app.authorize(&context, Verb::Write, &[Resource::Key(namespace.clone(), key.clone())])?;
     let (RollbackRequest { to_revision }, sent) = request::json(&context, body).await?;
-    let rollback = RollbackConfig {
-        namespace: namespace.clone(),
-        key: key.clone(),
-        to: Revision::new(to_revision),
-        managed_by: context.managed_by()?,
-        precondition: context.precondition()?,
-        guard: context.guard()?,
-    };
+    let managed_by = context.managed_by()?;
+    let (condition, guard) = (WriteCondition::of(&context)?, context.guard()?);
     let replay = context.replay_key(namespace.as_str(), &sent)?;
     let replays = replay.is_some();
     let same_body = |_| -> Bytes { sent.clone() };
     dispatch(&app, Call::same(&context, &same_body, replays), || async {
-        let applied = app
-            .raft
-            .propose(Command::RollbackConfig(rollback.clone()), replay)
-            .await
-            .map_err(|failure| error::from_propose(failure, replays))?;
-        match applied.outcome.map_err(error::from_rejection)? {
+        let precondition = condition.precondition(&app, &namespace, &key).await?;
+        let rollback = RollbackConfig {
+            namespace: namespace.clone(),
+            key: key.clone(),
+            to: Revision::new(to_revision),
+            managed_by: managed_by.clone(),
+            precondition,
+            guard: guard.clone(),
+        };
+        let (success, revision) = write::propose(&app, Command::RollbackConfig(rollback), replay).await?;
+        match success {
             Success::ConfigPut { create_revision, mod_revision, version } => {
                 let answer = item::of_write(&key, create_revision, mod_revision, version);
-                let mut response = respond::json(StatusCode::OK, &answer, applied.revision);
+                let mut response = respond::json(StatusCode::OK, &answer, revision);
                 response.headers_mut().insert(http::header::ETAG, etag(mod_revision));
                 Ok(response)
             }

@@ -21,7 +21,7 @@ use crate::http::dispatch::{Call, dispatch};
 use crate::http::error::{self, ApiError};
 use crate::http::read::{self, Cursor, Page, ReadMode};
 use crate::http::request::{self, Context, short_text};
-use crate::http::respond;
+use crate::http::{respond, write};
 use crate::raft::StateReader;
 
 /// Waiters shown with one lock.
@@ -143,12 +143,8 @@ pub(crate) async fn force_release(
     let same_body = |_| -> Bytes { sent.clone() };
     dispatch(&app, Call::same(&context, &same_body, replays), || async {
         let command = Command::ForceRelease { lock: lock.clone(), token, reason: reason.clone() };
-        let applied = app
-            .raft
-            .propose(command, replay)
-            .await
-            .map_err(|failure| error::from_propose(failure, replays))?;
-        match applied.outcome.map_err(error::from_rejection)? {
+        let (success, store_revision) = write::propose(&app, command, replay).await?;
+        match success {
             Success::ForceReleased { claim, session, revision } => {
                 tracing::info!(token = fencing_token, reason, "lock force-released");
                 let answer = ForceReleaseView {
@@ -157,7 +153,7 @@ pub(crate) async fn force_release(
                     fencing_token,
                     revision: revision.as_u64(),
                 };
-                Ok(respond::json(StatusCode::OK, &answer, applied.revision))
+                Ok(respond::json(StatusCode::OK, &answer, store_revision))
             }
             other => Err(error::unexpected_outcome(&other)),
         }

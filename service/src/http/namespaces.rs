@@ -16,7 +16,7 @@ use crate::http::dispatch::{Call, dispatch};
 use crate::http::error::{self, ApiError};
 use crate::http::read::{self, Cursor, Page, ReadMode};
 use crate::http::request::{self, Context};
-use crate::http::respond;
+use crate::http::{respond, write};
 
 /// `PUT /v1/namespaces/{ns}`: create, or find it there.
 #[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
@@ -65,12 +65,8 @@ async fn change(
     let no_body = |_| Bytes::new();
     let replays = replay.is_some();
     dispatch(app, Call::same(context, &no_body, replays), || async {
-        let applied = app
-            .raft
-            .propose(command.clone(), replay)
-            .await
-            .map_err(|failure| error::from_propose(failure, replays))?;
-        Ok(answer(applied.outcome.map_err(error::from_rejection)?, applied.revision))
+        let (success, revision) = write::propose(app, command.clone(), replay).await?;
+        Ok(answer(success, revision))
     })
     .await
 }

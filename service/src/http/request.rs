@@ -1,4 +1,8 @@
-//! Reading requests: bodies within their limits, JSON with precise complaints, headers and names as validated types.
+//! Reading requests: bodies within their limits, and headers and names as validated types.
+
+pub(super) mod conditions;
+mod json;
+pub(super) mod target;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,13 +10,12 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Request;
 use bytes::Bytes;
-use holdfast_api::config::{ETag, WriteGuard};
+use holdfast_api::config::WriteGuard;
 use holdfast_api::{ErrorCode, Problem, header};
-use holdfast_core::domain::{Guard, Precondition, ReplayKey};
+use holdfast_core::domain::{Guard, ReplayKey};
 use holdfast_core::{FencingToken, NamespaceName, Revision, limits};
-use http::header::AUTHORIZATION;
-use http::{HeaderMap, Method, Uri};
-use serde::de::DeserializeOwned;
+use http::header::{AUTHORIZATION, CONTENT_ENCODING};
+use http::{HeaderMap, HeaderValue, Method, Uri};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -20,6 +23,8 @@ use crate::auth::Identity;
 use crate::http::admission::Pass;
 use crate::http::contest;
 use crate::http::error::{self, ApiError};
+
+pub(crate) use json::{json, json_up_to};
 
 /// What a value without a media type is, and what `curl -d` calls everything.
 pub(crate) const OCTETS: &str = "application/octet-stream";
@@ -78,22 +83,35 @@ impl Context {
         }
     }
 
-    /// The text of a header, if it is there.
-    pub(crate) fn header(&self, name: &str) -> Result<Option<&str>, ApiError> {
+    /// The value of a header that may be sent at most once.
+    fn single_header(&self, name: &str) -> Result<Option<&HeaderValue>, ApiError> {
         let mut values = self.headers.get_all(name).iter();
-        let Some(value) = values.next() else { return Ok(None) };
-        if values.next().is_some() {
-            return Err(invalid_header(name, "must not be sent more than once"));
+        match (values.next(), values.next()) {
+            (value, None) => Ok(value),
+            (_, Some(_)) => Err(invalid_header(name, "must not be sent more than once")),
         }
-        value
-            .to_str()
-            .map(Some)
-            .map_err(|_| invalid_header(name, "must contain only visible ASCII characters"))
+    }
+
+    /// The text of an ASCII header, if it is there.
+    pub(crate) fn header(&self, name: &str) -> Result<Option<&str>, ApiError> {
+        let text = self.single_header(name)?.map(HeaderValue::to_str).transpose();
+        text.map_err(|_| invalid_header(name, "must contain only visible ASCII characters"))
+    }
+
+    /// A header of free text, in UTF-8 (curl, Go) or else in Latin-1 (Python, JavaScript).
+    fn text_header(&self, name: &str) -> Result<Option<String>, ApiError> {
+        let Some(bytes) = self.single_header(name)?.map(HeaderValue::as_bytes) else { return Ok(None) };
+        let latin_1 = |_| bytes.iter().copied().map(char::from).collect();
+        let text: String = std::str::from_utf8(bytes).map_or_else(latin_1, str::to_owned);
+        if text.chars().any(|c| c.is_control() && c != '\t') {
+            return Err(invalid_header(name, "must be UTF-8 or Latin-1 text without control characters"));
+        }
+        Ok(Some(text))
     }
 
     /// The `Idempotency-Key`, if one was sent.
-    pub(crate) fn idempotency_key(&self) -> Result<Option<&str>, ApiError> {
-        let Some(key) = self.header(header::IDEMPOTENCY_KEY)? else { return Ok(None) };
+    pub(crate) fn idempotency_key(&self) -> Result<Option<String>, ApiError> {
+        let Some(key) = self.text_header(header::IDEMPOTENCY_KEY)? else { return Ok(None) };
         let key = key.trim().trim_matches('"').trim();
         if key.is_empty() || IDEMPOTENCY_KEY_BYTES_MAX < key.len() {
             return Err(invalid_header(
@@ -101,7 +119,7 @@ impl Context {
                 &format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
             ));
         }
-        Ok(Some(key))
+        Ok(Some(key.to_owned()))
     }
 
     /// The replay key of this request, if it carries an `Idempotency-Key`.
@@ -125,32 +143,13 @@ impl Context {
 
     /// Who manages the key that is written, by `Holdfast-Managed-By`; empty for nobody.
     pub(crate) fn managed_by(&self) -> Result<String, ApiError> {
-        let Some(text) = self.header(header::MANAGED_BY)? else { return Ok(String::new()) };
+        let Some(text) = self.text_header(header::MANAGED_BY)? else { return Ok(String::new()) };
         let text = text.trim();
         if limits::MANAGED_BY_BYTES_MAX < text.len() {
             let why = format!("must be at most {} bytes long", limits::MANAGED_BY_BYTES_MAX);
             return Err(invalid_header(header::MANAGED_BY, &why));
         }
         Ok(text.to_owned())
-    }
-
-    /// What `If-Match` and `If-None-Match` ask of a write.
-    pub(crate) fn precondition(&self) -> Result<Precondition, ApiError> {
-        match (self.header("if-match")?, self.header("if-none-match")?) {
-            (None, None) => Ok(Precondition::None),
-            (Some(_), Some(_)) => {
-                Err(invalid_header("If-None-Match", "cannot be combined with If-Match on a write"))
-            }
-            (Some("*"), None) => Ok(Precondition::Exists),
-            (Some(tag), None) => match tag.trim().parse::<ETag>() {
-                Ok(ETag(revision)) => Ok(Precondition::ModRevision(Revision::new(revision))),
-                Err(invalid) => Err(invalid_header("If-Match", &invalid.to_string())),
-            },
-            (None, Some("*")) => Ok(Precondition::Absent),
-            (None, Some(_)) => {
-                Err(invalid_header("If-None-Match", "a write supports only `*` (the key must not exist)"))
-            }
-        }
     }
 
     /// The guard of a write.
@@ -212,8 +211,30 @@ pub(crate) fn invalid_header(name: &str, why: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidHeader, format!("header {name}: {why}"))
 }
 
-/// The body, refused before more than `bytes_max` is buffered.
+/// The body, which must not be compressed: the encoding would be lost when it is stored.
 pub(crate) async fn body(context: &Context, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    let bytes = receive(context, body, bytes_max).await?;
+    let is_identity =
+        |coding: &HeaderValue| coding.is_empty() || coding.as_bytes().eq_ignore_ascii_case(b"identity");
+    if bytes.is_empty() || context.headers.get_all(CONTENT_ENCODING).iter().all(is_identity) {
+        return Ok(bytes);
+    }
+    let detail = "Content-Encoding is not supported; send the body uncompressed";
+    Err(ApiError::new(ErrorCode::UnsupportedMediaType, detail))
+}
+
+/// Returns whether a request that takes no body has one. Clients that always send JSON may send `{}` or `null`.
+pub(crate) async fn has_content(context: &Context, body: Body) -> Result<bool, ApiError> {
+    const PLACEHOLDER_BYTES_MAX: usize = 16;
+    match receive(context, body, PLACEHOLDER_BYTES_MAX).await {
+        Ok(bytes) => Ok(!matches!(bytes.trim_ascii(), b"" | b"{}" | b"null")),
+        Err(failure) if failure.code() == ErrorCode::Overloaded => Err(failure),
+        Err(_) => Ok(true),
+    }
+}
+
+/// The body, refused before more than `bytes_max` is buffered.
+async fn receive(context: &Context, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let too_large = || {
         ApiError::new(ErrorCode::TooLarge, format!("the request body exceeds the limit of {bytes_max} bytes"))
     };
@@ -259,105 +280,6 @@ pub(crate) fn content_type(context: &Context) -> Result<String, ApiError> {
             Err(invalid_header("Content-Type", "the media type is too long"))
         }
         Some(text) => Ok(text.to_owned()),
-    }
-}
-
-/// A JSON body. An empty one is `{}` where every field has a default.
-pub(crate) async fn json<T: DeserializeOwned>(context: &Context, raw: Body) -> Result<(T, Bytes), ApiError> {
-    json_up_to(context, raw, JSON_BYTES_MAX).await
-}
-
-/// A JSON body that may be larger than others.
-pub(crate) async fn json_up_to<T: DeserializeOwned>(
-    context: &Context,
-    raw: Body,
-    bytes_max: usize,
-) -> Result<(T, Bytes), ApiError> {
-    let bytes = body(context, raw, bytes_max).await?;
-    let text: &[u8] = if bytes.is_empty() {
-        b"{}"
-    } else {
-        require_json(context, &bytes)?;
-        &bytes
-    };
-    let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let value = serde_path_to_error::deserialize(&mut deserializer).map_err(|error| {
-        let pointer = json_pointer(error.path());
-        invalid_json(error.inner(), pointer)
-    })?;
-    deserializer.end().map_err(|error| invalid_json(&error, String::new()))?;
-    // A list would be taken for the fields in their order.
-    if text.iter().find(|byte| !byte.is_ascii_whitespace()) != Some(&b'{') {
-        return Err(invalid_field("", "the body must be a JSON object"));
-    }
-    Ok((value, bytes))
-}
-
-fn invalid_json(error: &serde_json::Error, pointer: String) -> ApiError {
-    match error.classify() {
-        serde_json::error::Category::Data => {
-            Problem::new(ErrorCode::InvalidField, error.to_string()).with_pointer(pointer).into()
-        }
-        serde_json::error::Category::Syntax
-        | serde_json::error::Category::Eof
-        | serde_json::error::Category::Io => ApiError::new(ErrorCode::InvalidJson, error.to_string()),
-    }
-}
-
-/// The JSON pointer (RFC 6901) of a path within a body.
-fn json_pointer(path: &serde_path_to_error::Path) -> String {
-    use serde_path_to_error::Segment;
-    path.iter()
-        .map(|segment| match segment {
-            Segment::Seq { index } => format!("/{index}"),
-            Segment::Map { key } => format!("/{}", key.replace('~', "~0").replace('/', "~1")),
-            Segment::Enum { variant } => format!("/{variant}"),
-            Segment::Unknown => String::new(),
-        })
-        .collect()
-}
-
-fn require_json(context: &Context, body: &[u8]) -> Result<(), ApiError> {
-    let media_type = context.header("content-type")?.unwrap_or("");
-    let essence = media_type.split(';').next().unwrap_or("").trim();
-    if essence.eq_ignore_ascii_case("application/json") {
-        return Ok(());
-    }
-    let given = if media_type.is_empty() { "none" } else { essence };
-    let detail = format!("Content-Type must be application/json, got {given}");
-    let problem = Problem::new(ErrorCode::UnsupportedMediaType, detail);
-    Err(match corrected_command(context, body) {
-        Some(command) => problem.with_hint(command),
-        None => problem,
-    }
-    .into())
-}
-
-/// The command line that sends the same request as JSON, if a shell can carry it. Everything in it was written by a
-/// stranger, so all of it is quoted.
-fn corrected_command(context: &Context, body: &[u8]) -> Option<String> {
-    let body = std::str::from_utf8(body).ok().filter(|body| !body.contains('\0'))?;
-    let host = context.header("host").ok().flatten().unwrap_or_default();
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | ':' | '-' | '[' | ']');
-    let host = if !host.is_empty() && host.chars().all(plain) { host } else { "127.0.0.1:7700" };
-    let key = context.idempotency_key().ok().flatten();
-    let key = key.map(|key| format!(" -H {}", quoted(&format!("{}: {key}", header::IDEMPOTENCY_KEY))));
-    Some(format!(
-        "curl -X {} --json {}{} {}",
-        quoted(context.method.as_str()),
-        quoted(body),
-        key.unwrap_or_default(),
-        quoted(&format!("http://{host}{}", context.uri)),
-    ))
-}
-
-/// A text as one word of a POSIX shell.
-fn quoted(text: &str) -> String {
-    let bare = |c: char| c.is_ascii_alphanumeric();
-    if !text.is_empty() && text.chars().all(bare) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
     }
 }
 

@@ -190,9 +190,9 @@ pub(crate) async fn keepalive(
     let (context, body) = Context::without_query(request)?;
     let id = SessionId::new(id)?;
     app.authorize(&context, Verb::Write, &[Resource::Session(Some(id.clone()))])?;
-    request::body(&context, body, 0)
-        .await
-        .map_err(|_| ApiError::new(ErrorCode::TooLarge, "a keepalive request must not have a body"))?;
+    if request::has_content(&context, body).await? {
+        return Err(ApiError::new(ErrorCode::TooLarge, "a keepalive request must not have a body"));
+    }
     let no_body = |_| Bytes::new();
     dispatch(&app, Call::same(&context, &no_body, true), || async {
         // From its receipt at this leader: what lay in a queue before counts against the session, never for it.

@@ -23,7 +23,7 @@ use crate::http::dispatch::{Call, dispatch};
 use crate::http::error::{self, ApiError};
 use crate::http::request::OCTETS;
 use crate::http::request::{self, Context, invalid_field, short_text};
-use crate::http::{item, respond};
+use crate::http::{item, respond, write};
 
 /// The largest body: an entry of the largest size in base64, with the names around it.
 pub(super) const BODY_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 3 * 4 + (256 << 10);
@@ -45,19 +45,15 @@ pub(crate) async fn post(
     let replays = replay.is_some();
     let same_body = |_| -> Bytes { bytes.clone() };
     dispatch(&app, Call::same(&context, &same_body, replays), || async {
-        let applied = app
-            .raft
-            .propose(Command::Txn(txn.clone()), replay)
-            .await
-            .map_err(|failure| error::from_propose(failure, replays))?;
-        match applied.outcome.map_err(error::from_rejection)? {
+        let (success, store_revision) = write::propose(&app, Command::Txn(txn.clone()), replay).await?;
+        match success {
             Success::Txn { succeeded, revision, results } => {
                 let answer = TxnAnswer {
                     succeeded,
-                    revision: revision.unwrap_or(applied.revision).as_u64(),
+                    revision: revision.unwrap_or(store_revision).as_u64(),
                     results: results.into_iter().map(result).collect(),
                 };
-                Ok(respond::json(StatusCode::OK, &answer, applied.revision))
+                Ok(respond::json(StatusCode::OK, &answer, store_revision))
             }
             other => Err(error::unexpected_outcome(&other)),
         }
