@@ -3,17 +3,6 @@
 import schemathesis
 
 
-def whole(value):
-    """A schema takes 2.0 for an integer; nobody writes one so, and the node does not read it."""
-    if isinstance(value, float) and value.is_integer():
-        return int(value)
-    if isinstance(value, dict):
-        return {name: whole(member) for name, member in value.items()}
-    if isinstance(value, list):
-        return [whole(item) for item in value]
-    return value
-
-
 def name_of(item):
     """What must be there once in a list: the lock of a set, the key of an operation."""
     parts = [item, *(part for part in item.values() if isinstance(part, dict))]
@@ -30,8 +19,7 @@ def before_call(context, case, kwargs):
     if case.meta is None or case.meta.generation.mode != schemathesis.GenerationMode.POSITIVE:
         return
     if isinstance(case.body, dict):
-        case.body = whole(case.body)
-        if isinstance(case.body.get("wait_ms"), int):
+        if isinstance(case.body.get("wait_ms"), (int, float)):
             # Nobody here lets go of a lock that is waited for.
             case.body["wait_ms"] = min(case.body["wait_ms"], 1_000)
         for name in ("locks", "success", "failure"):

@@ -3,6 +3,7 @@
 //! What a route can be refused with is read from the description itself, and provoked on every route that has it: by a
 //! request made of its own examples and spoilt in one place, or by a cluster that is in the state that the code tells of.
 
+mod conditions;
 mod contests;
 mod full_disk;
 mod inputs;

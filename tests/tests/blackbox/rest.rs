@@ -6,10 +6,12 @@
 mod bad_bodies;
 mod bad_requests;
 mod claims;
+mod clients;
 mod compaction;
 mod config;
 mod elections;
 mod ephemeral;
+mod equivalence;
 pub(crate) mod fixture;
 mod fuzz;
 mod headers;

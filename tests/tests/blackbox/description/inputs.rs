@@ -49,15 +49,7 @@ const FAULTS: [Fault; 17] = [
     Fault { status: 412, code: "revision-mismatch", spoil: |sample| set_header(sample, "If-Match", "\"1\"") },
     Fault { status: 412, code: "stale-token", spoil: guard_by_nothing },
     Fault { status: 412, code: "token-mismatch", spoil: |sample| set_path(sample, "lock", "never-taken") },
-    Fault {
-        status: 415,
-        code: "unsupported-media-type",
-        spoil: |sample| {
-            if let Some((media_type, _)) = &mut sample.body {
-                "text/plain".clone_into(media_type);
-            }
-        },
-    },
+    Fault { status: 415, code: "unsupported-media-type", spoil: mislabel_body },
     Fault { status: 422, code: "out-of-range", spoil: leave_the_range },
 ];
 
@@ -84,6 +76,16 @@ fn set_text(sample: &mut Sample<'_>, media_type: &str, text: &str) {
 
 fn set_json(sample: &mut Sample<'_>, body: &Value) {
     set_text(sample, "application/json", &body.to_string());
+}
+
+fn mislabel_body(sample: &mut Sample<'_>) {
+    let takes_any_type =
+        sample.operation.text["requestBody"]["content"]["application/octet-stream"].is_object();
+    if takes_any_type {
+        set_header(sample, "Content-Encoding", "br");
+    } else if let Some((media_type, _)) = &mut sample.body {
+        "application/xml".clone_into(media_type);
+    }
 }
 
 fn break_name(sample: &mut Sample<'_>) {

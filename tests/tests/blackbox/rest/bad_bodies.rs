@@ -32,7 +32,7 @@ async fn a_body_that_is_not_json_is_refused_everywhere() {
         let before = door.revision().await;
         for (method, target) in json_requests() {
             let deep = "[".repeat(30_000);
-            for text in ["{", "{\"ttl_ms\":}", "nul", "{} {}", "{}x", "\u{feff}{}", "'", deep.as_str()] {
+            for text in ["{", "{\"ttl_ms\":}", "nul", "{} {}", "{}x", "{\u{feff}}", "'", deep.as_str()] {
                 let answer = door.send(ask(method, &target).json_text(text)).await;
                 let problem = answer.value();
                 // What follows a complete value, and depth, may be found before or after the types are wrong.

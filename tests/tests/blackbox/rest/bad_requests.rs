@@ -316,8 +316,9 @@ async fn a_header_that_is_not_understood_is_refused() {
         let put = || ask("PUT", &key).body("x");
         for (name, value) in [
             ("If-Match", "7"),
-            ("If-Match", "W/\"7\""),
-            ("If-Match", "\"7\", \"8\""),
+            ("If-Match", "W/7"),
+            ("If-Match", "\"7\", 8"),
+            ("If-Match", "\"7\", *"),
             ("If-Match", "\"x\""),
             ("If-Match", ""),
             ("If-None-Match", "\"7\""),
@@ -334,6 +335,9 @@ async fn a_header_that_is_not_understood_is_refused() {
             refused(&door, put().header(name, value), 400, "invalid-header").await;
         }
         refused(&door, put().header("Holdfast-Guard", "lock=a b; token=1"), 400, "invalid-name").await;
+        let compressed =
+            ask("PUT", &key).header("Transfer-Encoding", "gzip, chunked").body("1\r\nx\r\n0\r\n\r\n");
+        refused(&door, compressed, 400, "invalid-header").await;
         let long_type = format!("text/{}", "x".repeat(256));
         refused(&door, put().header("Content-Type", long_type), 400, "invalid-header").await;
         let both = put().header("If-Match", "\"1\"").header("If-None-Match", "*");

@@ -41,6 +41,8 @@ async fn a_value_is_created_replaced_read_and_deleted() {
             (format!("\"1\", \"{}\"", replaced.etag()), 304),
             ("*".to_owned(), 304),
             (format!("\"{}\"", created.etag()), 200),
+            ("\"1 2\"".to_owned(), 200),
+            (replaced.etag().to_string(), 200),
         ] {
             let seen =
                 door.send(ask("GET", &key).header("If-None-Match", tags.as_str())).await.expect(status);
@@ -110,6 +112,38 @@ async fn a_write_happens_only_at_the_revision_that_it_names() {
             let refused = door.send(ask("DELETE", &key).header("If-Match", condition)).await;
             assert_eq!(refused.refused(412, "revision-mismatch")["revision"], 0);
         }
+    }
+}
+
+#[tokio::test]
+async fn if_match_accepts_weak_tags_and_lists_on_reads_and_writes() {
+    let fixture = Fixture::shared().await;
+    for door in fixture.both().await {
+        let key = key("tags", &door);
+        let first = door.send(ask("PUT", &key).body("1")).await.expect(201).etag();
+        let rollback =
+            ask("POST", key.replace("/config/", "/rollback/")).json(&json!({ "to_revision": first }));
+        let mut current = first;
+        for (request, status) in
+            [(ask("GET", &key), 200), (ask("PUT", &key), 200), (rollback, 200), (ask("DELETE", &key), 204)]
+        {
+            let with = |tags: String| request.clone().header("If-Match", tags);
+            for stale in ["W/\"1\"".to_owned(), format!("\"1\", \"{}\"", u64::MAX)] {
+                assert_eq!(
+                    door.send(with(stale)).await.refused(412, "revision-mismatch")["revision"],
+                    current
+                );
+            }
+            let mut matching = with(format!("\"{}\", W/\"{current}\",\"1\"", u64::MAX));
+            matching = matching.header("Idempotency-Key", "tags");
+            let done = door.send(matching.clone()).await.expect(status);
+            // After the write no tag matches, but a retry gets the stored response.
+            let repeated = door.send(matching).await.expect(status);
+            assert_eq!(repeated.header("ETag"), done.header("ETag"));
+            current = done.header("ETag").map_or(0, |_| done.etag());
+        }
+        let absent = door.send(ask("PUT", &key).header("If-Match", "\"0\", \"1\"")).await;
+        assert_eq!(absent.refused(412, "revision-mismatch")["revision"], 0);
     }
 }
 

@@ -86,7 +86,7 @@ async fn every_write_says_anew_who_owns_and_who_manages_a_key() {
         let stays = item(&door, &key).await;
         assert_eq!((&stays["value"], stays.get("session")), (&json!("stays"), None));
         let long = "m".repeat(257);
-        for manager in [long.as_str(), "ö"] {
+        for manager in [long.as_str(), "a\u{85}b"] {
             let bad = ask("PUT", &target).header("Holdfast-Managed-By", manager).body("x");
             door.send(bad).await.refused(400, "invalid-header");
         }
@@ -117,7 +117,7 @@ async fn a_session_owns_so_many_keys_and_no_more() {
     const OWNED_MAX: usize = 4_096;
     const AT_A_TIME: usize = 128;
     let fixture = Fixture::shared().await;
-    let [_, leader] = fixture.both().await;
+    let [follower, leader] = fixture.both().await;
     let namespace = "/v1/namespaces/many-owned";
     leader.send(ask("PUT", namespace)).await.expect(201);
     leader.session("owner-of-many").await;
@@ -134,6 +134,19 @@ async fn a_session_owns_so_many_keys_and_no_more() {
     leader.send(txn(vec![put(0), put(OWNED_MAX)])).await.refused(429, "overloaded");
     // What it owns already it may write again.
     leader.send(txn(vec![put(0)])).await.expect(200);
+    // An idempotency key stores the rejection, so the response must not invite a retry with that key.
+    let more = ask("PUT", format!("{namespace}/config/more?session=owner-of-many")).body("x");
+    let keyed =
+        [more.clone(), txn(vec![put(OWNED_MAX)])].map(|request| request.header("Idempotency-Key", "full"));
+    for _ in 0..2 {
+        for request in &keyed {
+            let response = follower.send(request.clone()).await;
+            assert_eq!(response.refused(429, "overloaded")["retryable"], false);
+            assert_eq!(response.header("Retry-After"), None);
+        }
+        leader.send(ask("DELETE", format!("{namespace}/config/k/0"))).await.expect(204);
+    }
+    follower.send(more.header("Idempotency-Key", "new")).await.expect(201);
     leader.send(ask("DELETE", namespace)).await.refused(409, "namespace-not-empty");
     leader.send(ask("DELETE", "/v1/sessions/owner-of-many")).await.expect(204);
     leader.send(ask("DELETE", namespace)).await.expect(204);

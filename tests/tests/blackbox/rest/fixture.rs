@@ -161,6 +161,7 @@ impl Door {
         let served_by =
             reply.header("Served-By").unwrap_or_else(|| panic!("no Served-By: {}", reply.shown()));
         assert!(self.node_ids.iter().any(|id| id == served_by), "{served_by} is no member");
+        assert_eq!(reply.header("Cache-Control"), Some("no-store"), "{}", reply.shown());
         assert!(reply.header("Request-Id").is_some_and(|id| !id.is_empty()), "{}", reply.shown());
     }
 

@@ -73,6 +73,20 @@ async fn every_request_gets_an_id_of_its_own_and_an_unusable_one_is_replaced() {
 }
 
 #[tokio::test]
+async fn a_forwarded_prefix_goes_before_links_only_if_it_is_a_plain_path() {
+    let fixture = Fixture::shared().await;
+    for door in fixture.both().await {
+        for (sent, prefix) in
+            [("/a/b/", "/a/b"), ("/", ""), ("//host", ""), ("/\\host", ""), ("http://host", "")]
+        {
+            let problem =
+                door.send(ask("GET", "/v1/sessions/absent").header("X-Forwarded-Prefix", sent)).await;
+            assert_eq!(problem.value()["type"], format!("{prefix}/errors/session-not-found"));
+        }
+    }
+}
+
+#[tokio::test]
 async fn what_was_passed_on_to_another_node_is_carried_out_by_no_other() {
     let fixture = Fixture::shared().await;
     let [follower, leader] = fixture.both().await;

@@ -1,4 +1,4 @@
-//! A body that does not say that it is JSON is refused with a command line that works.
+//! A body that declares a media type other than JSON is refused with a command line that works.
 
 use std::process::Command;
 
@@ -25,14 +25,10 @@ async fn hint(door: &Door, request: Ask) -> String {
 #[tokio::test]
 async fn the_hint_of_a_wrong_media_type_works_when_it_is_pasted() {
     let fixture = Fixture::alone().await;
-    let media_types = [
-        "application/x-www-form-urlencoded",
-        "text/plain",
-        "application/jsonp",
-        "text/json; a=application/json",
-    ];
+    let media_types = ["application/xml", "application/jsonp", "text/json; a=application/json"];
     for door in fixture.both().await {
         let to = |method: &str, target: String| ask(method, target).header("Host", door.api().to_string());
+        let as_xml = |method: &str, target: String| to(method, target).header("Content-Type", "text/xml");
         for (index, media_type) in media_types.iter().enumerate() {
             let id = format!("hinted-{}-{index}", door.via);
             let body = json!({ "ttl_ms": 60_000, "name": "it's $HOME `id` \"quoted\" \\ é" });
@@ -42,15 +38,19 @@ async fn the_hint_of_a_wrong_media_type_works_when_it_is_pasted() {
             assert_eq!((&answer["id"], &answer["name"]), (&json!(id), &body["name"]), "{hint}");
             door.send(ask("DELETE", format!("/v1/sessions/{id}"))).await.expect(204);
         }
-        // As `curl` sends it without a type, and longer than a line.
+        // Longer than a line.
         let id = format!("hinted-{}-long", door.via);
         let labels: serde_json::Map<_, _> =
             (0..16).map(|n| (format!("label-{n}"), json!("v".repeat(64)))).collect();
         let body = json!({ "ttl_ms": 60_000, "labels": labels });
-        let hint = hint(&door, to("PUT", format!("/v1/sessions/{id}")).body(body.to_string())).await;
+        let hint = hint(&door, as_xml("PUT", format!("/v1/sessions/{id}")).body(body.to_string())).await;
         let answer: serde_json::Value = serde_json::from_str(&run(&hint)).expect("the session");
         assert_eq!(answer["labels"], body["labels"], "{hint}");
         door.send(ask("DELETE", format!("/v1/sessions/{id}"))).await.expect(204);
+        // The hint keeps the conditions of the request.
+        let guarded = as_xml("POST", "/v1/namespaces/default/txn".to_owned()).body("{}");
+        let hint = self::hint(&door, guarded.header("Holdfast-Guard", "lock=hinted; token=1")).await;
+        assert!(run(&hint).contains("stale-token"), "{hint}");
     }
 }
 
@@ -68,7 +68,7 @@ async fn nothing_that_a_stranger_wrote_becomes_a_command() {
             (format!("/v1/namespaces/quoted?{injected}"), door.api().to_string()),
             ("/v1/sessions/quoted".to_owned(), format!("localhost{injected}")),
         ] {
-            let request = ask("PUT", target).header("Host", host).header("Content-Type", "text/plain");
+            let request = ask("PUT", target).header("Host", host).header("Content-Type", "text/xml");
             let answer = door.send(request.body(body.clone())).await;
             assert!((400..500).contains(&answer.status), "{}", answer.shown());
             if let Some(hint) = answer.value()["hint"].as_str() {

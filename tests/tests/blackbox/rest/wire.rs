@@ -141,6 +141,7 @@ impl Reply {
         assert_eq!(problem["type"], format!("/errors/{code}"), "{problem}");
         assert_eq!(problem["status"], status, "{problem}");
         assert_eq!(problem["applied"], "no", "{problem}");
+        assert_eq!(problem["request_id"].as_str(), self.header("Request-Id"), "{problem}");
         assert!(problem["retryable"].is_boolean(), "{problem}");
         for member in ["title", "detail"] {
             assert!(problem[member].as_str().is_some_and(|text| !text.is_empty()), "{member}: {problem}");
@@ -186,6 +187,19 @@ pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<Reply,
         reply.witness(method, target);
     }
     Ok(reply)
+}
+
+/// Sends any request, `HEAD` included, and reads until the connection closes. The response is not checked against the OpenAPI
+/// document.
+pub(crate) async fn unchecked(address: SocketAddr, request: &Ask) -> Reply {
+    let mut stream = connect(address).await;
+    stream.write_all(&request.bytes()).await.expect("the request is sent");
+    let mut bytes = Vec::new();
+    // The connection may be reset after the response.
+    let _ =
+        tokio::time::timeout(HANG_LIMIT, stream.read_to_end(&mut bytes)).await.expect("a response in time");
+    let (reply, _, used) = parse_head(&bytes).unwrap_or_else(|| panic!("no response to {request:?}"));
+    Reply { body: bytes.split_off(used), ..reply }
 }
 
 /// Sends the head only and waits for the answer.
