@@ -16,6 +16,7 @@ use holdfast_core::domain::{Guard, ReplayKey};
 use holdfast_core::{FencingToken, NamespaceName, Revision, limits};
 use http::header::{AUTHORIZATION, CONTENT_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Uri};
+use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -32,6 +33,8 @@ const FORM: &str = "application/x-www-form-urlencoded";
 
 /// The largest JSON body, but for that of a transaction: no request comes near it.
 const JSON_BYTES_MAX: usize = 64 << 10;
+/// The largest body of a request that takes none: some clients always send one.
+const PLACEHOLDER_BYTES_MAX: usize = 256;
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// A body that takes longer than this is waited for without a place among the requests that are carried out.
@@ -223,11 +226,13 @@ pub(crate) async fn body(context: &Context, body: Body, bytes_max: usize) -> Res
     Err(ApiError::new(ErrorCode::UnsupportedMediaType, detail))
 }
 
-/// Returns whether a request that takes no body has one. Clients that always send JSON may send `{}` or `null`.
-pub(crate) async fn has_content(context: &Context, body: Body) -> Result<bool, ApiError> {
-    const PLACEHOLDER_BYTES_MAX: usize = 16;
+/// Returns whether a request that takes no body has one that may carry parameters: a JSON object with a field, or anything
+/// longer than a placeholder such as `{}`.
+pub(crate) async fn has_parameters(context: &Context, body: Body) -> Result<bool, ApiError> {
     match receive(context, body, PLACEHOLDER_BYTES_MAX).await {
-        Ok(bytes) => Ok(!matches!(bytes.trim_ascii(), b"" | b"{}" | b"null")),
+        Ok(bytes) => {
+            Ok(serde_json::from_slice(&bytes).is_ok_and(|fields: Map<String, Value>| !fields.is_empty()))
+        }
         Err(failure) if failure.code() == ErrorCode::Overloaded => Err(failure),
         Err(_) => Ok(true),
     }

@@ -190,7 +190,7 @@ pub(crate) async fn keepalive(
     let (context, body) = Context::without_query(request)?;
     let id = SessionId::new(id)?;
     app.authorize(&context, Verb::Write, &[Resource::Session(Some(id.clone()))])?;
-    if request::has_content(&context, body).await? {
+    if request::has_parameters(&context, body).await? {
         return Err(ApiError::new(ErrorCode::TooLarge, "a keepalive request must not have a body"));
     }
     let no_body = |_| Bytes::new();

@@ -14,7 +14,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::http::App;
 use crate::http::error::{self, ApiError};
-use crate::http::request::{Context, has_content, invalid_header};
+use crate::http::request::{Context, has_parameters, invalid_header};
 
 /// Middleware of every route: rejects the parts of a request that its handler would ignore or misread.
 ///
@@ -33,13 +33,15 @@ pub(crate) async fn reject_unsupported(request: Request, next: Next) -> Result<R
     if percent_decode_str(request.uri().query().unwrap_or_default()).decode_utf8().is_err() {
         return Err(ApiError::new(ErrorCode::InvalidField, "the percent-decoded query is not valid UTF-8"));
     }
-    if request.method() != Method::DELETE || request.body().is_end_stream() {
+    let takes_no_body =
+        request.method().is_safe() || request.method() == Method::DELETE || route.ends_with("/rebuild");
+    if !takes_no_body || request.body().is_end_stream() {
         return Ok(next.run(request).await);
     }
     let (parts, body) = request.into_parts();
     let (context, body) = Context::split(Request::from_parts(parts.clone(), body));
-    if has_content(&context, body).await? {
-        return Err(ApiError::new(ErrorCode::InvalidField, "a DELETE request must not have a body"));
+    if has_parameters(&context, body).await? {
+        return Err(ApiError::new(ErrorCode::InvalidField, "this request takes no parameters in its body"));
     }
     Ok(next.run(Request::from_parts(parts, Body::empty())).await)
 }

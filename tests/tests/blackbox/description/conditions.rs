@@ -42,13 +42,13 @@ async fn no_route_ignores_a_condition() {
                 let detail = response.refused(400, "invalid-header")["detail"].to_string();
                 assert!(detail.contains(&name.to_lowercase()), "{}: {detail}", operation.name());
             }
-            if operation.method == "DELETE" {
-                let conditional = request(&sample).json_text(r#"{"fencing_token":1}"#);
-                node.send(conditional).await.refused(400, "invalid-field");
-            }
             if sample.body.is_some() {
                 let compressed = request(&sample).header("Content-Encoding", "gzip");
                 node.send(compressed).await.refused(415, "unsupported-media-type");
+            } else if operation.path.starts_with("/v1/") {
+                let is_keepalive = operation.path.ends_with("/keepalive");
+                let (status, code) = if is_keepalive { (413, "too-large") } else { (400, "invalid-field") };
+                node.send(request(&sample).json_text(r#"{"fencing_token":1}"#)).await.refused(status, code);
             }
         }
         assert_eq!(node.revision().await, before);

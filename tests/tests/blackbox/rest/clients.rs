@@ -22,15 +22,16 @@ async fn json_may_have_a_default_media_type_a_bom_and_whole_floats() {
         ];
         for (index, (media_type, body)) in cases.into_iter().enumerate() {
             let id = format!("habits-{}-{index}", node.via);
-            let session = format!("/v1/sessions/{id}");
-            for target in [&session, &format!("/v1/namespaces/default/locks/{id}/claims/a")] {
+            for target in
+                [&format!("/v1/sessions/{id}"), &format!("/v1/namespaces/default/locks/{id}/claims/a")]
+            {
                 let mut request = ask("PUT", target).body(body);
                 request.headers.extend(media_type.map(|text| ("Content-Type".to_owned(), text.to_owned())));
                 let created = node.send(request).await.expect(201).value();
-                assert!(created["remaining_ms"].as_u64().is_some_and(|ms| 30_000 < ms), "{body}: {created}");
-                if *target == session {
-                    node.send(ask("POST", format!("{session}/keepalive")).json(&json!({}))).await.expect(200);
-                }
+                let owner = created["session"].as_str().unwrap_or(&id);
+                let renewed =
+                    node.send(ask("POST", format!("/v1/sessions/{owner}/keepalive")).json(&json!({}))).await;
+                assert_eq!(renewed.expect(200).value()["ttl_ms"], 60_000, "{body}");
                 node.send(ask("DELETE", target).json(&json!({}))).await.expect(204);
             }
         }

@@ -149,7 +149,8 @@ impl Generator {
                     }
                 }
             }
-            19 => at(self.pick(&["PUT", "PUT", "GET"]), format!("lock-sets/{id}"))
+            19 if read == "HEAD" => at(self.pick(&["GET", "DELETE"]), format!("lock-sets/{id}")),
+            19 => at("PUT", format!("lock-sets/{id}"))
                 .json(&json!({ "session": id, "locks": [{ "name": format!("set/{id}") }] })),
             20 => ask("PUT", format!("/v1/sessions/{id}")).body(ttl),
             21 => ask(self.pick(&["GET", "DELETE"]), format!("/v1/sessions/{id}")),
