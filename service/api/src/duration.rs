@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-/// The units of an argument, each with its milliseconds.
-const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
+use jiff::fmt::friendly::SpanParser;
+
+/// A number with more digits than this can overflow, whatever its unit.
+const SAFE_DIGITS_MAX: usize = 15;
 
 /// The error returned when a duration cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -11,30 +13,45 @@ pub enum DurationError {
     /// The number has no unit, so it could mean seconds or milliseconds.
     #[error("missing unit: add one, such as {0}s or {0}ms")]
     UnitMissing(String),
-    /// The text is not an integer followed by a known unit.
-    #[error("expected an integer and a unit (ms, s, m or h), such as 15s, 500ms, 2m or 1h")]
+    /// The text is not a sequence of numbers with known units.
+    #[error("expected numbers with units (h, m, s or ms), largest first, such as 15s, 500ms, 1.5s or 1m30s")]
     Malformed,
     /// The duration in milliseconds does not fit in a `u64`.
     #[error("the duration is too long")]
     TooLong,
 }
 
-/// Parses a duration such as `15s`, `500ms`, `2m` or `1h`.
+/// Parses a duration in the style of Go, such as `15s`, `500ms`, `1.5s` or `1h30m`.
+///
+/// Units go from largest to smallest, and only the last number can have a fraction. `0` needs no unit.
 ///
 /// # Errors
 /// [`DurationError`] if the text is not a valid duration.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    if number.is_empty() {
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
+    if text.split('.').count() <= 2 && text.split('.').all(is_digits) {
+        return Err(DurationError::UnitMissing(text.to_owned()));
+    }
+    // jiff accepts more, and would read `1,500ms` as 1.5 ms.
+    if !text.chars().all(|c| c.is_ascii_digit() || ".hmsuµn".contains(c)) {
         return Err(DurationError::Malformed);
     }
-    if unit.is_empty() {
-        return Err(DurationError::UnitMissing(number.to_owned()));
+    // jiff limits the number of digits, including leading zeros.
+    let zeros = text.len() - text.trim_start_matches('0').len();
+    let text = &text[zeros.saturating_sub(1)..];
+    let is_huge = |digits: &str| SAFE_DIGITS_MAX < digits.len();
+    match SpanParser::new().parse_unsigned_duration(text) {
+        Ok(duration) if u64::try_from(duration.as_millis()).is_ok() => Ok(duration),
+        Ok(_) => Err(DurationError::TooLong),
+        Err(_) if text.split(|c: char| !c.is_ascii_digit()).any(is_huge) => Err(DurationError::TooLong),
+        Err(_) => Err(DurationError::Malformed),
     }
-    let (_, unit_ms) = UNITS.into_iter().find(|(name, _)| *name == unit).ok_or(DurationError::Malformed)?;
-    let number: u64 = number.parse().map_err(|_| DurationError::TooLong)?;
-    number.checked_mul(unit_ms).map(Duration::from_millis).ok_or(DurationError::TooLong)
+}
+
+fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Formats milliseconds with at most two units: `850ms`, `41s`, `2m5s`, `3h0m`, `2d4h`.
@@ -64,15 +81,43 @@ mod tests {
     }
 
     #[test]
+    fn units_can_be_combined_and_the_last_can_have_a_fraction() {
+        for (text, millis) in [
+            ("1m30s", 90_000),
+            ("1.5s", 1_500),
+            ("0.25h", 900_000),
+            ("1h2m3.5s", 3_723_500),
+            ("2000us", 2),
+            ("0", 0),
+        ] {
+            assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_integer_with_one_unit_is_exact_over_the_whole_range() {
+        for (unit, unit_ms) in [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)] {
+            let largest = u64::MAX / unit_ms;
+            for number in (0..64).map(|shift| largest >> shift) {
+                let expected = Ok(Duration::from_millis(number * unit_ms));
+                assert_eq!(parse(&format!("{number}{unit}")), expected);
+                assert_eq!(parse(&format!("{number:030}{unit}")), expected);
+            }
+            assert_eq!(parse(&format!("{}{unit}", u128::from(largest) + 1)), Err(DurationError::TooLong));
+        }
+    }
+
+    #[test]
     fn a_bare_number_is_refused_with_a_hint() {
         let error = parse("15").unwrap_err();
         assert_eq!(error, DurationError::UnitMissing("15".to_owned()));
         assert_eq!(error.to_string(), "missing unit: add one, such as 15s or 15ms");
+        assert_eq!(parse("1.5"), Err(DurationError::UnitMissing("1.5".to_owned())));
     }
 
     #[test]
     fn what_is_no_time_is_refused() {
-        for text in ["", "s", "-1s", "1.5s", "1 s", "1d", "1S", "10s5"] {
+        for text in ["", "s", "-1s", "1,500ms", "1:30:00", "30s1m", "1..5s", "1 s", "1d", "1S", "10s5"] {
             assert_eq!(parse(text), Err(DurationError::Malformed), "{text:?}");
         }
         assert_eq!(parse("99999999999999999999s"), Err(DurationError::TooLong));
