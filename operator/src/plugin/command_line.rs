@@ -1,8 +1,10 @@
 //! The commands and flags of `kubectl holdfast`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use holdfast_api::duration;
 
 use crate::plugin::ending::EXIT_CODES;
 use crate::plugin::output::Format;
@@ -52,6 +54,17 @@ pub(super) struct Globals {
         global = true
     )]
     pub(super) output: Format,
+    /// Time limit of each request to the members, including its retries, such as 2s or 1m30s.
+    /// It does not shorten a backup [default: 15s; 5s for `status`]
+    #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "TIME", value_parser = timeout, global = true)]
+    pub(super) timeout: Option<Duration>,
+}
+
+fn timeout(text: &str) -> Result<Duration, String> {
+    match duration::parse(text) {
+        Ok(Duration::ZERO) => Err("the timeout must be greater than zero".to_owned()),
+        parsed => parsed.map_err(|error| error.to_string()),
+    }
 }
 
 /// What is to be done.
@@ -250,6 +263,17 @@ mod tests {
             assert_eq!(globals.context.as_deref(), Some("a"));
             assert_eq!(globals.kubeconfig, Some(PathBuf::from("b")));
             assert_eq!(globals.output, Format::Yaml);
+        }
+    }
+
+    #[test]
+    fn the_timeout_is_a_positive_duration() {
+        assert_eq!(
+            parsed("locks --timeout 1m30s").globals.timeout.map(|timeout| timeout.as_secs()),
+            Some(90)
+        );
+        for line in ["locks --timeout 0s", "locks --timeout 5"] {
+            assert!(CommandLine::try_parse_from(line.split(' ')).is_err(), "{line}");
         }
     }
 

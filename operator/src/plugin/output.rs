@@ -56,6 +56,11 @@ pub(super) fn remark(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
+/// Prints a warning to standard error.
+pub(super) fn warning(text: &str) {
+    remark(&format!("warning: {text}"));
+}
+
 /// How long ago something was, in whole seconds: Kubernetes keeps no more of a time. The clocks of two machines differ, so
 /// what is yet to come was just now.
 pub(super) fn age(since: Timestamp, now: Timestamp) -> String {

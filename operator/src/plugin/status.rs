@@ -40,13 +40,16 @@ pub(super) async fn run(place: &Place, cluster: Option<&str>, format: Format) ->
     let report = match Box::pin(look(place, &cluster, now)).await {
         Ok((observed, members)) => Report::of_look(&cluster, &observed, members),
         Err(why) => {
-            output::remark(&format!(
-                "warning: showing the status last recorded by the operator, because the members could not \
+            output::warning(&format!(
+                "showing the status last recorded by the operator, because the members could not \
                  be queried: {why}"
             ));
             Report::of_status(&cluster)
         }
     };
+    if let Some(outage) = report.outage().filter(|_| format != Format::Table) {
+        output::warning(&outage);
+    }
     output::answer(format, &report, |report| report.text(now))
 }
 
@@ -85,8 +88,14 @@ async fn look(
 async fn ask(place: &Place, members: &Members, pod: &NodePod) -> Option<NodeAnswer> {
     let way = place.way_to(pod).await.ok()?;
     let client = members.client(&way.endpoint()).ok()?;
-    let client = client.with_attempt_timeout(ANSWER_LIMIT).with_deadline(ANSWER_LIMIT);
-    observe::answer(&client, &pod.name).await
+    let timeout = place.timeout.unwrap_or(ANSWER_LIMIT);
+    let client = client.with_attempt_timeout(timeout).with_deadline(timeout);
+    let answer = observe::answer(&client, &pod.name).await;
+    // Without this, a broken port-forward would look like a member that is down.
+    if let Some(complaint) = way.complaint().filter(|_| answer.is_none()) {
+        output::warning(&terminal::printable(&complaint));
+    }
+    answer
 }
 
 /// What is told of a cluster.
@@ -195,6 +204,18 @@ impl Report {
         }
     }
 
+    /// Returns the headline for a bootstrapped cluster without a serving leader. The phase cannot show that: it
+    /// is the operator's, and stays as it is while the operator is down.
+    fn outage(&self) -> Option<String> {
+        (self.is_live && self.cluster_id.is_some() && self.leader.is_none()).then(|| {
+            format!(
+                "NO QUORUM: no member that responded is a leader with a quorum.\n\
+                 Run `kubectl holdfast why {}` to see the operator's plan.",
+                self.cluster
+            )
+        })
+    }
+
     fn text(&self, now: Timestamp) -> String {
         let Some(phase) = &self.phase else { return why::unseen(&self.cluster) };
         let leader = self.leader.as_ref().map_or_else(
@@ -219,7 +240,8 @@ impl Report {
         let headings =
             ["MEMBER", "ROLE", "STATE", "DURATION", "NODE", "RAFT", "GOSSIP", "KUBERNETES", "SELF-REPORT"];
         let shown = if self.is_live { &headings[..] } else { &headings[..5] };
-        let mut text = format!("{}\n{}", terminal::facts(&facts), terminal::table(shown, &rows));
+        let outage = self.outage().map(|outage| outage + "\n\n").unwrap_or_default();
+        let mut text = format!("{outage}{}\n{}", terminal::facts(&facts), terminal::table(shown, &rows));
         for member in self.members.iter().filter(|member| member.state != MemberState::Alive) {
             let Member { name, state, reason, .. } = member;
             text.push_str(&format!("\n{name} is {}: {}", word(*state), terminal::printable(reason)));
@@ -472,6 +494,14 @@ prod-1  voter   Down   2m5s      -     unreachable  0/1 alive, 1 dead  not ready
 prod-1 is Down: CrashLoopBackOff
 "
         );
+    }
+
+    #[test]
+    fn a_lost_quorum_comes_first_even_if_the_recorded_phase_is_running() {
+        let report = Report { is_live: true, leader: None, ..Report::of_status(&cluster()) };
+        let text = report.text(now());
+        assert!(text.starts_with("NO QUORUM: ") && text.contains("phase    Running"), "{text}");
+        assert_eq!(Report { cluster_id: None, ..report }.outage(), None);
     }
 
     #[test]

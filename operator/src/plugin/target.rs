@@ -1,23 +1,30 @@
 //! What a command works on: a `HoldfastCluster`, the pods of it, and the way to them.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use holdfast_api::client::{Client, ClientBuilder, ClientError};
+use holdfast_api::client::{AttemptError, Client, ClientBuilder, ClientError};
+use holdfast_api::terminal::printable;
 use holdfast_crds::{HoldfastCluster, names};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Api, Config, ResourceExt};
 
-use crate::kubernetes::{self, is_forbidden};
+use crate::kubernetes::{self, is_forbidden, root_cause};
 use crate::members::{self, API_PORT};
 use crate::plugin::command_line::Globals;
 use crate::plugin::ending::{Ending, Failure};
 use crate::plugin::forward::Forward;
+use crate::plugin::output;
 
 /// How long a call is tried: several elections fit in, and a person still waits for the answer.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
+/// How long the API server may be silent before the user is warned.
+const SLOW_RESPONSE: Duration = Duration::from_secs(2);
 /// What to do where no cluster is.
 const OTHER_NAMESPACES: &str =
     "list the clusters of all namespaces with `kubectl get hfc -A`, then select a namespace with -n";
@@ -28,6 +35,10 @@ pub(super) struct Place {
     pub(super) kube: kube::Client,
     /// The namespace.
     pub(super) namespace: String,
+    /// The value of `--timeout`.
+    pub(super) timeout: Option<Duration>,
+    /// The URL of the API server.
+    server: String,
     /// Whether this process runs in a pod, and so reaches others directly.
     is_inside: bool,
 }
@@ -40,11 +51,22 @@ impl Place {
     pub(super) async fn of(globals: &Globals) -> Result<Self, Failure> {
         let (config, is_inside) = config(globals).await?;
         let namespace = globals.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
+        let server = config.cluster_url.to_string();
         let kube = kubernetes::client(config);
         let kube = kube.map_err(|error| {
             Failure::of_kubernetes("create the Kubernetes client", "access the API server", &error)
         })?;
-        Ok(Self { kube, namespace, is_inside })
+        Ok(Self { kube, namespace, timeout: globals.timeout, server, is_inside })
+    }
+
+    /// Awaits a command's first request, and warns if the API server is slow to respond.
+    async fn first_request<T>(&self, request: impl Future<Output = T>) -> T {
+        let mut request = pin!(request);
+        if let Ok(response) = tokio::time::timeout(SLOW_RESPONSE, &mut request).await {
+            return response;
+        }
+        output::warning(&format!("no response yet from the Kubernetes API server at {}", self.server));
+        request.await
     }
 
     /// The name of the cluster that is meant: the one that is given, or that of the only one.
@@ -56,10 +78,10 @@ impl Place {
     pub(super) async fn cluster_name(&self, named: Option<&str>) -> Result<String, Failure> {
         let (clusters, namespace) = (self.clusters(), &self.namespace);
         if let Some(name) = named {
-            let found = clusters.get_metadata(name).await;
+            let found = self.first_request(Box::pin(clusters.get_metadata(name))).await;
             return found.map(|_| name.to_owned()).map_err(|error| self.no_cluster(name, &error));
         }
-        let listed = clusters.list_metadata(&ListParams::default()).await;
+        let listed = self.first_request(Box::pin(clusters.list_metadata(&ListParams::default()))).await;
         let what = format!("list the clusters in namespace {namespace}");
         let listed = listed.map_err(|error| no_cluster(&what, &error))?;
         only_one(namespace, listed.iter().map(ResourceExt::name_any).collect())
@@ -74,7 +96,9 @@ impl Place {
             Some(name) => name.to_owned(),
             None => self.cluster_name(None).await?,
         };
-        self.clusters().get(&name).await.map_err(|error| self.no_cluster(&name, &error))
+        self.first_request(Box::pin(self.clusters().get(&name)))
+            .await
+            .map_err(|error| self.no_cluster(&name, &error))
     }
 
     fn clusters(&self) -> Api<HoldfastCluster> {
@@ -119,10 +143,18 @@ impl Place {
         self.check_right(first).await?;
         let token = self.admin_token(cluster).await?;
         let mut ways = Vec::new();
-        for pod in pods {
-            ways.push(self.way_to(&pod).await?);
+        for pod in &pods {
+            ways.push(self.way_to(pod).await?);
         }
-        let client = Client::builder(ways.iter().map(Way::endpoint)).deadline(CALL_DEADLINE);
+        let names = ways.iter().zip(pods).map(|(way, pod)| (way.endpoint(), pod.name));
+        let unreported = Unreported(Mutex::new(names.collect()));
+        let client = Client::builder(ways.iter().map(Way::endpoint))
+            .deadline(self.timeout.unwrap_or(CALL_DEADLINE))
+            .on_retry(move |endpoint, error| {
+                if let Some(warning) = unreported.warning(endpoint, error) {
+                    output::warning(&warning);
+                }
+            });
         let client = token.as_deref().into_iter().fold(client, ClientBuilder::admin_token).build();
         let client = client.map_err(|error| Failure::new(Ending::Refused, error.to_string()))?;
         Ok(Reach { client, ways, cluster: cluster.to_owned() })
@@ -177,6 +209,19 @@ impl Place {
                 Ok(())
             }
         }
+    }
+}
+
+/// The names of the pods that no warning has mentioned yet, by their endpoints.
+struct Unreported(Mutex<BTreeMap<String, String>>);
+
+impl Unreported {
+    /// Returns the warning about a pod's first failed attempt. It names the pod, because the local port of a
+    /// port-forward means nothing to the user.
+    fn warning(&self, endpoint: &str, error: &AttemptError) -> Option<String> {
+        let address = endpoint.trim_start_matches("http://");
+        let pod = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(address)?;
+        Some(format!("pod {pod}: {}; retrying", printable(&root_cause(error))))
     }
 }
 
@@ -289,7 +334,8 @@ impl Way {
         }
     }
 
-    fn complaint(&self) -> Option<String> {
+    /// Returns the last error of the port-forward, if there is one.
+    pub(super) fn complaint(&self) -> Option<String> {
         match self {
             Self::Direct(_) => None,
             Self::Forwarded(forward) => forward.complaint(),
@@ -319,7 +365,16 @@ mod tests {
     use kube::core::Status;
     use serde_json::json;
 
-    use super::{Ending, NodePod, no_cluster, only_one};
+    use super::{AttemptError, BTreeMap, Ending, Mutex, NodePod, Unreported, no_cluster, only_one};
+
+    #[test]
+    fn a_failing_pod_is_reported_once_by_its_name() {
+        let pods = BTreeMap::from([("127.0.0.1:4000".to_owned(), "prod-1".to_owned())]);
+        let unreported = Unreported(Mutex::new(pods));
+        let warning = || unreported.warning("http://127.0.0.1:4000", &AttemptError::Status(502));
+        assert_eq!(warning().unwrap(), "pod prod-1: status 502 without a problem document; retrying");
+        assert_eq!(warning(), None);
+    }
 
     #[test]
     fn the_only_cluster_needs_no_name() {

@@ -26,6 +26,10 @@ pub(super) async fn run(
     let view = members.client.cluster().await.map_err(failed)?.value;
     let to = to.map(|named| voter(&view, &what, named)).transpose()?;
     let handed = members.client.transfer_leader(&TransferRequest { to }).await.map_err(failed)?.value;
+    if Some(handed.leader) == view.leader && handed.term == view.term {
+        let why = if to.is_some() { "that member is already the leader" } else { "there is no other voter" };
+        output::warning(&format!("leadership was not transferred: {why}"));
+    }
     output::answer(format, &handed, |handed| text(&view, handed))
 }
 

@@ -11,6 +11,8 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 use serde::Serialize;
 
+use crate::kubernetes::account;
+use crate::plugin::output;
 use crate::plugin::target::Place;
 
 /// Kubernetes keeps events for an hour, which is longer than most of them are of interest.
@@ -27,13 +29,21 @@ pub(super) struct Warning {
     pub(super) seen: Time,
 }
 
-/// The warnings about a cluster, the newest first. Whoever may not read events gets none.
+/// The warnings about a cluster, the newest first. If the events cannot be read, says so and returns none.
 pub(super) async fn about(place: &Place, cluster: &HoldfastCluster, now: Timestamp) -> Vec<Warning> {
     let events: Api<Event> = Api::namespaced(place.kube.clone(), &place.namespace);
     let uid = cluster.uid().unwrap_or_default();
     let of_cluster = ListParams::default().fields(&format!("involvedObject.uid={uid},type=Warning"));
-    let events = events.list(&of_cluster).await;
-    events.map(|events| latest(events.items, now)).unwrap_or_default()
+    match events.list(&of_cluster).await {
+        Ok(events) => latest(events.items, now),
+        Err(error) => {
+            output::warning(&format!(
+                "cannot list events, so the operator's warnings are missing: {}",
+                account(&error)
+            ));
+            Vec::new()
+        }
+    }
 }
 
 /// The newest of each kind, if it is not too old.
