@@ -174,7 +174,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
     let VerifyArgs { file } = args;
     let refused = |error: RestoreError| restore::unusable("verify", file, &error);
     let (from, size): (Box<dyn Read>, Option<u64>) = if is_standard(file) {
-        (Box::new(io::stdin()), None)
+        (Box::new(output::stdin()), None)
     } else {
         let opened = File::open(file).map_err(|error| refused(error.into()))?;
         let size = opened.metadata().map(|file| file.len()).ok();

@@ -2,16 +2,17 @@
 
 use clap::{Args, Subcommand};
 use holdfast_api::cluster::{
-    BootstrapRequest, ClusterView, DiskRoom, DiskView, MemberRole, MemberView, MembershipView, NodeId, Phase,
+    BootstrapRequest, ClusterView, DiskRoom, DiskView, MemberRole, MemberView, MembershipView, NodeId,
     PromoteRequest, TransferRequest,
 };
 use holdfast_api::duration;
 use holdfast_api::gossip::{GossipNode, GossipView};
 
+use crate::cli::health;
 use crate::cli::membership::{Cluster, Goal, Joining};
 use crate::cli::output::{self, Format};
 use crate::cli::progress::Progress;
-use crate::cli::target::Target;
+use crate::cli::target::{Endpoints, Target};
 use crate::exit::{Ending, Fatal};
 
 /// The flags of `holdfast cluster`.
@@ -41,10 +42,30 @@ enum Command {
     ///
     /// LAG is the number of log entries that a member is behind the leader. HEALTH and LAG come
     /// from the leader, and are shown as - when it cannot be reached.
+    ///
+    /// Exits with 0 whenever a node responds, even without a quorum. In scripts, use
+    /// `holdfast cluster health`.
     #[command(after_help = "Examples:
   holdfast cluster status
   holdfast cluster status --endpoint 10.0.0.1:7700,10.0.0.2:7700 -o json")]
     Status,
+    /// Check that the cluster has a quorum and that all members are healthy
+    ///
+    /// Prints one of these results, followed by the problems found:
+    ///   healthy      exit code 0  a quorum confirmed the leader, and all members are healthy
+    ///   degraded     exit code 1  there is a quorum, but a member is unreachable, lagging or
+    ///                             diverged, or the responding node's disk is nearly full
+    ///   unavailable  exit code 5  no endpoint could confirm a quorum within --timeout
+    ///
+    /// If the leader's own address cannot be reached, as behind a proxy, members are judged by
+    /// gossip, which shows only whether they respond.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast cluster health
+  holdfast cluster health --timeout 30s -o json | jq -r .status"
+    )]
+    Health,
     /// Show the health of all nodes as one node sees it through gossip
     ///
     /// Works without a leader. STATUS is alive, suspect (silent for unusually long) or dead,
@@ -122,17 +143,18 @@ enum Command {
 /// [`Fatal`] says what failed, where, and what to do.
 pub(super) async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> {
     let ClusterArgs { command } = args;
-    if matches!(command, Command::Bootstrap { .. }) && target.endpoint_count != 1 {
+    if matches!(command, Command::Bootstrap { .. }) && target.endpoint_count() != 1 {
         return Err(Fatal::new(
             Ending::Usage,
             "`cluster bootstrap` takes exactly one --endpoint; add the other nodes with `cluster add`",
         ));
     }
-    let output = target.output;
+    let (output, retries) = (target.output, target.retries());
     let cluster = Cluster::behind(target.into_endpoints());
     match command {
         Command::Bootstrap { cluster_id } => bootstrap(&cluster, cluster_id, output).await,
         Command::Status => status(&cluster, output).await,
+        Command::Health => health::run(&cluster, output).await,
         Command::Gossip => gossip(&cluster, output).await,
         Command::Add { node, wait, observer } => {
             let goal = match (wait, observer) {
@@ -140,7 +162,8 @@ pub(super) async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> 
                 (true, false) => Goal::Voter,
                 (false, false) => Goal::Learner,
             };
-            add(&cluster, &node, goal, output).await
+            let joining = Cluster::behind(Endpoints::asked(std::slice::from_ref(&node), None, retries)?);
+            add(&cluster, &node, &joining, goal, output).await
         }
         Command::Promote { member } => promote(&cluster, &member, output).await,
         Command::Remove { member } => remove(&cluster, &member, output).await,
@@ -154,9 +177,10 @@ async fn bootstrap(cluster: &Cluster, cluster_id: Option<String>, output: Format
     let request = BootstrapRequest { node_id: view.node_id, cluster_id };
     let founded = cluster.client().bootstrap(&request).await;
     let founded = founded.map_err(|error| cluster.failed("bootstrap a cluster", &error))?.value;
+    let done = if view.members.is_empty() { "bootstrapped" } else { "was already bootstrapped" };
     output::answer(output, &founded, |founded| {
         output::line(&format!(
-            "cluster {} bootstrapped with {} ({})",
+            "cluster {} {done} with {} ({})",
             founded.cluster_id, view.name, founded.node_id
         ))
     })
@@ -164,6 +188,11 @@ async fn bootstrap(cluster: &Cluster, cluster_id: Option<String>, output: Format
 
 async fn status(cluster: &Cluster, output: Format) -> Result<(), Fatal> {
     let view = cluster.view_with_health().await?;
+    match (health::outage(&view), output) {
+        (Some(outage), Format::Table) => output::line(&format!("{outage}\n"))?,
+        (Some(outage), Format::Json | Format::Yaml) => output::warning(&outage),
+        (None, _) => {}
+    }
     output::answer(output, &view, show_status)
 }
 
@@ -188,8 +217,11 @@ fn show_status(view: &ClusterView) -> Result<(), Fatal> {
         );
     }
     show_members(&view.members, view.leader)?;
-    if view.phase == Phase::Electing || view.phase == Phase::NoQuorum {
-        output::line("\nWrites are unavailable: there is no leader with a quorum.")?;
+    if view.members.iter().any(|member| Some(member.id) == view.leader && member.health.is_none()) {
+        output::line(
+            "\nHEALTH and LAG are unknown: the leader did not report them at its ADDRESS. `holdfast cluster \
+             gossip` works through any node.",
+        )?;
     }
     if let Some(DiskView { room: DiskRoom::Reserve | DiskRoom::Spent | DiskRoom::Exhausted, .. }) = view.disk
     {
@@ -257,10 +289,15 @@ fn word(value: &impl serde::Serialize) -> String {
     }
 }
 
-async fn add(cluster: &Cluster, node: &str, goal: Goal, output: Format) -> Result<(), Fatal> {
+async fn add(
+    cluster: &Cluster,
+    node: &str,
+    joining: &Cluster,
+    goal: Goal,
+    output: Format,
+) -> Result<(), Fatal> {
     let what = format!("add the node at {node}");
     let (ours, _) = cluster.membership(&what).await?;
-    let joining = Cluster::at(&[node.to_owned()])?;
     let theirs = joining.view().await?;
     if theirs.cluster_id.is_some() && theirs.cluster_id != ours.cluster_id {
         let why = format!(
@@ -281,7 +318,7 @@ async fn add(cluster: &Cluster, node: &str, goal: Goal, output: Format) -> Resul
         Some(bytes) => progress.tell_share(&step.to_string(), bytes.bytes_done, bytes.bytes_total),
         None => progress.tell(&step.to_string(), step.lag),
     };
-    let membership = cluster.join(&joining, &theirs.this_node, goal, tell).await?;
+    let membership = cluster.join(joining, &theirs.this_node, goal, tell).await?;
     drop(progress);
     let role = membership.members.iter().find(|member| member.id == theirs.node_id).map(|member| member.role);
     let done = match role {
@@ -324,6 +361,10 @@ async fn transfer(cluster: &Cluster, to: Option<&str>, output: Format) -> Result
     let to = to.map(|named| cluster.member(&view, &what, named)).transpose()?.map(|member| member.id);
     let handed = cluster.client().transfer_leader(&TransferRequest { to }).await;
     let handed = handed.map_err(|error| cluster.failed(&what, &error))?.value;
+    if Some(handed.leader) == view.leader && handed.term == view.term {
+        let why = if to.is_some() { "that member is already the leader" } else { "there is no other voter" };
+        output::warning(&format!("leadership was not transferred: {why}"));
+    }
     output::answer(output, &handed, |handed| {
         let name = view.members.iter().find(|member| member.id == handed.leader).map_or("?", |m| &m.name);
         output::line(&format!("{name} ({}) is the leader in term {}", handed.leader, handed.term))

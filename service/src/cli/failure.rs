@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use holdfast_api::client::{AttemptError, ClientError};
+use holdfast_api::client::{AttemptError, ClientError, InvalidRequest};
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode, Problem, duration};
 
@@ -25,7 +25,7 @@ pub(super) fn exit_codes() -> String {
 /// What an exit code tells a script. Only client commands end in these ways.
 const fn meaning(ending: Ending) -> &'static str {
     match ending {
-        Ending::Refused => "negative result (`config diff` found differences), or an error not listed below",
+        Ending::Refused => "negative result (`config diff`, `cluster health`), or an error not listed below",
         Ending::Usage => "invalid command line",
         Ending::NotFound => "not found, or no longer exists",
         Ending::Conflict => "conflict with the current state, or a precondition failed",
@@ -129,6 +129,15 @@ pub(super) fn account(error: &ClientError) -> String {
     text
 }
 
+/// Describes a failed attempt briefly, without the URL of the request.
+pub(super) fn of_attempt(attempt: &AttemptError) -> String {
+    match (attempt, root_cause(attempt)) {
+        (AttemptError::Connect(_), Some(cause)) => format!("cannot connect: {cause}"),
+        (AttemptError::NoAnswer(_), Some(cause)) => format!("no response: {cause}"),
+        _ => attempt.to_string(),
+    }
+}
+
 /// What is at the bottom of a failed attempt, such as "Connection refused".
 fn root_cause(attempt: &AttemptError) -> Option<String> {
     // The attempt's own source is part of its message.
@@ -157,13 +166,17 @@ fn holders(problem: &Problem) -> String {
 pub(super) fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
         ClientError::Problem(problem) => advice_on(problem.code()),
-        ClientError::Unreachable { .. } => {
-            Some("check that the node is running and that --endpoint or HOLDFAST_ENDPOINT is its API address")
-        }
+        ClientError::Unreachable { .. } => Some(
+            "check that the node is running and that --endpoint or HOLDFAST_ENDPOINT is its API address; \
+             --timeout sets how long to retry",
+        ),
         ClientError::OutcomeUnknown { .. } => {
             Some("the request may have been applied, or may still be; check before you retry")
         }
         ClientError::Protocol { .. } => Some("check that the endpoint is the API address of a Holdfast node"),
+        ClientError::InvalidRequest(InvalidRequest::Path) => {
+            Some("check the arguments, -n and HOLDFAST_NAMESPACE for an empty value or a stray '/'")
+        }
         ClientError::InvalidRequest(_) => None,
     }
 }
@@ -183,7 +196,9 @@ const fn advice_on(code: ErrorCode) -> Option<&'static str> {
         }
         ErrorCode::KeyNotFound => "`holdfast config list` shows the keys",
         ErrorCode::MemberNotFound => "`holdfast cluster status` lists the members",
-        ErrorCode::NamespaceNotEmpty => "delete its keys and release its claims first",
+        ErrorCode::NamespaceNotEmpty => {
+            "delete its keys and release its claims first; `default` is never deleted"
+        }
         ErrorCode::LockHeld => "`holdfast lock get NAME` shows the holders and waiters",
         ErrorCode::TokenMismatch => {
             "`holdfast lock get NAME` shows the current holder's fencing token, if there is one"
@@ -217,13 +232,22 @@ const fn advice_on(code: ErrorCode) -> Option<&'static str> {
             "the request may have been applied, or may still be; check before you retry"
         }
         ErrorCode::RouteNotFound | ErrorCode::MethodNotAllowed => {
-            "the node may be older than this client; compare `holdfast --version` with the node's version"
+            "if --endpoint has a path, the proxy must remove it; otherwise the node may be older than this \
+             client: compare `holdfast --version` with the node's version"
+        }
+        ErrorCode::FutureRevision => "`holdfast config history KEY` lists the revisions of a key",
+        ErrorCode::StaleToken => {
+            "the claim with this fencing token has ended; acquire the lock or campaign again"
+        }
+        ErrorCode::Overloaded | ErrorCode::ShuttingDown => "retry later, or list more nodes in --endpoint",
+        ErrorCode::DiskReserve => {
+            "free up disk space on the nodes or expand their volumes; `holdfast cluster gossip` shows the \
+             free space of each"
         }
         ErrorCode::InvalidJson
         | ErrorCode::InvalidField
         | ErrorCode::InvalidName
         | ErrorCode::InvalidHeader
-        | ErrorCode::FutureRevision
         | ErrorCode::Forbidden
         | ErrorCode::ClaimNotFound
         | ErrorCode::WaitTimeout
@@ -236,15 +260,11 @@ const fn advice_on(code: ErrorCode) -> Option<&'static str> {
         | ErrorCode::RevisionCompacted
         | ErrorCode::HistoryChanged
         | ErrorCode::TooLarge
-        | ErrorCode::StaleToken
         | ErrorCode::UnsupportedMediaType
         | ErrorCode::OutOfRange
         | ErrorCode::IdempotencyKeyReused
         | ErrorCode::QueueFull
-        | ErrorCode::Overloaded
-        | ErrorCode::ShuttingDown
-        | ErrorCode::RevisionNotReached
-        | ErrorCode::DiskReserve => return None,
+        | ErrorCode::RevisionNotReached => return None,
     })
 }
 

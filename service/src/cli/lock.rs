@@ -12,7 +12,7 @@ use holdfast_api::query::ReadQuery;
 
 use crate::cli::lock_run::{self, RunArgs, ShareArgs};
 use crate::cli::target::Target;
-use crate::cli::{output, pages};
+use crate::cli::{names, output, pages};
 use crate::exit::Fatal;
 
 /// The flags of `holdfast lock`.
@@ -93,7 +93,7 @@ enum Command {
     )]
     Get {
         /// Lock name
-        #[arg(value_name = "NAME")]
+        #[arg(value_name = "NAME", value_parser = names::lock)]
         name: String,
     },
     /// Release a lock without its holder's consent
@@ -110,7 +110,7 @@ enum Command {
     )]
     ForceRelease {
         /// Lock name
-        #[arg(value_name = "NAME")]
+        #[arg(value_name = "NAME", value_parser = names::lock)]
         name: String,
         /// Fencing token of the holder, as shown by `holdfast lock get`. It ensures that a later
         /// holder is never released by mistake

@@ -3,7 +3,7 @@
 //! ```text
 //!   dev, serve           run nodes in this process
 //!   lock, config,        ask a cluster over the client, by the global flags:  target
-//!   session, namespace,  what they print: output, progress; how they fail: failure
+//!   session, namespace,  what they print: output, progress; how they fail: names, retries, failure
 //!   cluster, backup
 //!   restore              makes a data directory, asks nobody
 //!   man, completions     tell about the command line itself:  manual, formats
@@ -24,6 +24,8 @@ mod lock_run;
 mod namespace;
 mod session;
 
+mod names;
+mod retries;
 mod target;
 
 mod gossip_sim;
@@ -33,6 +35,7 @@ mod banner;
 mod descendants;
 mod failure;
 mod formats;
+mod health;
 mod membership;
 mod output;
 mod pages;
@@ -105,7 +108,7 @@ enum Command {
     ///
     /// Members are added and removed one at a time while the cluster serves requests. A change
     /// that would lose quorum is rejected. If the nodes are configured with admin tokens, every
-    /// subcommand except `status` and `gossip` requires one.
+    /// subcommand except `status`, `health` and `gossip` requires one.
     Cluster(ClusterArgs),
     /// Back up a running cluster to a file
     ///

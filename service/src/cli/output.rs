@@ -3,7 +3,7 @@
 //! Data goes to standard output, everything else to standard error. Standard output that cannot take the data is an
 //! error, such as a full disk; a reader that has gone away (`holdfast … | head`) ends the command without a complaint.
 
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal, Stdin, Write};
 
 use clap::ValueEnum;
 use holdfast_api::terminal;
@@ -103,6 +103,20 @@ fn yaml(value: &impl Serialize) -> String {
 /// As [`bytes()`].
 pub(crate) fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Fatal> {
     bytes(terminal::table(headings, rows).as_bytes())
+}
+
+/// Returns standard input. On a terminal, first says that the command waits for input.
+pub(crate) fn stdin() -> Stdin {
+    let stdin = std::io::stdin();
+    if stdin.is_terminal() {
+        complaint("reading from standard input; end with Ctrl-D");
+    }
+    stdin
+}
+
+/// Prints a warning to standard error.
+pub(crate) fn warning(text: &str) {
+    complaint(&format!("warning: {text}"));
 }
 
 /// Prints to standard error.

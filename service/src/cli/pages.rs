@@ -6,6 +6,7 @@ use holdfast_api::namespaces::{NamespaceList, NamespaceView};
 use holdfast_api::query::ListQuery;
 use holdfast_api::sessions::{SessionList, SessionView};
 
+use crate::cli::names;
 use crate::exit::Fatal;
 
 /// One page of a list.
@@ -57,6 +58,7 @@ pub(super) async fn all<P: Page>(
     prefix: Option<String>,
     fetch: impl AsyncFn(ListQuery) -> Result<P, Fatal>,
 ) -> Result<P, Fatal> {
+    names::warn_about_prefix(prefix.as_deref().unwrap_or_default());
     let mut query = ListQuery { prefix, ..ListQuery::default() };
     let mut list = fetch(query.clone()).await?;
     loop {

@@ -1,10 +1,10 @@
 //! `holdfast session`: who lives, what it owns, and how to end it.
 
 use clap::{Args, Subcommand};
-use holdfast_api::duration;
 use holdfast_api::query::ReadQuery;
 use holdfast_api::sessions::{ClaimRef, LiveState, SessionList, SessionView};
 use holdfast_api::terminal::printable;
+use holdfast_api::{ErrorCode, duration};
 
 use crate::cli::target::Target;
 use crate::cli::{output, pages};
@@ -47,6 +47,8 @@ enum Command {
     /// Its locks are released, its queued claims are withdrawn and its ephemeral keys are
     /// deleted. The client may believe that it still holds its locks until its next request.
     /// Only resources that check fencing tokens are protected from it.
+    ///
+    /// If the session is not active, prints a warning and exits with 0.
     #[command(
         verbatim_doc_comment,
         after_help = "Example:
@@ -133,7 +135,22 @@ fn show(session: &SessionView) -> Result<(), Fatal> {
 }
 
 async fn end(target: &Target, id: &str) -> Result<(), Fatal> {
-    let ended = target.client().delete_session(id).await;
-    ended.map_err(|error| target.failed(&format!("end session {id}"), &error))?;
-    output::done(target.output, &format!("session {id} ended; everything it owned was released"))
+    let failed = |error| target.failed(&format!("end session {id}"), &error);
+    // The delete has the same response whether or not the session was active.
+    let inactive = match target.client().get_session(id, &ReadQuery::default()).await {
+        Ok(_) => None,
+        Err(error) if error.code() == Some(ErrorCode::SessionNotFound) => Some("does not exist"),
+        Err(error) if error.code() == Some(ErrorCode::SessionExpired) => Some("is not active"),
+        Err(error) => return Err(failed(error)),
+    };
+    // Sent in either case: it also keeps a delayed request from creating the session.
+    target.client().delete_session(id).await.map_err(failed)?;
+    let Some(state) = inactive else {
+        return output::done(target.output, &format!("session {id} ended; everything it owned was released"));
+    };
+    output::warning(&format!(
+        "session {id} {state}; nothing was released\n  next:  `holdfast session list` shows the IDs of the \
+         active sessions"
+    ));
+    Ok(())
 }

@@ -1,17 +1,22 @@
 //! What a client command works on: the flags that all of them share, and failures that a person can act on.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use holdfast_api::client::{Client, ClientBuilder, ClientError, WatchError};
+use holdfast_api::duration;
 
 use crate::cli::failure;
 use crate::cli::output::Format;
+use crate::cli::retries::RetryWarnings;
 use crate::exit::{Ending, Fatal};
 
 /// How long a call is tried: several elections fit in, and a person still waits for the answer.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
+/// Below this timeout, the client's default attempt timeout leaves no time for a second attempt.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The variable that may hold an admin token itself. There is no flag for that: everybody on a machine sees the flags.
 const TOKEN_ENV: &str = "HOLDFAST_TOKEN";
 
@@ -19,7 +24,8 @@ const TOKEN_ENV: &str = "HOLDFAST_TOKEN";
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(super) struct GlobalArgs {
-    /// API URLs of one or more cluster nodes, tried in order
+    /// API URLs of one or more cluster nodes, tried in order. Behind a proxy, a URL can have a
+    /// path
     #[arg(
         long,
         env = "HOLDFAST_ENDPOINT",
@@ -50,6 +56,12 @@ pub(super) struct GlobalArgs {
         global = true
     )]
     output: Format,
+    /// Time limit of each request, including its retries, such as 2s or 1m30s. It does not
+    /// shorten --wait, a watch or a backup download [default: 15s; 10s for `lock run` and
+    /// `elect run`; 5s to read the cluster status or health]
+    // Parsed by `Target::of`: a bad value in the environment must not stop `holdfast serve`.
+    #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "TIME", global = true)]
+    timeout: Option<String>,
     /// File whose first line is an admin token, for clusters that require one. Alternatively,
     /// set HOLDFAST_TOKEN to the token itself
     #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "PATH", global = true)]
@@ -60,7 +72,21 @@ pub(super) struct GlobalArgs {
 #[derive(Debug)]
 pub(super) struct Endpoints {
     client: Client,
+    /// The client with the library's own timeouts.
+    base: Client,
+    count: usize,
     listed: String,
+    token: Option<String>,
+    retries: Retries,
+}
+
+/// How a command retries its requests.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Retries {
+    /// The value of `--timeout`.
+    timeout: Option<Duration>,
+    /// Absent if failed attempts are not reported.
+    warnings: Option<Arc<RetryWarnings>>,
 }
 
 impl Endpoints {
@@ -69,20 +95,49 @@ impl Endpoints {
     /// # Errors
     /// [`Fatal`] names the endpoint that is none.
     pub(super) fn at(endpoints: &[String]) -> Result<Self, Fatal> {
-        Self::asked(endpoints, None)
+        Self::asked(endpoints, None, Retries::default())
     }
 
     /// The same, shown an admin token if there is one.
-    fn asked(endpoints: &[String], token: Option<&str>) -> Result<Self, Fatal> {
-        let client = Client::builder(endpoints).deadline(CALL_DEADLINE);
+    ///
+    /// # Errors
+    /// As [`Endpoints::at`].
+    pub(super) fn asked(endpoints: &[String], token: Option<&str>, retries: Retries) -> Result<Self, Fatal> {
+        let mut client = Client::builder(endpoints);
+        if let Some(warnings) = retries.warnings.clone() {
+            client = client.on_retry(move |endpoint, error| warnings.report(endpoint, error));
+        }
         let client = token.into_iter().fold(client, ClientBuilder::admin_token);
-        let client = client.build().map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
-        Ok(Self { client, listed: endpoints.join(", ") })
+        let base = client.build().map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+        let count = endpoints.len();
+        let client = limited(&base, retries.timeout.unwrap_or(CALL_DEADLINE), count);
+        Ok(Self {
+            client,
+            base,
+            count,
+            listed: endpoints.join(", "),
+            token: token.map(str::to_owned),
+            retries,
+        })
+    }
+
+    /// Returns a single node with the same admin token and timeout, and without retry warnings.
+    ///
+    /// # Errors
+    /// As [`Endpoints::at`].
+    pub(super) fn at_node(&self, url: &str) -> Result<Self, Fatal> {
+        let retries = Retries { timeout: self.retries.timeout, warnings: None };
+        Self::asked(&[url.to_owned()], self.token.as_deref(), retries)
     }
 
     /// The client.
     pub(super) const fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Returns a client that uses `timeout` unless `--timeout` is given.
+    pub(super) fn client_with_default_timeout(&self, timeout: Duration) -> Client {
+        limited(&self.base, self.retries.timeout.unwrap_or(timeout), self.count)
     }
 
     /// Why a call failed: what was tried, where, and what to do. `what` follows "cannot", as in "get lock x".
@@ -98,12 +153,25 @@ impl Endpoints {
     }
 }
 
+/// Limits each call to `timeout`. A silent node must not use up a short timeout before another one is tried.
+fn limited(client: &Client, timeout: Duration, endpoints: usize) -> Client {
+    let client = client.with_deadline(timeout);
+    if 1 < endpoints && timeout < SHORT_TIMEOUT { client.with_attempt_timeout(timeout / 2) } else { client }
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, Fatal> {
+    let why = match duration::parse(text) {
+        Ok(Duration::ZERO) => "it must be greater than zero".to_owned(),
+        Ok(timeout) => return Ok(timeout),
+        Err(error) => error.to_string(),
+    };
+    Err(Fatal::new(Ending::Usage, format!("invalid value {text:?} for --timeout or HOLDFAST_TIMEOUT: {why}")))
+}
+
 /// What a client command works on.
 #[derive(Debug)]
 pub(super) struct Target {
     endpoints: Endpoints,
-    /// How many endpoints there are.
-    pub(super) endpoint_count: usize,
     /// The namespace of the locks, elections and keys.
     pub(super) namespace: String,
     /// How the answer looks.
@@ -116,7 +184,8 @@ impl Target {
     /// # Errors
     /// [`Fatal`] names the endpoint that is none, or the file without a token.
     pub(super) fn of(globals: GlobalArgs) -> Result<Self, Fatal> {
-        let GlobalArgs { endpoint, namespace, output, token_file } = globals;
+        let GlobalArgs { endpoint, namespace, output, timeout, token_file } = globals;
+        let timeout = timeout.filter(|text| !text.is_empty()).as_deref().map(parse_timeout).transpose()?;
         let token = match token_file {
             Some(path) => Some(first_token(&path)?),
             // The variable is often a whole file, from a Secret or `$(cat FILE)`.
@@ -125,8 +194,17 @@ impl Target {
                     .map_err(|error| Fatal::new(Ending::Usage, format!("{TOKEN_ENV}: {error}")))?
             }
         };
-        let endpoints = Endpoints::asked(&endpoint, token.as_deref())?;
-        Ok(Self { endpoints, endpoint_count: endpoint.len(), namespace, output })
+        let endpoints = Endpoints::asked(
+            &endpoint,
+            token.as_deref(),
+            Retries { timeout, warnings: Some(Arc::default()) },
+        )?;
+        Ok(Self { endpoints, namespace, output })
+    }
+
+    /// Returns the number of endpoints.
+    pub(super) const fn endpoint_count(&self) -> usize {
+        self.endpoints.count
     }
 
     /// The endpoints as the flag has them.
@@ -142,6 +220,25 @@ impl Target {
     /// The client.
     pub(super) const fn client(&self) -> &Client {
         self.endpoints.client()
+    }
+
+    /// Returns a client for a session, which uses `timeout` unless `--timeout` is given. Neither limits the
+    /// session's keepalives.
+    pub(super) fn session_client(&self, timeout: Duration) -> Client {
+        self.endpoints.base.with_deadline(self.endpoints.retries.timeout.unwrap_or(timeout))
+    }
+
+    /// Returns the retry settings, for requests to a node that is not among the endpoints.
+    pub(super) fn retries(&self) -> Retries {
+        self.endpoints.retries.clone()
+    }
+
+    /// Stops the warnings about failed attempts. While a command runs under a lock, standard error belongs to
+    /// it, and a keepalive must never block on a full pipe.
+    pub(super) fn mute_retry_warnings(&self) {
+        if let Some(warnings) = &self.endpoints.retries.warnings {
+            warnings.mute();
+        }
     }
 
     /// As [`Endpoints::failed`].

@@ -14,15 +14,15 @@ use serde::Serialize;
 
 use crate::cli::config::value;
 use crate::cli::output::{self, Format};
-use crate::cli::pages;
 use crate::cli::target::Target;
+use crate::cli::{names, pages};
 use crate::exit::{Ending, Fatal};
 
 /// The flags of `holdfast config get`.
 #[derive(Debug, Args)]
 pub(super) struct GetArgs {
     /// Key to read
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = names::key)]
     key: String,
     /// Read the value as of this revision
     #[arg(long, value_name = "REV")]
@@ -33,7 +33,7 @@ pub(super) struct GetArgs {
 #[derive(Debug, Args)]
 pub(super) struct PutArgs {
     /// Key to write
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = names::key)]
     key: String,
     #[command(flatten)]
     value: ValueArgs,
@@ -94,7 +94,7 @@ fn guard(text: &str) -> Result<WriteGuard, InvalidWriteGuard> {
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
     /// Key to delete
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = names::key)]
     key: String,
     /// Delete only if the key exists and was last modified at this revision
     #[arg(long, value_name = "REV")]
@@ -198,13 +198,13 @@ pub(super) async fn put(args: PutArgs, target: &Target) -> Result<(), Fatal> {
 
 fn read_value(args: &ValueArgs) -> Result<Vec<u8>, Fatal> {
     match args {
-        ValueArgs { file: Some(file), .. } if file.as_os_str() == "-" => read_limited(std::io::stdin(), "-"),
+        ValueArgs { file: Some(file), .. } if file.as_os_str() == "-" => read_limited(output::stdin(), "-"),
         ValueArgs { file: Some(path), .. } => {
             let name = path.display().to_string();
             let file = std::fs::File::open(path).map_err(|error| cannot_read(&name, &error))?;
             read_limited(file, &name)
         }
-        ValueArgs { value: Some(value), .. } if value == "-" => read_limited(std::io::stdin(), "-"),
+        ValueArgs { value: Some(value), .. } if value == "-" => read_limited(output::stdin(), "-"),
         ValueArgs { value: Some(value), .. } => Ok(value.clone().into_bytes()),
         ValueArgs { value: None, file: None } => Ok(Vec::new()),
     }
@@ -231,12 +231,32 @@ pub(super) fn cannot_read(name: &str, error: &std::io::Error) -> Fatal {
 /// `holdfast config rm`.
 pub(super) async fn remove(args: RemoveArgs, target: &Target) -> Result<(), Fatal> {
     let RemoveArgs { key, if_match, guard } = args;
+    // An unconditional delete has the same response whether or not the key existed.
     let condition =
-        if_match.map_or(WriteCondition::None, |revision| WriteCondition::Revision(ETag(revision)));
+        if_match.map_or(WriteCondition::Present, |revision| WriteCondition::Revision(ETag(revision)));
     let options = WriteOptions { condition, guard: guard.into_guard(), ..WriteOptions::default() };
-    let deleted = target.client().delete_config(&target.namespace, &key, &options).await;
-    deleted.map_err(|error| target.failed(&format!("delete {}", place(target, &key)), &error))?;
-    output::done(target.output, &format!("{} deleted", printable(&key)))
+    match target.client().delete_config(&target.namespace, &key, &options).await {
+        Ok(_) => output::done(target.output, &format!("{} deleted", printable(&key))),
+        Err(error) if if_match.is_none() && error.code() == Some(ErrorCode::RevisionMismatch) => {
+            let advice = prefix_advice(target, &key).await.unwrap_or_default();
+            output::warning(&format!("{} does not exist; nothing was deleted{advice}", place(target, &key)));
+            Ok(())
+        }
+        Err(error) => Err(target.failed(&format!("delete {}", place(target, &key)), &error)),
+    }
+}
+
+/// Returns advice for a missing key that looks like a directory, because other keys are below it.
+async fn prefix_advice(target: &Target, key: &str) -> Option<String> {
+    let prefix = format!("{key}/");
+    let query = ListQuery { prefix: Some(prefix.clone()), limit: Some(1), ..ListQuery::default() };
+    let list = target.client().list_config(&target.namespace, &query).await.ok()?.value;
+    let (example, prefix) = (printable(&list.items.first()?.key), names::shell_word(&prefix));
+    Some(format!(
+        "\n  next:  keys such as {example} start with {prefix}, and `config rm` deletes one key at a \
+         time; list them with `holdfast config list {prefix} -n {}`",
+        target.namespace
+    ))
 }
 
 /// All items that a query asks for, at one revision.

@@ -74,8 +74,8 @@ enum Command {
     Edit(edit::EditArgs),
     /// Delete a key
     ///
-    /// Its history is kept until it is compacted. Deleting a key that does not exist succeeds,
-    /// unless --if-match is given.
+    /// Its history is kept until it is compacted. If the key does not exist, prints a warning
+    /// and exits with 0, unless --if-match is given. Keys below KEY/ are not deleted.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:

@@ -13,15 +13,15 @@ use holdfast_core::limits;
 
 use crate::cli::config::item::{GuardArg, owner, place};
 use crate::cli::config::value;
-use crate::cli::output;
 use crate::cli::target::Target;
+use crate::cli::{names, output};
 use crate::exit::{Ending, Fatal};
 
 /// The flags of `holdfast config history`.
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
     /// Key whose history to show
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = names::key)]
     key: String,
     /// Show only the newest N versions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -32,7 +32,7 @@ pub(super) struct HistoryArgs {
 #[derive(Debug, Args)]
 pub(super) struct DiffArgs {
     /// Key to compare
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = names::key)]
     key: String,
     /// Revision to compare from
     #[arg(value_name = "FROM")]
@@ -46,7 +46,7 @@ pub(super) struct DiffArgs {
 #[derive(Debug, Args)]
 pub(super) struct RollbackArgs {
     /// Key to roll back
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = names::key)]
     key: String,
     /// Revision whose value to restore
     #[arg(long, value_name = "REV")]

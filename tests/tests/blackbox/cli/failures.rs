@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::process::Stdio;
 use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, ensure};
@@ -9,6 +10,7 @@ use holdfast_api::claims::ClaimMode;
 use holdfast_api::locks::HolderView;
 use holdfast_api::{ErrorCode, Problem};
 use holdfast_tests::harness::Shell;
+use tokio::net::TcpSocket;
 
 /// Answers one request with a problem and ends.
 struct Refuser {
@@ -86,12 +88,74 @@ fn a_held_lock_is_refused_with_the_name_of_its_holder() -> Result<()> {
     Ok(())
 }
 
+/// Returns a port that refuses connections for as long as the socket is kept.
+fn closed_port() -> Result<(TcpSocket, String)> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+    let address = socket.local_addr()?.to_string();
+    Ok((socket, address))
+}
+
 #[test]
-fn an_endpoint_that_nobody_listens_on_is_named_with_what_to_do() -> Result<()> {
-    let shell = Shell::anywhere()?.with_env("HOLDFAST_ENDPOINT", "127.0.0.1:1");
+fn a_dead_endpoint_is_named_with_what_to_do() -> Result<()> {
+    let (_socket, dead) = closed_port()?;
+    let shell = Shell::at(std::slice::from_ref(&dead))?.with_env("HOLDFAST_TIMEOUT", "0.3s");
     let complaint = shell.refusal(5, &["namespace", "list"])?;
-    for part in ["127.0.0.1:1", "refused", "HOLDFAST_ENDPOINT"] {
+    for part in [dead.as_str(), "refused", "HOLDFAST_ENDPOINT"] {
         ensure!(complaint.contains(part), "{part}: {complaint}");
     }
+    ensure!(complaint.matches("warning: ").count() == 1, "{complaint}");
+    Ok(())
+}
+
+#[test]
+fn every_kind_of_request_reports_a_dead_endpoint_while_it_retries() -> Result<()> {
+    let (_socket, dead) = closed_port()?;
+    let shell = Shell::at(std::slice::from_ref(&dead))?.with_env("HOLDFAST_TIMEOUT", "1m");
+    for args in [
+        &["config", "put", "a", "b"] as &[&str],
+        &["config", "watch"],
+        &["elect", "leader", "a", "--watch"],
+        &["lock", "run", "a", "--", "true"],
+        &["cluster", "status"],
+        &["cluster", "health"],
+        &["backup", "-"],
+    ] {
+        let mut child = shell.command(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+        let mut lines = BufReader::new(child.stderr.take().context("stderr is piped")?).lines();
+        let (line, exited) = (lines.next(), child.try_wait());
+        child.kill()?;
+        child.wait()?;
+        let line = line.context("no warning")??;
+        ensure!(line.starts_with("warning: ") && line.contains(&dead), "{args:?}: {line}");
+        ensure!(line.contains("refused") && line.ends_with("; retrying"), "{args:?}: {line}");
+        ensure!(exited?.is_none(), "{args:?} stopped retrying");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_bad_name_or_timeout_is_explained_without_a_request() -> Result<()> {
+    let (_socket, dead) = closed_port()?;
+    let shell = Shell::at(&[dead])?;
+    for (args, explanation) in [
+        (&["config", "put", "/app/x", "1"] as &[&str], "a key cannot start with '/'; did you mean app/x?"),
+        (&["config", "get", "/app/x", "-o", "json"], "did you mean app/x?"),
+        (&["config", "edit", "/app/x"], "did you mean app/x?"),
+        (&["config", "history", "app//x"], "did you mean app/x?"),
+        (&["config", "rm", "app/"], "a key cannot end with '/'"),
+        (&["lock", "get", "/jobs/a"], "did you mean jobs/a?"),
+        (&["lock", "run", "/jobs/a", "--", "true"], "did you mean jobs/a?"),
+        (&["elect", "leader", "/jobs/a"], "did you mean jobs/a?"),
+        (&["lock", "list", "-n", ""], "HOLDFAST_NAMESPACE"),
+        (&["lock", "list", "--timeout", "5"], "--timeout or HOLDFAST_TIMEOUT: missing unit"),
+        (&["lock", "list", "--timeout", "0s"], "greater than zero"),
+        (&["openapi", "--timeout", "5s"], "does not accept --timeout"),
+    ] {
+        let complaint = shell.refusal(2, args)?;
+        ensure!(complaint.contains(explanation), "{args:?}: {complaint}");
+    }
+    // Commands that ignore the variable are not stopped by a bad value.
+    shell.with_env("HOLDFAST_TIMEOUT", "5").text(&["completions", "bash"])?;
     Ok(())
 }

@@ -1,10 +1,12 @@
 //! The commands that look at locks, sessions and namespaces and change them, against one real node.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use holdfast_api::claims::{ClaimRequest, ClaimView, HeldClaim};
 use holdfast_api::client::Client;
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Cluster, Shell};
+use holdfast_tests::harness::{Cluster, Seen, Shell, poll};
 use serde_json::Value;
 
 /// The documented exit codes that these commands end with.
@@ -101,6 +103,7 @@ async fn the_lock_commands_show_holders_and_waiters_and_take_a_lock_away() -> Re
     ensure!(view["queue"][0]["claim"] == "bob.1" && view["last_token"] == token, "{view}");
 
     take_away(&shell, &token_text)?;
+    check_force_release_log(&cluster).await?;
 
     let screen = shell.screen(&["lock", "get", "never-used"])?;
     ensure!(screen.contains("state       free\n") && screen.contains("last token  0"), "{screen}");
@@ -141,7 +144,7 @@ fn take_away(shell: &Shell, token: &str) -> Result<()> {
         |token, reason| ["lock", "force-release", "jobs/nightly", "--token", token, "--reason", reason];
     let complaint = shell.refusal(CONFLICT, &force("1", "x"))?;
     ensure!(complaint.contains("token-mismatch") && complaint.contains("lock get"), "{complaint}");
-    let screen = shell.screen(&force(token, "it's stuck"))?;
+    let screen = shell.screen(&force(token, "it's \"stuck\""))?;
     ensure!(screen.contains("alice no longer holds jobs/nightly"), "{screen}");
     let granted = shell.json(&["lock", "get", "jobs/nightly"])?;
     ensure!(granted["holders"][0]["session"] == "bob", "{granted}");
@@ -149,6 +152,25 @@ fn take_away(shell: &Shell, token: &str) -> Result<()> {
     let released = shell.json(&force(&token, "again"))?;
     ensure!(released["session"] == "bob", "{released}");
     ensure!(released["fencing_token"] == granted["holders"][0]["fencing_token"], "{released}");
+    Ok(())
+}
+
+/// Checks that one line names the lock, the holder and the reason.
+async fn check_force_release_log(cluster: &Cluster) -> Result<()> {
+    let line = poll("the log line of the force-release", Duration::from_secs(10), async || {
+        let log = std::fs::read_to_string(cluster.nodes()[0].log()).unwrap_or_default();
+        match log
+            .split_inclusive('\n')
+            .find(|line| line.contains("lock force-released") && line.ends_with('\n'))
+        {
+            Some(line) => Seen::Ready(line.to_owned()),
+            None => Seen::NotYet(log),
+        }
+    });
+    let line = line.await?;
+    for value in ["default", "jobs/nightly", "job 7", "alice", "alice.1", r#"it's \"stuck\""#] {
+        ensure!(line.contains(&format!("\"{value}\"")), "{value}: {line}");
+    }
     Ok(())
 }
 
@@ -181,6 +203,10 @@ async fn the_session_commands_show_what_a_session_owns_and_end_it() -> Result<()
     ensure!(shell.json(&["lock", "get", "nightly"])?["holders"][0]["session"] == "bob");
     // The API answers with nothing, and so does the command.
     ensure!(shell.text(&["session", "end", "bob", "-o", "json"])?.is_empty());
+    for (id, state) in [("alice", "is not active"), ("nosuch", "does not exist")] {
+        let warning = shell.refusal(0, &["session", "end", id])?;
+        ensure!(warning.contains(&format!("session {id} {state}; nothing was released")), "{warning}");
+    }
     for gone in ["alice", "nobody"] {
         let complaint = shell.refusal(NOT_FOUND, &["session", "get", gone])?;
         ensure!(complaint.contains(gone) && complaint.contains("session list"), "{complaint}");

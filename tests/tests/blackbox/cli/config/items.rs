@@ -69,6 +69,19 @@ async fn a_write_happens_only_under_its_conditions() -> Result<()> {
     ensure!(screen == "app/color deleted\n", "{screen}");
     ensure!(shell.text(&["config", "rm", "app/color", "-o", "json"])?.is_empty());
     shell.refusal(NOT_FOUND, &["config", "get", "app/color"])?;
+
+    // A key that does not exist is not reported as deleted, and its conditions still apply.
+    let warning = shell.refusal(0, &["config", "rm", "app"])?;
+    ensure!(
+        warning == "warning: key app in namespace default does not exist; nothing was deleted\n",
+        "{warning}"
+    );
+    shell.refusal(CONFLICT, &["config", "rm", "app", "--if-match", &first])?;
+    shell.refusal(CONFLICT, &["config", "rm", "app", "--guard", "lock=jobs,token=1"])?;
+    put(&shell, "app/size", "1")?;
+    let warning = shell.refusal(0, &["config", "rm", "app"])?;
+    ensure!(warning.contains("`holdfast config list app/ -n default`"), "{warning}");
+    ensure!(shell.text(&["config", "get", "app/size"])? == "1");
     Ok(())
 }
 
@@ -86,6 +99,8 @@ async fn a_list_shows_keys_and_with_values_what_they_are() -> Result<()> {
     let list = shell.json(&["config", "list"])?;
     ensure!(keys(&list) == ["app/color", "app/text", "jobs/a"], "{list}");
     ensure!(list["items"][0].get("value").is_none(), "{list}");
+    let screen = shell.screen(&["config", "list", "/app/"])?;
+    ensure!(screen.contains("matches nothing") && screen.contains("did you mean app/?"), "{screen}");
     shell.refusal(NOT_FOUND, &["config", "list", "-n", "nowhere"])?;
     Ok(())
 }
