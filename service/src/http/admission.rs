@@ -7,11 +7,15 @@
 //!                                outside: waits for a lock, a slow body, a leader
 //! ```
 //!
-//! What keeps or frees something has places of its own, which new work never takes. Whoever finds no room stands in line for
-//! a moment and is then refused, with nothing done. The moment also paces clients that ask again at once: refusing them as
-//! fast as they ask would cost more than their work.
+//! Keepalives and releases need no capacity, so no other request can get them refused. They buffer nothing, and the number of
+//! connections bounds theirs. Administrative requests have places of their own, which new work never takes.
+//!
+//! Whoever finds no room stands in line for a moment and is then refused, with nothing done. The moment also paces clients that
+//! ask again at once: refusing them as fast as they ask would cost more than their work.
 //!
 //! A request that merely waits gives its place back. It must not hold one while others could work.
+
+mod body;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,11 +30,11 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::{HeaderValue, Method, header};
-use http_body_util::BodyExt;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::http::connection::OVERFLOW_TIMEOUT;
 use crate::http::connections::Spare;
 use crate::http::error::{self, ApiError};
 use crate::http::txn;
@@ -38,8 +42,8 @@ use crate::http::txn;
 /// Requests for new work that are carried out at a time. The log takes all that wait in one write, so that more of them
 /// only wait longer, and everybody else with them.
 const WORK_MAX: usize = 512;
-/// Requests that keep or free something, and those of operators.
-const URGENT_MAX: usize = 4_096;
+/// Concurrent administrative requests.
+const URGENT_MAX: usize = 512;
 /// Requests that merely wait: for a lock, for the rest of their body, for a leader. Each costs its connection and little more.
 const WAITING_MAX: usize = 10_000;
 /// Lists and comparisons that are made at a time: each keeps a processor for up to some hundred milliseconds.
@@ -56,8 +60,6 @@ const SMALL_BYTES_MAX: usize = 8 << 10;
 const LINE_PATIENCE: Duration = Duration::from_millis(200);
 /// How long one stands in line that was let in before: to come back to its work, or for its turn to make a list.
 const RETURN_PATIENCE: Duration = Duration::from_secs(5);
-/// How long the body of a refused request is read, so that its client gets to read the refusal.
-const DISCARD_PATIENCE: Duration = Duration::from_secs(1);
 /// What goes out of a large answer at once: a connection keeps no more than this of it beside what is counted.
 const SLICE_BYTES: usize = 64 << 10;
 
@@ -123,7 +125,9 @@ impl From<Scarce> for ApiError {
 /// Who goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Urgency {
-    /// It keeps or frees something, or an operator asks: to refuse it would make an overload worse.
+    /// A keepalive or a release, which is always admitted: refusing it would cost a client its lock, or block the next one.
+    Exempt,
+    /// An administrative request, which may be the remedy for an overload.
     Urgent,
     /// All else.
     Work,
@@ -131,41 +135,48 @@ enum Urgency {
 
 impl Urgency {
     fn of(method: &Method, route: &str) -> Self {
-        let is_urgent = match *method {
-            Method::DELETE => route.starts_with("/v1/sessions/") || route.ends_with("/{claim}"),
-            Method::POST => route.ends_with("/keepalive") || route.ends_with("/force-release"),
-            _ => false,
-        };
-        if is_urgent || route.starts_with("/v1/cluster") { Self::Urgent } else { Self::Work }
+        match *method {
+            Method::DELETE if route == "/v1/sessions/{session}" || route.ends_with("/{claim}") => {
+                Self::Exempt
+            }
+            Method::POST if route.ends_with("/keepalive") => Self::Exempt,
+            _ if route.ends_with("/force-release") || route.starts_with("/v1/cluster") => Self::Urgent,
+            _ => Self::Work,
+        }
     }
+}
+
+/// Returns whether requests of a route, with its method in lower case, are admitted regardless of load.
+pub(super) fn is_exempt(method: &str, route: &str) -> bool {
+    method.to_uppercase().parse().is_ok_and(|method| Urgency::of(&method, route) == Urgency::Exempt)
 }
 
 /// What a request asks of the node, as far as its head tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Demand {
     urgency: Urgency,
-    /// Bytes to be buffered, when they are many.
-    body_bytes: usize,
+    /// Bytes to be buffered; `None` for a chunked body, which is charged as it arrives.
+    body_bytes: Option<usize>,
     /// Whether it looks at many rows.
     lists: bool,
 }
 
 impl Demand {
     fn of(request: &Request, route: &str) -> Self {
-        let (method, headers) = (request.method(), request.headers());
-        let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok());
-        let body_bytes = match length.map(str::parse) {
-            Some(Ok(bytes)) if bytes <= txn::BODY_BYTES_MAX => bytes,
+        let (method, urgency) = (request.method(), Urgency::of(request.method(), route));
+        let body_bytes = match request.body().size_hint().exact().map(usize::try_from) {
+            // These routes read no body.
+            _ if urgency == Urgency::Exempt => Some(0),
+            Some(Ok(bytes)) if bytes <= txn::BODY_BYTES_MAX => Some(bytes),
             // It is refused for that, and never buffered.
-            Some(_) => 0,
-            None if headers.contains_key(header::TRANSFER_ENCODING) => txn::BODY_BYTES_MAX,
-            None => 0,
+            Some(_) => Some(0),
+            None => None,
         };
         let is_list =
             ["/namespaces", "/sessions", "/locks", "/config"].iter().any(|end| route.ends_with(end));
         let lists =
             *method == Method::GET && (is_list || route.contains("/history/") || route.contains("/diff/"));
-        Self { urgency: Urgency::of(method, route), body_bytes, lists }
+        Self { urgency, body_bytes, lists }
     }
 }
 
@@ -208,13 +219,21 @@ impl Admission {
                 let pass = Arc::new(pass);
                 let only_reads = request.method().is_safe();
                 request.extensions_mut().insert(Arc::clone(&pass));
+                if demand.body_bytes.is_none() {
+                    request = request.map(|chunked| body::metered(chunked, Arc::clone(&pass)));
+                }
+                if is_spare {
+                    request = request.map(|sent| body::within(sent, OVERFLOW_TIMEOUT));
+                }
                 let response = next.run(request).await;
-                pass.send_off(response, only_reads)
+                if pass.held().is_body_refused {
+                    // The handler could not read the body, so it did nothing.
+                    self.refuse(Scarce::Bodies).into_response()
+                } else {
+                    pass.send_off(response, only_reads)
+                }
             }
-            Err(scarce) => {
-                discard(request).await;
-                self.refuse(scarce).into_response()
-            }
+            Err(scarce) => self.refuse(scarce).into_response(),
         };
         if is_spare {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -230,20 +249,23 @@ impl Admission {
         }
         let until = Instant::now() + LINE_PATIENCE;
         // Bytes first: nobody holds a place while it waits for them.
-        let body = if body_bytes <= SMALL_BYTES_MAX {
-            None
-        } else {
-            Some(take(&self.bodies, body_bytes, until).await.ok_or(Scarce::Bodies)?)
+        let body = match body_bytes.filter(|bytes| SMALL_BYTES_MAX < *bytes) {
+            Some(bytes) => Some(take(&self.bodies, bytes, until).await.ok_or(Scarce::Bodies)?),
+            None => None,
         };
-        let place = take(self.places(urgency), 1, until).await.ok_or(Scarce::Places)?;
-        let held = Mutex::new(Held { place: Some(place), wait: None, answer: None });
-        Ok(Pass { admission: Arc::clone(self), urgency, lists, held, _body: body })
+        let place = match self.places(urgency) {
+            Some(places) => Some(take(places, 1, until).await.ok_or(Scarce::Places)?),
+            None => None,
+        };
+        let held = Mutex::new(Held { place, wait: None, body, is_body_refused: false, answer: None });
+        Ok(Pass { admission: Arc::clone(self), urgency, lists, held })
     }
 
-    fn places(&self, urgency: Urgency) -> &Arc<Semaphore> {
+    fn places(&self, urgency: Urgency) -> Option<&Arc<Semaphore>> {
         match urgency {
-            Urgency::Urgent => &self.urgent,
-            Urgency::Work => &self.work,
+            Urgency::Exempt => None,
+            Urgency::Urgent => Some(&self.urgent),
+            Urgency::Work => Some(&self.work),
         }
     }
 
@@ -291,18 +313,6 @@ async fn take(room: &Arc<Semaphore>, permits: usize, until: Instant) -> Option<O
     tokio::time::timeout_at(until, Arc::clone(room).acquire_many_owned(permits)).await.ok()?.ok()
 }
 
-/// Reads what is left of a refused request: a client that still writes when its connection is closed never sees why.
-async fn discard(request: Request) {
-    if request.headers().contains_key(header::EXPECT) {
-        // It has not begun to send.
-        return;
-    }
-    let mut body = http_body_util::Limited::new(request.into_body(), txn::BODY_BYTES_MAX);
-    let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-    // Whoever is slower than that does without.
-    let _ = tokio::time::timeout(DISCARD_PATIENCE, rest).await;
-}
-
 /// An admitted request's room, given back when it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping it returns the capacity"]
@@ -311,14 +321,17 @@ pub(crate) struct Pass {
     urgency: Urgency,
     lists: bool,
     held: Mutex<Held>,
-    _body: Option<OwnedSemaphorePermit>,
 }
 
-/// Invariant: a request has a place to work or a place to wait, or both.
+/// Invariant: unless it is exempt, a request has a place to work or a place to wait, or both.
 #[derive(Debug)]
 struct Held {
     place: Option<OwnedSemaphorePermit>,
     wait: Option<OwnedSemaphorePermit>,
+    /// The bytes of a large request body.
+    body: Option<OwnedSemaphorePermit>,
+    /// Whether a chunked body outgrew the free capacity.
+    is_body_refused: bool,
     /// Room for an answer that comes from another node.
     answer: Option<OwnedSemaphorePermit>,
 }
@@ -328,7 +341,24 @@ impl Pass {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes sure that the request may wait later, when it could not be refused any more.
+    /// Raises the charge for a chunked body to the bytes `received` so far. Returns whether there was capacity.
+    fn charge_body(&self, received: usize) -> bool {
+        if received <= SMALL_BYTES_MAX {
+            return true;
+        }
+        let mut held = self.held();
+        let charged = held.body.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        let more = u32::try_from(received - charged).unwrap_or(u32::MAX);
+        match (Arc::clone(&self.admission.bodies).try_acquire_many_owned(more), &mut held.body) {
+            (Ok(more), Some(body)) => body.merge(more),
+            (Ok(first), body @ None) => *body = Some(first),
+            (Err(_), _) => held.is_body_refused = true,
+        }
+        !held.is_body_refused
+    }
+
+    /// Makes sure that the request may wait later, when it could not be refused any more. Its body, which is parsed and dropped
+    /// by then, stops counting: the wait can last an hour.
     ///
     /// # Errors
     /// As many wait as may.
@@ -338,13 +368,14 @@ impl Pass {
             let wait = Arc::clone(&self.admission.waiting).try_acquire_owned();
             held.wait = Some(wait.map_err(|_| self.admission.refuse(Scarce::Waits))?);
         }
+        held.body = None;
         Ok(())
     }
 
     /// Gives the place back, because the request merely waits from here on. It keeps its place while too many wait.
     pub(super) fn leave(&self) {
         let mut held = self.held();
-        if held.wait.is_none() {
+        if held.place.is_some() && held.wait.is_none() {
             held.wait = Arc::clone(&self.admission.waiting).try_acquire_owned().ok();
         }
         if held.wait.is_some() {
@@ -359,8 +390,8 @@ impl Pass {
     pub(super) async fn outside<T>(&self, waiting: impl Future<Output = T>) -> Result<T, ApiError> {
         self.leave();
         let value = waiting.await;
-        if self.held().place.is_none() {
-            let places = self.admission.places(self.urgency);
+        let has_place = self.held().place.is_some();
+        if !has_place && let Some(places) = self.admission.places(self.urgency) {
             let place = take(places, 1, Instant::now() + RETURN_PATIENCE).await;
             self.held().place = Some(place.ok_or_else(|| self.admission.refuse(Scarce::Places))?);
         }

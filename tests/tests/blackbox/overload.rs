@@ -4,3 +4,4 @@ mod connections;
 mod crowd;
 mod sessions;
 mod shedding;
+mod starvation;

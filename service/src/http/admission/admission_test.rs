@@ -6,18 +6,20 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
+use bytes::Bytes;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use tokio::time::Instant;
 
 use super::{
-    ANSWERS_BYTES_MAX, Admission, BODIES_BYTES_MAX, Demand, LINE_PATIENCE, Pass, SLICE_BYTES, Scarce,
-    URGENT_MAX, Urgency, WAITING_MAX, WORK_MAX,
+    ANSWERS_BYTES_MAX, Admission, BODIES_BYTES_MAX, Demand, LINE_PATIENCE, Pass, SLICE_BYTES,
+    SMALL_BYTES_MAX, Scarce, URGENT_MAX, Urgency, WAITING_MAX, WORK_MAX, body,
 };
 use crate::http::txn;
 
-const WORK: Demand = Demand { urgency: Urgency::Work, body_bytes: 0, lists: false };
+const WORK: Demand = Demand { urgency: Urgency::Work, body_bytes: Some(0), lists: false };
 const URGENT: Demand = Demand { urgency: Urgency::Urgent, ..WORK };
+const EXEMPT: Demand = Demand { urgency: Urgency::Exempt, ..WORK };
 
 async fn enter_many(admission: &Arc<Admission>, demand: Demand, number: usize) -> Vec<Pass> {
     let mut passes = Vec::new();
@@ -28,7 +30,7 @@ async fn enter_many(admission: &Arc<Admission>, demand: Demand, number: usize) -
 }
 
 #[test]
-fn what_keeps_or_frees_something_is_urgent_and_nothing_else_is() {
+fn keepalives_and_releases_are_exempt_and_administration_is_urgent() {
     let urgency = |method: &str, route| Urgency::of(&method.parse().unwrap(), route);
     for (method, route) in [
         ("POST", "/v1/sessions/{session}/keepalive"),
@@ -36,6 +38,10 @@ fn what_keeps_or_frees_something_is_urgent_and_nothing_else_is() {
         ("DELETE", "/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}"),
         ("DELETE", "/v1/namespaces/{namespace}/elections/{election}/candidates/{claim}"),
         ("DELETE", "/v1/namespaces/{namespace}/lock-sets/{claim}"),
+    ] {
+        assert_eq!(urgency(method, route), Urgency::Exempt, "{method} {route}");
+    }
+    for (method, route) in [
         ("POST", "/v1/namespaces/{namespace}/locks/{lock}/force-release"),
         ("GET", "/v1/cluster"),
         ("POST", "/v1/cluster/transfer-leader"),
@@ -55,21 +61,62 @@ fn what_keeps_or_frees_something_is_urgent_and_nothing_else_is() {
     }
 }
 
+fn chunked(sizes: &[usize]) -> Body {
+    let chunks: Vec<_> = sizes.iter().map(|size| Ok::<_, axum::Error>(Bytes::from(vec![0; *size]))).collect();
+    Body::from_stream(futures_util::stream::iter(chunks))
+}
+
 #[test]
-fn a_head_tells_how_much_will_be_buffered() {
-    let bytes = |name: &str, value: &str| {
-        let request = Request::builder().method(Method::PUT).header(name, value).body(Body::empty()).unwrap();
-        Demand::of(&request, "/v1/namespaces/{namespace}/config/{*key}").body_bytes
+fn a_body_is_charged_in_advance_if_its_length_is_known_and_it_will_be_read() {
+    let bytes = |route, body| {
+        Demand::of(&Request::builder().method(Method::POST).body(body).unwrap(), route).body_bytes
     };
-    assert_eq!(bytes("content-length", "70000"), 70_000);
-    assert_eq!(bytes("content-length", "99999999999"), 0, "refused as too large, and never buffered");
-    assert_eq!(bytes("content-length", "many"), 0);
-    assert_eq!(bytes("transfer-encoding", "chunked"), txn::BODY_BYTES_MAX);
-    assert_eq!(bytes("accept", "*/*"), 0);
+    let (txn, keepalive) = ("/v1/namespaces/{namespace}/txn", "/v1/sessions/{session}/keepalive");
+    assert_eq!(bytes(txn, vec![0; 70_000].into()), Some(70_000));
+    assert_eq!(bytes(txn, vec![0; txn::BODY_BYTES_MAX + 1].into()), Some(0), "too large, and never buffered");
+    assert_eq!(bytes(txn, chunked(&[1])), None);
+    assert_eq!(bytes(txn, Body::empty()), Some(0));
+    assert_eq!(bytes(keepalive, chunked(&[])), Some(0));
+    assert_eq!(bytes(keepalive, vec![0; 70_000].into()), Some(0));
 }
 
 #[tokio::test]
-async fn new_work_never_takes_the_places_of_keepalives() {
+async fn a_chunked_body_is_charged_by_its_real_size_until_the_request_waits() {
+    let admission = Arc::new(Admission::default());
+    let read = async |sizes: &[usize]| {
+        let pass = Arc::new(admission.enter(Demand { body_bytes: None, ..WORK }, false).await.unwrap());
+        let is_read = body::metered(chunked(sizes), Arc::clone(&pass)).collect().await.is_ok();
+        assert_eq!(pass.held().is_body_refused, !is_read);
+        is_read.then_some(pass)
+    };
+    let waiter = read(&[5_000, 5_000, 1]).await.unwrap();
+    assert_eq!(admission.body_bytes(), 10_001);
+    waiter.reserve_wait().unwrap();
+    assert_eq!(admission.body_bytes(), 0);
+    let all = Demand { body_bytes: Some(BODIES_BYTES_MAX), ..WORK };
+    let _all = admission.enter(all, false).await.unwrap();
+    assert!(read(&[SMALL_BYTES_MAX]).await.is_some());
+    assert!(read(&[SMALL_BYTES_MAX, 1]).await.is_none());
+}
+
+#[tokio::test]
+async fn keepalives_and_releases_are_admitted_when_every_budget_is_exhausted() {
+    let admission = Arc::new(Admission::default());
+    let Admission { work, urgent, waiting, lists, backups, bodies, answers, refused: _ } = &*admission;
+    for budget in [work, urgent, waiting, lists, backups, bodies, answers] {
+        budget.forget_permits(usize::MAX);
+    }
+    let mut passes = enter_many(&admission, EXEMPT, WAITING_MAX).await;
+    passes.push(admission.enter(EXEMPT, true).await.unwrap());
+    for pass in passes.iter().rev().take(2) {
+        pass.outside(async {}).await.unwrap();
+        let response = pass.send_off(Response::new(Body::from(vec![1; 1 << 20])), false);
+        assert_eq!(response.status(), StatusCode::OK);
+    }
+}
+
+#[tokio::test]
+async fn new_work_never_takes_the_places_of_administrators() {
     let admission = Arc::new(Admission::default());
     let mut passes = enter_many(&admission, WORK, WORK_MAX).await;
     let began = Instant::now();
@@ -95,11 +142,11 @@ async fn a_place_that_becomes_free_goes_to_whoever_came_first() {
 #[tokio::test]
 async fn large_bodies_share_their_bytes_and_small_ones_need_none() {
     let admission = Arc::new(Admission::default());
-    let large = Demand { body_bytes: 1 << 20, ..WORK };
+    let large = Demand { body_bytes: Some(1 << 20), ..WORK };
     let passes = enter_many(&admission, large, BODIES_BYTES_MAX >> 20).await;
     assert_eq!(admission.body_bytes(), BODIES_BYTES_MAX);
     assert_eq!(admission.enter(large, false).await.unwrap_err(), Scarce::Bodies);
-    let small = Demand { body_bytes: 1_000, ..WORK };
+    let small = Demand { body_bytes: Some(1_000), ..WORK };
     drop(admission.enter(small, false).await.unwrap());
     drop(passes);
     assert_eq!(admission.body_bytes(), 0);

@@ -46,14 +46,23 @@ async fn beyond_its_connections_a_node_still_keeps_sessions_and_later_serves_all
     exchange(api, &ask("POST", "/v1/sessions/kept/keepalive").bytes()).await?.expect(200);
     exchange(api, &ask("GET", "/v1/cluster").bytes()).await?.expect(200);
 
+    // Clients that stall at any step take all overflow connections, several times over.
+    let keepalive = ask("POST", "/v1/sessions/kept/keepalive");
+    let no_body_yet = keepalive.clone().header("Transfer-Encoding", "chunked").head();
     let mut spare = Vec::new();
-    for _ in 0..2 * SPARE {
-        spare.push(connect(api).await);
+    for sent in [no_body_yet.as_slice(), b"POST /v1/sess", b""] {
+        for _ in 0..SPARE + 10 {
+            let mut stream = connect(api).await;
+            stream.write_all(sent).await?;
+            spare.push(stream);
+        }
     }
+    exchange(api, &keepalive.bytes()).await?.expect(200);
+    exchange(api, &ask("DELETE", "/v1/sessions/kept").bytes()).await?.expect(204);
     let last = spare.last_mut().expect("there are some");
     let mut nothing = [0; 1];
     let closed = tokio::time::timeout(SETTLE_LIMIT, last.read(&mut nothing)).await?;
-    ensure!(matches!(closed, Ok(0) | Err(_)), "a connection beyond all bounds is closed");
+    ensure!(matches!(closed, Ok(0) | Err(_)), "a silent overflow connection is closed");
 
     drop((busy, spare));
     wait_served(api).await

@@ -18,8 +18,8 @@ const SESSIONS: usize = 60;
 const WRITERS: usize = 1_500;
 const LENGTH: Duration = Duration::from_secs(8);
 /// As many megabytes as a node receives at a time.
-const HALF_SENT: usize = 32;
-const LARGE_BYTES: usize = 1 << 20;
+pub(super) const HALF_SENT: usize = 32;
+pub(super) const LARGE_BYTES: usize = 1 << 20;
 /// Far above what a node takes, far below what all those requests would take if they were let in.
 const MEMORY_MIB_MAX: u64 = 700;
 /// For one request afterwards, on a machine that does other things too.
@@ -88,7 +88,7 @@ async fn overload(cluster: &Cluster) -> Result<()> {
 }
 
 /// Begins writes that take all the room for large bodies, and ends none of them.
-async fn send_halves(api: SocketAddr) -> Result<Vec<TcpStream>> {
+pub(super) async fn send_halves(api: SocketAddr) -> Result<Vec<TcpStream>> {
     let mut streams = Vec::new();
     for number in 0..HALF_SENT {
         let request = ask("PUT", format!("/v1/namespaces/default/config/half/{number}"));
