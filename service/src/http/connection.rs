@@ -8,21 +8,24 @@
 //!
 //! hyper has one limit for the silence and the head together. So it gets the long one, and the short one is kept where
 //! bytes come in.
+//!
+//! Closing a socket with unread input resets it, and a client that is still sending then loses the response. So a connection that
+//! the server ends lingers first: it discards input until the client closes (RFC 9112 §9.6).
 
 use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::Request;
+use http::{Request, header};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
@@ -31,6 +34,12 @@ use crate::http::server::Served;
 
 /// The largest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
+/// How long a closing connection discards input.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(20);
+/// How much it discards.
+const LINGER_BYTES_MAX: u64 = 32 << 20;
+/// How long a client may take for each step while others need its connection slot: the headers, the body, and closing.
+pub(super) const OVERFLOW_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a client may take.
 #[derive(Debug, Clone, Copy)]
@@ -41,10 +50,15 @@ pub(super) struct Patience {
     pub(super) head: Duration,
 }
 
+impl Patience {
+    /// The timeouts of a connection beyond the limit. They are short, so that slow clients cannot keep keepalives out.
+    pub(super) const OVERFLOW: Self = Self { silence: OVERFLOW_TIMEOUT, head: OVERFLOW_TIMEOUT };
+}
+
 /// Serves a connection until its client goes, or is too slow, or `stop` fires and the request in flight has ended. `turns` tells
 /// others what it is doing.
 pub(super) async fn serve<S>(
-    stream: S,
+    mut stream: S,
     served: impl Served,
     patience: Patience,
     turns: Turns,
@@ -52,30 +66,68 @@ pub(super) async fn serve<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let stream =
-        PacedStream { stream, turns: turns.clone(), head_max: patience.head, head: None, late: None };
+    let paced = PacedStream {
+        stream: &mut stream,
+        turns: turns.clone(),
+        head_max: patience.head,
+        head: None,
+        late: None,
+    };
+    let announced_close = Arc::new(AtomicBool::new(false));
+    let closes = Arc::clone(&announced_close);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let exchange = turns.begin_exchange();
         let answering = served.clone().oneshot(request);
+        let closes = Arc::clone(&closes);
         async move {
             let answer = answering.await?;
+            if answer.headers().get(header::CONNECTION).is_some_and(|value| value == "close") {
+                closes.store(true, Ordering::Relaxed);
+            }
             Ok::<_, Infallible>(answer.map(|body| AnswerBody { body, _exchange: exchange }))
         }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(patience.silence).max_buf_size(HEAD_BYTES_MAX);
-    let serving = builder.serve_connection(TokioIo::new(stream), service);
-    tokio::pin!(serving);
-    let ended = tokio::select! {
-        ended = serving.as_mut() => ended,
-        () = stop.cancelled() => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
+    let ended = {
+        let serving = builder.serve_connection(TokioIo::new(paced), service);
+        tokio::pin!(serving);
+        tokio::select! {
+            ended = serving.as_mut() => ended,
+            () = stop.cancelled() => {
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            }
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = &ended {
         // A client that goes away in the middle of a request is its own business.
         tracing::debug!(%error, "connection closed with an error");
+    }
+    // hyper itself responds to headers that it cannot parse.
+    if announced_close.load(Ordering::Relaxed) || ended.is_err_and(|error| error.is_parse()) {
+        linger(stream, LINGER_TIMEOUT.min(patience.silence), &stop).await;
+    }
+}
+
+/// Ends the output, and discards input until the client closes or a bound is reached.
+async fn linger(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    timeout: Duration,
+    stop: &CancellationToken,
+) {
+    let discard = async {
+        // A failure means that the client is gone, or that hyper has ended the output already.
+        let _ = stream.shutdown().await;
+        tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await
+    };
+    let stopped = async {
+        stop.cancelled().await;
+        tokio::time::sleep(OVERFLOW_TIMEOUT).await;
+    };
+    tokio::select! {
+        _ = tokio::time::timeout(timeout, discard) => {}
+        () = stopped => {}
     }
 }
 
@@ -212,7 +264,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
     use tokio_util::sync::CancellationToken;
 
-    use super::{Patience, Turns, serve};
+    use super::{LINGER_BYTES_MAX, Patience, Turns, linger, serve};
 
     const ASK: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
     /// Shorter than what the tests let pass where it must not count.
@@ -273,6 +325,33 @@ mod tests {
             let mut rest = Vec::new();
             client.read_to_end(&mut rest).await.unwrap();
             assert!(!rest.starts_with(b"HTTP/1.1 2"), "{rest:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn headers_that_are_too_large_get_their_response_after_they_are_sent() {
+        let mut client = client(Patience { silence: LONG, head: LONG });
+        let request = [b"GET / HTTP/1.1\r\nLong: ".as_slice(), &vec![b'x'; 1 << 20], b"\r\n\r\n"].concat();
+        client.write_all(&request).await.unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
+    }
+
+    #[tokio::test]
+    async fn lingering_is_bounded_in_bytes_in_time_and_by_shutdown() {
+        const BUFFER: u16 = u16::MAX;
+        let (running, stopped) = (CancellationToken::new(), CancellationToken::new());
+        stopped.cancel();
+        let (mut client, server) = tokio::io::duplex(BUFFER.into());
+        let mut endless = tokio::io::repeat(0).take(LINGER_BYTES_MAX + 2 * u64::from(BUFFER));
+        let (sent, ()) =
+            tokio::join!(tokio::io::copy(&mut endless, &mut client), linger(server, LONG, &running));
+        assert_eq!(sent.unwrap_err().kind(), std::io::ErrorKind::BrokenPipe);
+        for (timeout, stop) in [(SHORT, &running), (LONG, &stopped)] {
+            let (mut silent, server) = tokio::io::duplex(BUFFER.into());
+            tokio::time::timeout(LONG / 10, linger(server, timeout, stop)).await.unwrap();
+            assert!(silent.write_all(b"x").await.is_err());
         }
     }
 

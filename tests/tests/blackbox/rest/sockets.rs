@@ -1,15 +1,102 @@
 //! What a socket may bring: bodies that are too large, bodies that never come, heads that never end, garbage.
+//!
+//! The checks mostly wait, and none may change the store. So they run concurrently, in one test with a cluster of its own.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use holdfast_tests::harness::{Cluster, NodeOptions, Scratch};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::fixture::Fixture;
-use super::wire::{Ask, Reply, answer_to_head, ask, connect, exchange, read_reply};
+use super::wire::{Ask, NoReply, Reply, answer_to_head, ask, connect, exchange, read_reply};
 
 const VALUE_BYTES_MAX: usize = 1 << 20;
 const JSON_BYTES_MAX: usize = 64 << 10;
+/// The input that a closing connection discards.
+const LINGER_BYTES_MAX: usize = 32 << 20;
+/// More than the socket buffers hold, so that the sender notices a server that stops reading.
+const UNBUFFERED_BYTES: usize = 12 << 20;
+
+#[tokio::test]
+async fn oversized_broken_and_slow_requests_are_rejected_and_change_nothing() {
+    let fixture = Fixture::own().await;
+    let doors = fixture.both().await;
+    let before = doors[0].revision().await;
+    tokio::join!(
+        Box::pin(a_body_that_says_it_is_too_large_is_refused_before_it_comes(&fixture)),
+        Box::pin(a_body_without_a_length_is_cut_off_at_its_limit(&fixture)),
+        Box::pin(a_body_that_breaks_off_changes_nothing(&fixture)),
+        Box::pin(a_head_that_comes_too_slowly_is_cut_off(&fixture)),
+        Box::pin(garbage_on_any_port_hurts_nobody(&fixture)),
+        Box::pin(an_early_error_reaches_a_client_that_sends_everything_first(&fixture)),
+        Box::pin(an_early_error_keeps_the_connection_after_a_short_body(&fixture)),
+    );
+    for door in &doors {
+        assert_eq!(door.revision().await, before);
+    }
+    for door in &doors {
+        let value = format!("/v1/namespaces/default/config/chunked-{}", door.via);
+        let whole = ask("PUT", &value)
+            .header("Transfer-Encoding", "chunked")
+            .body("3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n");
+        door.send(whole).await.expect(201);
+        assert_eq!(door.send(ask("GET", &value)).await.text(), "abcde");
+        door.send(ask("DELETE", &value)).await.expect(204);
+    }
+    fixture.assert_healthy().await;
+}
+
+/// The headers of a request from a client that wants to keep its connection.
+fn persistent_head(request: &Ask) -> Vec<u8> {
+    String::from_utf8(request.head()).expect("text").replace("Connection: close\r\n", "").into_bytes()
+}
+
+/// Sends a large request as Python's `http.client` does, which gives up when a write fails. The response must announce that the
+/// connection ends.
+pub(crate) async fn send_all_then_read(api: SocketAddr, request: &Ask) -> Result<Reply, NoReply> {
+    let mut stream = connect(api).await;
+    stream.write_all(&persistent_head(request)).await?;
+    stream.write_all(request.body.as_deref().unwrap_or_default()).await?;
+    let reply = read_reply(&mut stream).await?;
+    reply.witness(&request.method, &request.target);
+    assert_eq!(reply.header("Connection"), Some("close"), "{}", reply.shown());
+    Ok(reply)
+}
+
+async fn an_early_error_reaches_a_client_that_sends_everything_first(fixture: &Fixture) {
+    let scratch = Scratch::new().expect("a directory");
+    let tokens = scratch.path().join("tokens");
+    std::fs::write(&tokens, "an-admin-token-of-this-test\n").expect("a token file");
+    let args = vec!["--admin-token-file".to_owned(), tokens.display().to_string()];
+    let guarded = Cluster::launch(1, &NodeOptions { args, env: vec![] }).await.expect("a node");
+    let [follower, _] = fixture.both().await;
+    let (api, key) = (follower.api(), "/v1/namespaces/default/config/early");
+    for (api, request, status, code) in [
+        (api, ask("PUT", format!("{key}?unknown=1")), 400, "invalid-field"),
+        (guarded.nodes()[0].addresses().api, ask("POST", "/v1/cluster/members"), 401, "unauthenticated"),
+        (api, ask("PUT", key).header("Sec-Fetch-Site", "cross-site"), 403, "forbidden"),
+        (api, ask("PUT", "/nowhere"), 404, "route-not-found"),
+        (api, ask("PATCH", key), 405, "method-not-allowed"),
+        (api, ask("PUT", key), 413, "too-large"),
+        (api, ask("PUT", key).header("Holdfast-Forwarded-To", "00000000000000ab"), 503, "no-leader"),
+    ] {
+        let reply = send_all_then_read(api, &request.body(vec![b'x'; UNBUFFERED_BYTES])).await;
+        reply.unwrap_or_else(|error| panic!("{code}: {error}")).refused(status, code);
+    }
+}
+
+async fn an_early_error_keeps_the_connection_after_a_short_body(fixture: &Fixture) {
+    let [follower, _] = fixture.both().await;
+    let mut stream = connect(follower.api()).await;
+    let body = vec![b'x'; 40_000];
+    let request = [persistent_head(&ask("PUT", "/nowhere").body(body.clone())), body].concat();
+    for _ in 0..3 {
+        stream.write_all(&request).await.expect("the connection is open");
+        let reply = read_reply(&mut stream).await.expect("a response").expect(404);
+        assert_eq!(reply.header("Connection"), None);
+    }
+}
 
 /// Sends chunks until the answer comes or the server closes; gives the answer and the bytes that went out before.
 async fn answer_to_chunks(api: SocketAddr, request: &Ask, bytes_max: usize) -> (Reply, usize) {
@@ -42,11 +129,8 @@ async fn answer_to_chunks(api: SocketAddr, request: &Ask, bytes_max: usize) -> (
     (Reply { status, headers, body: body.as_bytes().to_vec() }, sent)
 }
 
-#[tokio::test]
-async fn a_body_that_says_it_is_too_large_is_refused_before_it_comes() {
-    let fixture = Fixture::alone().await;
+async fn a_body_that_says_it_is_too_large_is_refused_before_it_comes(fixture: &Fixture) {
     for door in fixture.both().await {
-        let before = door.revision().await;
         let value = format!("/v1/namespaces/default/config/large-{}", door.via);
         for (method, target, bytes_max) in [
             ("PUT", value.as_str(), VALUE_BYTES_MAX),
@@ -66,40 +150,26 @@ async fn a_body_that_says_it_is_too_large_is_refused_before_it_comes() {
                 expecting.refused(413, "too-large");
             }
         }
-        assert_eq!(door.revision().await, before);
     }
 }
 
-#[tokio::test]
-async fn a_body_without_a_length_is_cut_off_at_its_limit() {
-    let fixture = Fixture::alone().await;
+async fn a_body_without_a_length_is_cut_off_at_its_limit(fixture: &Fixture) {
     for door in fixture.both().await {
-        let before = door.revision().await;
-        let value = format!("/v1/namespaces/default/config/chunked-{}", door.via);
+        let value = format!("/v1/namespaces/default/config/endless-{}", door.via);
         for (target, bytes_max) in [(value.as_str(), VALUE_BYTES_MAX), ("/v1/sessions/large", JSON_BYTES_MAX)]
         {
             let request = ask("PUT", target).header("Content-Type", "application/json");
             let request = request.header("Transfer-Encoding", "chunked");
-            let (answer, sent) = answer_to_chunks(door.api(), &request, 64 << 20).await;
+            let (answer, sent) = answer_to_chunks(door.api(), &request, 4 * LINGER_BYTES_MAX).await;
             answer.refused(413, "too-large");
-            // Socket buffers hold some megabytes; the node read no more than its limit.
-            assert!(sent < bytes_max + (16 << 20), "{sent} bytes were taken");
+            // Socket buffers hold some megabytes; beyond its limit the node only lingered.
+            assert!(sent < bytes_max + LINGER_BYTES_MAX + (16 << 20), "{sent} bytes were taken");
         }
-        assert_eq!(door.revision().await, before);
-        let whole = ask("PUT", &value)
-            .header("Transfer-Encoding", "chunked")
-            .body("3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n");
-        door.send(whole).await.expect(201);
-        assert_eq!(door.send(ask("GET", &value)).await.text(), "abcde");
-        door.send(ask("DELETE", &value)).await.expect(204);
     }
 }
 
-#[tokio::test]
-async fn a_body_that_breaks_off_changes_nothing() {
-    let fixture = Fixture::alone().await;
+async fn a_body_that_breaks_off_changes_nothing(fixture: &Fixture) {
     for door in fixture.both().await {
-        let before = door.revision().await;
         let key = format!("/v1/namespaces/default/config/broken-{}", door.via);
         for request in [
             ask("PUT", &key).header("Content-Length", "10").body("12345"),
@@ -114,13 +184,10 @@ async fn a_body_that_breaks_off_changes_nothing() {
             }
         }
         door.send(ask("GET", &key)).await.refused(404, "key-not-found");
-        assert_eq!(door.revision().await, before);
     }
 }
 
-#[tokio::test]
-async fn a_head_that_comes_too_slowly_is_cut_off() {
-    let fixture = Fixture::shared().await;
+async fn a_head_that_comes_too_slowly_is_cut_off(fixture: &Fixture) {
     let doors = fixture.doors().await;
     let cut = async |address: SocketAddr| {
         let mut stream = connect(address).await;
@@ -154,9 +221,7 @@ async fn a_head_that_comes_too_slowly_is_cut_off() {
     }
 }
 
-#[tokio::test]
-async fn garbage_on_any_port_hurts_nobody() {
-    let fixture = Fixture::alone().await;
+async fn garbage_on_any_port_hurts_nobody(fixture: &Fixture) {
     let long_line = [b"GET /".as_slice(), &vec![b'a'; 200 << 10], b" HTTP/1.1\r\n\r\n"].concat();
     let many_headers =
         [b"GET / HTTP/1.1\r\n".to_vec(), b"a: b\r\n".repeat(10_000), b"\r\n".to_vec()].concat();
@@ -177,7 +242,6 @@ async fn garbage_on_any_port_hurts_nobody() {
         many_headers,
     ];
     for door in fixture.doors().await {
-        let before = door.revision().await;
         for address in [door.addresses.api, door.addresses.ops, door.addresses.peer] {
             for bytes in &garbage {
                 let mut stream = connect(address).await;
@@ -196,8 +260,6 @@ async fn garbage_on_any_port_hurts_nobody() {
                 assert!(!answer.starts_with(b"HTTP/1.1 5"), "{:?}", String::from_utf8_lossy(&answer));
             }
         }
-        assert_eq!(door.revision().await, before);
         exchange(door.addresses.ops, &ask("GET", "/livez").bytes()).await.expect("it lives");
     }
-    fixture.assert_healthy().await;
 }
