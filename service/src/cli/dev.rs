@@ -14,6 +14,7 @@ use crate::cli::membership::{Cluster, Goal};
 use crate::cli::{StopSignal, output};
 use crate::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
 use crate::exit::{Ending, Fatal};
+use crate::http::Hosts;
 use crate::node::{ListenError, Listeners, Node};
 use crate::telemetry;
 
@@ -158,7 +159,8 @@ fn node_config(args: &DevArgs, home: &Path, index: u16) -> Result<NodeConfig, Fa
         raft: RaftArgs::default(),
         founding: FoundingArgs::default(),
     };
-    NodeConfig::resolve(flags).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))
+    let config = NodeConfig::resolve(flags).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+    Ok(NodeConfig { hosts: Hosts::Loopback, ..config })
 }
 
 /// A cluster of which some nodes are left out may have no majority, and would seem to hang.

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::App;
+use crate::http::browser::{self, Hosts};
 use crate::http::connections::Connections;
 use crate::http::server::serve;
 
@@ -38,6 +39,8 @@ struct Told {
     app: Arc<OnceLock<Arc<App>>>,
     /// The threads that the node runs on.
     threads: Handle,
+    /// The `Host` headers that the port accepts.
+    hosts: Hosts,
 }
 
 impl OpsPort {
@@ -45,10 +48,10 @@ impl OpsPort {
     ///
     /// # Errors
     /// The system gives no thread.
-    pub(crate) fn open(listener: TcpListener, stop: CancellationToken) -> io::Result<Self> {
+    pub(crate) fn open(listener: TcpListener, hosts: Hosts, stop: CancellationToken) -> io::Result<Self> {
         let listener = listener.into_std()?;
         let app = Arc::<OnceLock<Arc<App>>>::default();
-        let told = Told { app: Arc::clone(&app), threads: Handle::current() };
+        let told = Told { app: Arc::clone(&app), threads: Handle::current(), hosts };
         let (serving, ended) = oneshot::channel::<()>();
         std::thread::Builder::new().name("ops".to_owned()).spawn(move || {
             if let Err(error) = serve_here(listener, told, stop) {
@@ -86,6 +89,7 @@ fn router(told: Told) -> Router {
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
+        .layer(axum::middleware::from_fn_with_state(told.hosts, browser::guard))
         .with_state(told)
 }
 
@@ -143,7 +147,7 @@ mod tests {
 
     use tokio_util::sync::CancellationToken;
 
-    use super::OpsPort;
+    use super::{Hosts, OpsPort};
 
     /// Asks without the runtime of the test, which stands still meanwhile.
     fn ask(address: SocketAddr, path: &str) -> String {
@@ -159,7 +163,7 @@ mod tests {
         let listener = crate::socket::listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
-        let port = OpsPort::open(listener, stop.clone()).unwrap();
+        let port = OpsPort::open(listener, Hosts::Any, stop.clone()).unwrap();
         for (path, status) in [("/livez", "200"), ("/readyz", "503"), ("/metrics", "503")] {
             let answer = ask(address, path);
             assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {answer}");

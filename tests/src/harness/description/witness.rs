@@ -97,6 +97,10 @@ fn check(description: &Description, exchange: &Exchange<'_>) -> Result<Option<Se
     let is_head = exchange.method == "HEAD";
     let method = if is_head { "GET" } else { exchange.method };
     let path = exchange.target.split('?').next().unwrap_or_default();
+    // Any route rejects what a web page should not send, as the introduction of the document says.
+    if exchange.status == 403 && (is_head || exchange.json()?["code"] == "forbidden") {
+        return Ok(None);
+    }
     let mut others = description.at(path).peekable();
     let is_path = others.peek().is_some();
     let Some(operation) = others.find(|operation| operation.method == method) else {

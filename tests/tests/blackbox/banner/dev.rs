@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::readme::{GETTING_STARTED, page};
+use crate::rest::wire::{ask, exchange};
 
 /// Bound on a start on a loaded machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -258,5 +259,23 @@ async fn a_busy_port_is_named_before_anything_is_written() -> Result<()> {
     // Where another process took the port first, it is as busy.
     ensure!(busy_socket.is_err() || complaint.contains(&busy.to_string()), "{complaint} names not {busy}");
     ensure!(!data.exists(), "{} was made", data.display());
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_api_and_the_ops_port_serve_only_local_host_names() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let dev = Dev::start(scratch.path(), &["--nodes", "1"]).await?;
+    for (port, path) in [(dev.base_port, "/v1/namespaces/default"), (dev.base_port + 3, "/metrics")] {
+        for (host, status) in [
+            (format!("localhost:{port}"), 200),
+            (format!("127.0.0.1:{port}"), 200),
+            ("upstream".to_owned(), 200),
+            (format!("rebound.test:{port}"), 403),
+        ] {
+            let request = ask("GET", path).header("Host", host);
+            exchange((Ipv4Addr::LOCALHOST, port).into(), &request.bytes()).await?.expect(status);
+        }
+    }
     Ok(())
 }
