@@ -1,5 +1,7 @@
-//! HTML of the pages in `docs`, for browsers. Only what those pages use: headings, paragraphs, lists, fenced code, and
-//! within a line code, bold and links. Everything else is text, and all text is escaped.
+//! Renders the Markdown pages in `docs` as HTML documents for browsers.
+
+use pulldown_cmark::html::push_html;
+use pulldown_cmark::{Event, Parser, Tag, TagEnd};
 
 /// Reads well on a small screen and in the dark; nothing is fetched from elsewhere.
 const STYLE: &str = "\
@@ -15,139 +17,31 @@ pre{padding:.9rem 1.1rem;border:1px solid var(--line);border-radius:6px;backgrou
 pre code{padding:0;background:none;overflow-wrap:normal}\
 a{color:var(--link);text-underline-offset:.15em}";
 
-/// A part of a page.
-enum Block<'a> {
-    Heading(usize, &'a str),
-    Paragraph(Vec<&'a str>),
-    List(Vec<Vec<&'a str>>),
-    Code(Vec<&'a str>),
-}
-
 /// A whole HTML document of a page. Links to other pages lose their `.md`.
 pub(super) fn document(title: &str, markdown: &str) -> String {
     let mut html = String::from("<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n");
     html.push_str("<meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\n<title>");
-    escape(title, &mut html);
+    push_html(&mut html, std::iter::once(Event::Text(title.into())));
     html.push_str("</title>\n<style>");
     html.push_str(STYLE);
     html.push_str("</style>\n</head>\n<body>\n");
-    for block in blocks(markdown) {
-        write_block(&block, &mut html);
-    }
+    push_html(&mut html, Parser::new(markdown).map(rewrite));
     html.push_str("</body>\n</html>\n");
     html
 }
 
-fn blocks(markdown: &str) -> Vec<Block<'_>> {
-    let mut blocks = Vec::new();
-    let mut lines = markdown.lines();
-    // Whether the last block may go on: a blank line ends it.
-    let mut open = false;
-    while let Some(line) = lines.next() {
-        if line.trim().is_empty() {
-            open = false;
-            continue;
+/// Turns raw HTML into text, and links to files into links to routes.
+#[expect(clippy::wildcard_enum_match_arm, reason = "all other Markdown is rendered as it is")]
+fn rewrite(event: Event<'_>) -> Event<'_> {
+    match event {
+        Event::Html(text) | Event::InlineHtml(text) => Event::Text(text),
+        Event::Start(Tag::HtmlBlock) => Event::Start(Tag::Paragraph),
+        Event::End(TagEnd::HtmlBlock) => Event::End(TagEnd::Paragraph),
+        Event::Start(Tag::Link { link_type, dest_url, title, id }) => {
+            let dest_url = dest_url.strip_suffix(".md").unwrap_or(&dest_url).to_owned().into();
+            Event::Start(Tag::Link { link_type, dest_url, title, id })
         }
-        if line.starts_with("```") {
-            blocks.push(Block::Code(lines.by_ref().take_while(|line| !line.starts_with("```")).collect()));
-            open = false;
-            continue;
-        }
-        let level = line.bytes().take_while(|byte| *byte == b'#').count();
-        if let Some(heading) = line[level..].strip_prefix(' ').filter(|_| (1..=6).contains(&level)) {
-            blocks.push(Block::Heading(level, heading));
-            open = false;
-            continue;
-        }
-        let item = line.strip_prefix("- ");
-        match (item, blocks.last_mut().filter(|_| open)) {
-            (Some(item), Some(Block::List(items))) => items.push(vec![item]),
-            (Some(item), _) => blocks.push(Block::List(vec![vec![item]])),
-            (None, Some(Block::List(items))) => items.last_mut().expect("a list has items").push(line.trim()),
-            (None, Some(Block::Paragraph(lines))) => lines.push(line.trim()),
-            (None, _) => blocks.push(Block::Paragraph(vec![line.trim()])),
-        }
-        open = true;
-    }
-    blocks
-}
-
-fn write_block(block: &Block<'_>, html: &mut String) {
-    match block {
-        Block::Heading(level, text) => {
-            html.push_str(&format!("<h{level}>"));
-            write_text(text, html);
-            html.push_str(&format!("</h{level}>\n"));
-        }
-        Block::Paragraph(lines) => {
-            html.push_str("<p>");
-            write_text(&lines.join("\n"), html);
-            html.push_str("</p>\n");
-        }
-        Block::List(items) => {
-            html.push_str("<ul>\n");
-            for lines in items {
-                html.push_str("<li>");
-                write_text(&lines.join("\n"), html);
-                html.push_str("</li>\n");
-            }
-            html.push_str("</ul>\n");
-        }
-        Block::Code(lines) => {
-            html.push_str("<pre><code>");
-            escape(&lines.join("\n"), html);
-            html.push_str("</code></pre>\n");
-        }
-    }
-}
-
-fn write_text(text: &str, html: &mut String) {
-    let mut rest = text;
-    while let Some(at) = rest.find(['`', '*', '[']) {
-        escape(&rest[..at], html);
-        rest = write_span(&rest[at..], html);
-    }
-    escape(rest, html);
-}
-
-/// Writes the code, bold text or link that begins here, or else one sign, and returns what follows.
-fn write_span<'a>(text: &'a str, html: &mut String) -> &'a str {
-    if let Some((code, rest)) = text.strip_prefix('`').and_then(|text| text.split_once('`')) {
-        html.push_str("<code>");
-        escape(code, html);
-        html.push_str("</code>");
-        return rest;
-    }
-    if let Some((bold, rest)) = text.strip_prefix("**").and_then(|text| text.split_once("**")) {
-        html.push_str("<strong>");
-        write_text(bold, html);
-        html.push_str("</strong>");
-        return rest;
-    }
-    if let Some((label, rest)) = text.strip_prefix('[').and_then(|text| text.split_once("]("))
-        && let Some((target, rest)) = rest.split_once(')')
-    {
-        html.push_str("<a href=\"");
-        escape(target.strip_suffix(".md").unwrap_or(target), html);
-        html.push_str("\">");
-        escape(label, html);
-        html.push_str("</a>");
-        return rest;
-    }
-    let (sign, rest) = text.split_at(1);
-    html.push_str(sign);
-    rest
-}
-
-fn escape(text: &str, html: &mut String) {
-    for character in text.chars() {
-        match character {
-            '&' => html.push_str("&amp;"),
-            '<' => html.push_str("&lt;"),
-            '>' => html.push_str("&gt;"),
-            '"' => html.push_str("&quot;"),
-            other => html.push(other),
-        }
+        other => other,
     }
 }
 
@@ -165,7 +59,7 @@ mod tests {
     fn blocks_are_told_apart() {
         let markdown = "# a\n\none\ntwo\n\n## b\n- x\n  y\n- z\n\n```json\n- {\n\n}\n```\nafter\n";
         let html = "<h1>a</h1>\n<p>one\ntwo</p>\n<h2>b</h2>\n<ul>\n<li>x\ny</li>\n<li>z</li>\n</ul>\n\
-            <pre><code>- {\n\n}</code></pre>\n<p>after</p>\n";
+            <pre><code class=\"language-json\">- {\n\n}\n</code></pre>\n<p>after</p>\n";
         assert_eq!(body(markdown), html);
     }
 
@@ -178,13 +72,24 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_text_and_all_text_is_escaped() {
-        for sample in ["<script>", "a ` b", "2 * 3 ** 4", "[x] y", "[x](y", "`**", "####### h", "#h", "é`ü"]
-        {
+    fn raw_html_is_text_and_all_text_is_escaped() {
+        for sample in [
+            "<script>",
+            "a <img src=x onerror=y>",
+            "<!-- c -->",
+            "a ` b",
+            "2 * 3 ** 4",
+            "[x] y",
+            "[x](y",
+            "`**",
+            "####### h",
+            "#h",
+            "é`ü",
+        ] {
             let escaped = sample.replace('<', "&lt;").replace('>', "&gt;");
             assert_eq!(body(sample), format!("<p>{escaped}</p>\n"), "{sample}");
         }
-        assert_eq!(body("```\n<b>&\n"), "<pre><code>&lt;b&gt;&amp;</code></pre>\n");
+        assert_eq!(body("```\n<b>&\n"), "<pre><code>&lt;b&gt;&amp;\n</code></pre>\n");
         let hostile = body("[\"><script>](\"><script>)");
         assert!(!hostile.contains("<script"), "{hostile}");
         assert!(document("</title><script>", "").contains("<title>&lt;/title&gt;&lt;script&gt;</title>"));

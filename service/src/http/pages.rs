@@ -101,9 +101,9 @@ pub(super) async fn index(headers: HeaderMap) -> Response {
     if prefers_html(&headers) { html("Error codes", &text) } else { plain(text) }
 }
 
-/// `/errors`: the links of the list need the slash.
+/// `/errors`: the links of the list need the slash. The target is relative, because a proxy may add a sub-path.
 pub(super) async fn to_index() -> Redirect {
-    Redirect::permanent("/errors/")
+    Redirect::permanent("errors/")
 }
 
 /// The list of all codes, in Markdown.
