@@ -53,17 +53,20 @@ fn members() -> Vec<(&'static str, &'static str, Value)> {
         ("TxnRequest", "failure", list(limits::TXN_OPS_MAX)),
         ("TxnPut", "key", config_key()),
         ("TxnPut", "value", json!({ "maxLength": limits::VALUE_BYTES_MAX })),
-        ("TxnPut", "value_base64", json!({ "pattern": BASE64 })),
+        (
+            "TxnPut",
+            "value_base64",
+            json!({ "maxLength": limits::VALUE_BYTES_MAX.div_ceil(3) * 4, "pattern": BASE64 }),
+        ),
         (
             "TxnPut",
             "content_type",
-            json!({ "maxLength": limits::CONTENT_TYPE_BYTES_MAX, "pattern": "^[!-~]([ -~]*[!-~])?$" }),
+            json!({ "maxLength": limits::CONTENT_TYPE_BYTES_MAX, "pattern": r"^[\t -~]*[!-~][\t -~]*$" }),
         ),
         ("TxnPut", "session", id()),
         ("TxnPut", "managed_by", text(limits::MANAGED_BY_BYTES_MAX)),
         ("TxnKey", "key", config_key()),
         ("BootstrapRequest", "cluster_id", json!({ "pattern": "^[A-Za-z0-9_.-]{1,64}$" })),
-        ("AddMemberRequest", "role", json!({ "enum": ["voter"] })),
         ("AddMemberRequest", "name", text(253)),
         ("AddMemberRequest", "api", address()),
         ("AddMemberRequest", "peer", address()),
@@ -100,26 +103,13 @@ fn condition_members() -> [(&'static str, Value); 5] {
 
 /// What is true of whole bodies: which members go together.
 fn bodies() -> Vec<(&'static str, Value)> {
-    let one_of_two = |one: &str, other: &str| {
-        let only = |given: &str, absent: &str| {
-            json!({
-                "required": [given],
-                "properties": { given: { "not": { "type": "null" } }, absent: { "type": "null" } },
-            })
-        };
-        json!({ "oneOf": [only(one, other), only(other, one)] })
-    };
     // Only a semaphore has permits; one permit is what every claim takes.
     let permits = json!({
         "if": { "required": ["mode"], "properties": { "mode": { "const": "permits" } } },
         "then": { "required": ["of"], "properties": { "of": { "type": "integer" } } },
         "else": { "properties": { "of": { "type": "null" }, "permits": { "enum": [1, null] } } },
     });
-    vec![
-        ("ClaimRequest", narrowed(one_of_two("session", "ttl_ms"), &permits)),
-        ("SetLock", permits),
-        ("TxnPut", one_of_two("value", "value_base64")),
-    ]
+    vec![("ClaimRequest", permits.clone()), ("SetLock", permits)]
 }
 
 fn narrowed(mut schema: Value, more: &Value) -> Value {

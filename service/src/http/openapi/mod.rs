@@ -6,6 +6,7 @@
 //!   route        what follows from what a route is; the operation that it becomes
 //!   parameters   what stands in paths, queries and headers
 //!   bounds       what the types do not say of the bodies
+//!   unions       the shapes of unions that client generators understand
 //!   page         /openapi.json, and /docs, where it is read and tried
 //! ```
 //!
@@ -17,6 +18,7 @@ mod page;
 mod parameters;
 mod route;
 mod routes;
+mod unions;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -81,7 +83,7 @@ fn document(groups: Vec<Group>) -> Value {
             "version": env!("CARGO_PKG_VERSION"),
             "license": { "name": "Apache 2.0", "identifier": "Apache-2.0" },
         },
-        "servers": [{ "url": "/", "description": "The node that served this document. Every node serves the same API." }],
+        "servers": [{ "url": ".", "description": "The node that served this document. Every node serves the same API." }],
         "tags": tags,
         "paths": paths,
         "components": {
@@ -108,13 +110,14 @@ fn described(schemas: Schemas) -> Map<String, Value> {
     let mut schemas: Map<String, Value> =
         schemas.into_iter().map(|(name, schema)| (name, value(schema))).collect();
     bounds::put_into(&mut schemas);
+    unions::reshape(&mut schemas);
     schemas
 }
 
 /// The refusal by one of these codes, which share a status.
 fn refusal(codes: &[ErrorCode], problem: &Value) -> Value {
     let about: Vec<String> =
-        codes.iter().map(|code| format!("[`{code}`](/errors/{code}): {}.", code.title())).collect();
+        codes.iter().map(|code| format!("[`{code}`](../errors/{code}): {}.", code.title())).collect();
     let reference =
         |code: &ErrorCode| (code.to_string(), json!({ "$ref": format!("#/components/examples/{code}") }));
     let examples: Map<String, Value> = codes.iter().map(reference).collect();
@@ -129,7 +132,8 @@ fn refusal(codes: &[ErrorCode], problem: &Value) -> Value {
         "headers": headers,
         "content": {
             header::PROBLEM_JSON: {
-                "schema": { "allOf": [problem, { "properties": { "code": { "enum": names } } }] },
+                // Generators ignore what stands beside a reference, and so make one class for all errors.
+                "schema": { "$ref": problem["$ref"], "properties": { "code": { "enum": names } } },
                 "examples": examples,
             },
         },

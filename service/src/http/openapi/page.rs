@@ -1,10 +1,10 @@
 //! `/openapi.json`, and `/docs/`, the page on which the description is read and tried. The page is a part of the binary, so
 //! it works without any network but the cluster's.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use axum::extract::Path;
-use axum::http::{HeaderName, HeaderValue, header};
+use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use holdfast_api::ErrorCode;
 use utoipa_swagger_ui::Config;
@@ -14,25 +14,17 @@ use crate::http::error::ApiError;
 /// Nothing that the page shows or runs comes from elsewhere. Its styles are partly set by its scripts.
 const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:";
 
-/// How the page shows the description.
-static CONFIG: LazyLock<Arc<Config<'static>>> = LazyLock::new(|| {
-    let config = Config::from("/openapi.json")
-        .use_base_layout()
-        .try_it_out_enabled(true)
-        .default_models_expand_depth(0)
-        // Else the page asks a server on the Internet whether the description is one.
-        .validator_url("none");
-    Arc::new(config)
-});
+/// The script that configures Swagger UI. It replaces the bundled one, which cannot add a header to requests.
+const INITIALIZER: &str = include_str!("swagger-initializer.js");
 
 /// `GET /openapi.json`.
 pub(in crate::http) async fn show() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], super::text()).into_response()
 }
 
-/// `GET /docs`: what the page loads is found from the slash on.
+/// `GET /docs`: what the page loads is found from the slash on. The target is relative, because a proxy may add a sub-path.
 pub(in crate::http) async fn to_page() -> Redirect {
-    Redirect::permanent("/docs/")
+    Redirect::permanent("docs/")
 }
 
 /// `GET /docs/`.
@@ -42,11 +34,14 @@ pub(in crate::http) async fn index() -> Result<Response, ApiError> {
 
 /// `GET /docs/{file}`.
 pub(in crate::http) async fn file(Path(name): Path<String>) -> Result<Response, ApiError> {
+    if name == "swagger-initializer.js" {
+        return Ok(([(header::CONTENT_TYPE, "text/javascript")], INITIALIZER).into_response());
+    }
     answer(&name)
 }
 
 fn answer(name: &str) -> Result<Response, ApiError> {
-    let found = utoipa_swagger_ui::serve(name, Arc::clone(&CONFIG)).ok().flatten();
+    let found = utoipa_swagger_ui::serve(name, Arc::new(Config::default())).ok().flatten();
     let absent =
         || ApiError::new(ErrorCode::RouteNotFound, format!("the API documentation has no file {name:?}"));
     let found = found.ok_or_else(absent)?;
@@ -58,6 +53,5 @@ fn answer(name: &str) -> Result<Response, ApiError> {
     if found.gzpipped {
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    headers.insert(HeaderName::from_static("x-content-type-options"), HeaderValue::from_static("nosniff"));
     Ok(response)
 }

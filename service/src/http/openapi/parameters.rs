@@ -76,6 +76,9 @@ pub(super) fn in_query(parameter: Parameter) -> Value {
         "expected_membership_log_id" => (json!({}), Some(json!(super::MEMBERSHIP_EXAMPLE))),
         _ => (json!({}), None),
     };
+    if name == "prefix" && schema["items"].is_object() {
+        schema["maxItems"] = crate::http::watch::PREFIXES_MAX.into();
+    }
     // Of a parameter that can be repeated, each one is bounded.
     let one = if schema["items"].is_object() { &mut schema["items"] } else { schema };
     super::bounds::narrow(one, &bounds);

@@ -12,7 +12,10 @@ use utoipa::openapi::path::ParameterIn;
 use utoipa::openapi::{RefOr, schema::Schema};
 use utoipa::{IntoParams, ToSchema};
 
+use crate::http::admission;
+use crate::http::openapi::bounds::narrow;
 use crate::http::openapi::parameters::{self, Heeded};
+use crate::http::request::OCTETS;
 
 /// The name of the one way to show who asks.
 pub(super) const ADMIN_TOKEN: &str = "adminToken";
@@ -42,7 +45,8 @@ pub(super) struct Route {
 struct Answer {
     about: &'static str,
     headers: Vec<&'static str>,
-    content: Option<(&'static str, Value)>,
+    /// The body, by media type.
+    content: Option<Value>,
 }
 
 /// The reference to the schema of a type, which is noted to be there.
@@ -55,6 +59,9 @@ pub(super) fn reference<T: ToSchema>(schemas: &mut Schemas) -> Value {
 impl Route {
     fn new(method: &'static str, path: &'static str, id: &'static str, summary: &'static str) -> Self {
         let mut refusals = BTreeSet::from([ErrorCode::Overloaded]);
+        if admission::is_exempt(method, path) {
+            refusals.remove(&ErrorCode::Overloaded);
+        }
         if path.starts_with("/v1/") {
             // An unknown query parameter is a misunderstanding, so it is refused everywhere.
             refusals.insert(ErrorCode::InvalidField);
@@ -185,26 +192,27 @@ impl Route {
     }
 
     /// What is also true of its JSON body.
-    pub(super) fn narrows_body(mut self, rule: Value) -> Self {
+    pub(super) fn narrows_body(mut self, rule: &Value) -> Self {
         let schema =
             self.body.as_mut().and_then(|body| body.pointer_mut("/content/application~1json/schema"));
-        let schema = schema.expect("the body is described before it is narrowed");
-        *schema = json!({ "allOf": [schema.take(), rule] });
+        narrow(schema.expect("the body is described before it is narrowed"), rule);
         self
     }
 
-    /// A body of any bytes, kept with its media type.
-    pub(super) fn takes_bytes(mut self, about: &str, bytes_max: usize, example: &str) -> Self {
-        let about = format!("{about} At most {bytes_max} bytes.");
+    /// A body of any bytes, kept with its media type. Client generators reject `text/plain` and `*/*`, so the document lists
+    /// bytes, and JSON as the form that can be typed into Swagger UI.
+    pub(super) fn takes_bytes(mut self, about: &str, bytes_max: usize, example: &Value) -> Self {
+        let about = format!("{about} Any bytes of any media type, at most {bytes_max} bytes.");
         let content = json!({
-            "text/plain": { "schema": { "type": "string" }, "example": example },
-            "application/octet-stream": { "schema": { "type": "string" } },
+            "application/json": { "schema": { "type": "object" }, "example": example },
+            OCTETS: binary(),
         });
         self.body = Some(json!({ "description": about, "required": false, "content": content }));
         self.refuses(&[ErrorCode::InvalidHeader, ErrorCode::TooLarge])
     }
 
     fn answers(mut self, status: u16, about: &'static str, content: Option<(&'static str, Value)>) -> Self {
+        let content = content.map(|(media_type, content)| json!({ media_type: content }));
         self.answers.insert(status, Answer { about, headers: Vec::new(), content });
         self
     }
@@ -246,6 +254,13 @@ impl Route {
     ) -> Self {
         let content = json!({ "schema": { "type": "string" }, "example": example });
         self.answers(status, about, Some((media_type, content)))
+    }
+
+    /// A response of raw bytes. Client generators know bytes only as `application/octet-stream`, so that is listed too.
+    pub(super) fn gives_bytes(mut self, status: u16, about: &'static str, media_type: &'static str) -> Self {
+        let content = Some(json!({ media_type: binary(), OCTETS: binary() }));
+        self.answers.insert(status, Answer { about, headers: Vec::new(), content });
+        self
     }
 
     /// An answer of a JSON document that no type describes.
@@ -299,8 +314,8 @@ impl Route {
         let mut responses = Map::new();
         for (status, Answer { about, headers, content }) in &self.answers {
             let mut response = json!({ "description": about, "headers": header_references(headers) });
-            if let Some((media_type, content)) = content {
-                response["content"] = json!({ *media_type: content });
+            if let Some(content) = content {
+                response["content"] = content.clone();
             }
             responses.insert(status.to_string(), response);
         }
@@ -310,6 +325,10 @@ impl Route {
         }
         responses.into()
     }
+}
+
+fn binary() -> Value {
+    json!({ "schema": { "type": "string", "format": "binary" } })
 }
 
 /// The headers of an answer, those that every answer has among them.

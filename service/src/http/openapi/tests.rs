@@ -104,13 +104,23 @@ fn every_operation_can_be_tried_as_it_is_shown() {
 }
 
 #[test]
+fn no_request_body_narrows_an_enum_that_the_server_accepts_in_full() {
+    let document = document();
+    for properties in found(&document["components"]["schemas"], "properties") {
+        for (name, property) in properties.as_object().unwrap() {
+            assert!(property["$ref"].is_null() || property["enum"].is_null(), "{name}: {property}");
+        }
+    }
+}
+
+#[test]
 fn nothing_in_the_description_speaks_of_the_source() {
     let document = document();
     for description in found(&document, "description") {
         let text = description.as_str().unwrap_or_default();
         for sign in ["crate::", "Self::", "[`", "::new", "serde"] {
             // Links to the pages of error codes look alike.
-            let is_code = sign == "[`" && text.contains("](/errors/");
+            let is_code = sign == "[`" && text.contains("](../errors/");
             assert!(is_code || !text.contains(sign), "{text:?} has {sign}");
         }
     }

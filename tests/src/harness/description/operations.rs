@@ -111,8 +111,10 @@ impl Response {
             (name.to_ascii_lowercase(), note(resolve(document, header)["schema"].clone()))
         });
         let headers = headers.collect();
-        let content = members(&response["content"]).next();
-        let codes = content.map(|(_, content)| &content["schema"]["allOf"][1]["properties"]["code"]["enum"]);
+        // Raw bytes are listed under their real media type, and again for client generators.
+        let content =
+            members(&response["content"]).find(|(media_type, _)| *media_type != "application/octet-stream");
+        let codes = content.map(|(_, content)| &content["schema"]["properties"]["code"]["enum"]);
         let codes = codes.into_iter().flat_map(texts).map(str::to_owned).collect();
         let events = content.map(|(_, content)| &content["x-event-data"]);
         let events = events.into_iter().flat_map(members);

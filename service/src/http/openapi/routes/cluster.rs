@@ -115,7 +115,7 @@ pub(super) fn routes() -> Vec<Route> {
             .administers()
             .asks_the_leader()
             .refuses(&[ErrorCode::RevisionNotReached, ErrorCode::ShuttingDown])
-            .gives_text(200, "The backup file.", header::BACKUP, "holdfast backup\n")
+            .gives_bytes(200, "The backup file.", header::BACKUP)
             .with_headers(200, &[header::APPLIED_INDEX, header::TERM]),
     ]
 }

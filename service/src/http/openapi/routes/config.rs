@@ -8,6 +8,7 @@ use holdfast_api::config::{
 use holdfast_api::query::{DiffQuery, HistoryQuery, ListQuery, PutQuery, ReadQuery, WatchQuery};
 use holdfast_api::watch::{Change, StateEvent};
 use holdfast_core::limits;
+use serde_json::json;
 
 use super::{golden, sent, stream};
 use crate::http::openapi::parameters::Heeded;
@@ -45,7 +46,7 @@ fn item_routes() -> Vec<Route> {
             .queries::<PutQuery>(&[])
             .heeds(&conditions)
             .heeds(&[Heeded::ManagedBy])
-            .takes_bytes("The value.", limits::VALUE_BYTES_MAX, "blue")
+            .takes_bytes("The value.", limits::VALUE_BYTES_MAX, &json!({ "color": "blue" }))
             .adds_data()
             .replays()
             .refuses(&unmet)
@@ -63,7 +64,7 @@ fn item_routes() -> Vec<Route> {
             .reads_as_asked()
             .heeds(&[Heeded::IfChanged])
             .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
-            .gives_text(200, "The value.", "*/*", "blue")
+            .gives_bytes(200, "The value.", "*/*")
             .gives_nothing(304, "Not modified: the item matches `If-None-Match`.")
             .with_headers(200, &["ETag"])
             .with_headers(304, &["ETag"]),

@@ -35,8 +35,8 @@ pub(super) fn routes() -> Vec<Route> {
     .about("Streams an event whenever a candidate joins, becomes leader, publishes a value or leaves.")
     .queries::<EventsQuery>(&[]);
     vec![
-        locks::located(locks::claims(create).narrows_body(exclusive())),
-        locks::claims(take).narrows_body(exclusive()),
+        locks::located(locks::claims(create).narrows_body(&exclusive())),
+        locks::claims(take).narrows_body(&exclusive()),
         locks::claim(Route::get(CANDIDATE, "getCandidate", "Get a candidate")),
         Route::delete(CANDIDATE, "resign", "Resign as leader, or withdraw a candidate")
             .asks_the_leader()
@@ -56,7 +56,11 @@ pub(super) fn routes() -> Vec<Route> {
              the current leader. The value is removed when that leadership ends.",
         )
         .heeds(&[Heeded::LeaderGuard])
-        .takes_bytes("The value to publish.", limits::ELECTION_VALUE_BYTES_MAX, "10.0.0.7:8080")
+        .takes_bytes(
+            "The value to publish.",
+            limits::ELECTION_VALUE_BYTES_MAX,
+            &json!({ "address": "10.0.0.7:8080" }),
+        )
         .adds_data()
         .replays()
         .refuses(&[ErrorCode::StaleToken])

@@ -42,6 +42,6 @@ pub(super) fn routes() -> Vec<Route> {
             "Get an asset of the interactive API documentation",
         )
         .refuses(&[ErrorCode::RouteNotFound])
-        .gives_text(200, "The compressed file.", "*/*", "html { box-sizing: border-box }"),
+        .gives_bytes(200, "The file, usually compressed.", "*/*"),
     ]
 }
