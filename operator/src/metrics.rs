@@ -237,6 +237,8 @@ const fn state(state: MemberState) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+    use std::process::Command;
     use std::time::Duration;
 
     use holdfast_crds::HoldfastClusterStatus;
@@ -246,6 +248,19 @@ mod tests {
     use super::{Ended, Metrics};
     use crate::fixtures::at;
     use crate::plan::Guard;
+
+    /// Returns the names of the samples that Prometheus' Python parser finds in a page.
+    fn parsed_by_prometheus(text: &str) -> String {
+        let page = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&page, text).unwrap();
+        let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
+        let root = Path::new(&package).join("..");
+        let mut parser = Command::new(root.join(".ci/consumer-python"));
+        let output =
+            parser.arg(root.join("tests/consumers/parse_metrics.py")).arg(page.path()).output().unwrap();
+        assert!(output.status.success(), "{}{text}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
 
     #[test]
     fn clusters_are_told_while_this_copy_leads() {
@@ -272,6 +287,9 @@ mod tests {
         ] {
             assert!(text.contains(line), "{line}{text}");
         }
+        assert!(
+            parsed_by_prometheus(&text).contains("holdfast_operator_reconcile_duration_seconds_bucket\n")
+        );
         metrics.leads(false);
         assert!(!metrics.encode(at(10)).contains("apps"));
     }
