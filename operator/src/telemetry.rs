@@ -1,7 +1,19 @@
 //! The log: one subscriber for the process, on standard error. A healthy operator is quiet.
 
+mod queue;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+
 use clap::ValueEnum;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::counter::ConstCounter;
 use tracing_subscriber::EnvFilter;
+
+use crate::ending::Ending;
+use crate::telemetry::queue::Queue;
+
+pub(crate) use queue::{flush, write_last_line};
 
 /// The libraries below tell their errors to their callers as well, and some put whole objects into the log.
 const QUIET_BELOW: &str =
@@ -18,9 +30,10 @@ pub(crate) enum LogFormat {
 
 /// Starts logging. A second call in one process changes nothing.
 pub(crate) fn start(level: &str, format: LogFormat) {
+    Queue::start();
     let builder = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(format!("{QUIET_BELOW},{level}")))
-        .with_writer(std::io::stderr)
+        .with_writer(|| Queue)
         .with_target(false);
     let outcome = match format {
         LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),
@@ -31,4 +44,70 @@ pub(crate) fn start(level: &str, format: LogFormat) {
     };
     // There is a subscriber already.
     drop(outcome);
+}
+
+/// Makes a panic in any task or thread end the process, which would otherwise keep its Lease without doing all of its work.
+pub(crate) fn exit_on_panic() {
+    std::panic::set_hook(Box::new(|panic| {
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            tracing::error!(%backtrace, "panic");
+        }
+        let defect = Ending::Defect(panic.to_string().replace('\n', " "));
+        defect.report();
+        std::process::exit(defect.code().into());
+    }));
+}
+
+/// The metric of log lines that never reached standard error.
+#[derive(Debug)]
+pub(crate) struct DroppedLogLines;
+
+impl Collector for DroppedLogLines {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let counter = ConstCounter::new(queue::dropped_lines());
+        let help = "Number of log lines dropped since process start because standard error was blocked, closed \
+                    or failing.";
+        let name = "operator_log_lines_dropped";
+        counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::{LogFormat, exit_on_panic, queue, start};
+
+    const CHILD: &str = "HOLDFAST_TELEMETRY_TEST_CHILD";
+    const TEST: &str = "telemetry::tests::a_panic_in_any_thread_ends_the_process_even_if_the_log_is_blocked";
+
+    /// The hook and the subscriber are global, so the test runs itself again as a child process.
+    #[test]
+    fn a_panic_in_any_thread_ends_the_process_even_if_the_log_is_blocked() {
+        if let Some(mode) = std::env::var_os(CHILD) {
+            start("info", LogFormat::Json);
+            exit_on_panic();
+            tracing::info!("before the panic");
+            while mode == "blocked" && queue::dropped_lines() == 0 {
+                tracing::info!("filler");
+            }
+            drop(std::thread::spawn(|| panic!("seeded defect")).join());
+            return;
+        }
+        let child = |mode: &str| {
+            let mut command = Command::new(std::env::current_exe().unwrap());
+            command.args(["--exact", TEST]).env(CHILD, mode).stdout(Stdio::null()).stderr(Stdio::piped());
+            command.spawn().unwrap()
+        };
+        let output = child("read").wait_with_output().unwrap();
+        let log = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(21), "{log}");
+        let last = log.lines().last().unwrap();
+        assert!(
+            log.contains("before the panic") && last.contains("FATAL") && last.contains("seeded defect"),
+            "{log}"
+        );
+        assert_eq!(child("blocked").wait().unwrap().code(), Some(21));
+    }
 }

@@ -11,6 +11,7 @@ use holdfast_core::domain::{Command, Compact, Rejection, Success};
 
 use crate::metrics::Metrics;
 use crate::raft::{Handle, ProposeError};
+use crate::seeded_bugs::{SeededBug, active};
 
 /// Why a compaction ended early; what is left goes with the next one.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +43,7 @@ pub(crate) async fn run(handle: Handle, metrics: Arc<Metrics>, period: Duration)
         if handle.status().leading.is_none() {
             continue;
         }
+        assert!(!active(SeededBug::TaskPanics), "seeded panic in the compaction task");
         match handle.look(|view| view.compaction_due(handle.log_time())) {
             Ok(Some(due)) => compact(&handle, &metrics, due).await,
             Ok(None) => {}

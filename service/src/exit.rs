@@ -1,8 +1,14 @@
 //! How the process ends: each refusal to start and each fatal end has its own exit code and says why, once, in a form
 //! that people and Kubernetes read.
 
+mod panic;
+
 use std::io::Write;
 use std::process::ExitCode;
+
+use crate::telemetry;
+
+pub(crate) use panic::{panicked, supervise};
 
 /// Where Kubernetes looks for a container's last words.
 const TERMINATION_LOG: &str = "/dev/termination-log";
@@ -42,7 +48,7 @@ pub(crate) enum Ending {
     AddressInUse,
     /// The log or the state could not be read or written. That does not say that the data is damaged.
     StorageFailed,
-    /// The consensus stopped for good.
+    /// Raft stopped, or another internal error: a panic, or a failure to start a thread or runtime.
     ConsensusStopped,
     /// The disk has no room for what a node must write. The data on it is whole.
     DiskFull,
@@ -133,11 +139,16 @@ impl Fatal {
             "exit_code": self.ending.code(),
             "message": self.reason,
         });
-        // Standard error may be closed; there is nobody left to tell then.
-        let _ = writeln!(std::io::stderr(), "{line}");
         if let Ok(mut file) = std::fs::OpenOptions::new().append(true).open(TERMINATION_LOG) {
             let _ = writeln!(file, "{line}");
         }
+        telemetry::write_last_line(&line.to_string());
+        ExitCode::from(self.ending.code())
+    }
+
+    /// Writes the reason as plain text after the queued log lines, and returns the exit code.
+    pub(crate) fn report_as_text(&self) -> ExitCode {
+        telemetry::write_last_line(&format!("error: {self}"));
         ExitCode::from(self.ending.code())
     }
 }

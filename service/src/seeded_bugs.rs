@@ -52,10 +52,12 @@ pub(crate) enum SeededBug {
     RestoreKeepsRevision,
     /// A leader answers for the cluster without asking whether it still leads, however long no majority has answered it.
     LeadershipUnconfirmed,
+    /// The compaction task panics once its node leads.
+    TaskPanics,
 }
 
 impl SeededBug {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 21] = [
         Self::VoteNotFsynced,
         Self::AnswerBeforeFsync,
         Self::SessionCheckDropped,
@@ -76,6 +78,7 @@ impl SeededBug {
         Self::RowUnwritten,
         Self::RestoreKeepsRevision,
         Self::LeadershipUnconfirmed,
+        Self::TaskPanics,
     ];
 
     /// The value of `HOLDFAST_SEEDED_BUG` that chooses it.
@@ -101,6 +104,7 @@ impl SeededBug {
             Self::RowUnwritten => "row-unwritten",
             Self::RestoreKeepsRevision => "restore-keeps-revision",
             Self::LeadershipUnconfirmed => "leadership-unconfirmed",
+            Self::TaskPanics => "task-panics",
         }
     }
 

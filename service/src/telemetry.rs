@@ -1,9 +1,14 @@
 //! The log: one subscriber for the process, on standard error. A healthy node is quiet.
 
+mod queue;
+
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
 
 use crate::config::LogFormat;
+use crate::telemetry::queue::Queue;
+
+pub(crate) use queue::{dropped_lines, flush, write_last_line};
 
 /// What the libraries below say only matters when they fail: openraft reports every election step at info.
 const QUIET_BELOW: &str = "openraft=error,hyper=warn,reqwest=warn";
@@ -16,10 +21,11 @@ fn shows_colours() -> bool {
 
 /// Starts logging. A second call in one process changes nothing.
 pub(crate) fn start(level: &str, format: LogFormat) {
+    Queue::start();
     let filter = EnvFilter::new(format!("{QUIET_BELOW},{level}"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| Queue)
         .with_span_events(FmtSpan::NONE)
         .with_target(false);
     let outcome = match format {

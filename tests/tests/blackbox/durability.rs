@@ -8,4 +8,5 @@ mod evidence;
 mod handing_over;
 mod kills;
 mod load;
+mod process;
 mod readiness;
