@@ -21,6 +21,9 @@ use crate::storage::state_db::StateDb;
 /// The beginning of 2025, in milliseconds of the calendar.
 const YEAR_2025_MS: i64 = 1_735_689_600_000;
 
+/// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
+const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
+
 /// What to restore, and where.
 pub(crate) struct Request<'a> {
     /// The backup.
@@ -73,8 +76,11 @@ pub(crate) enum RestoreError {
     /// It is another one than a moment ago.
     #[error("the backup file changed while it was being read")]
     Changed,
-    /// No revision is left above it.
-    #[error("revision space exhausted: cannot start a new cluster above revision {0}")]
+    /// Too few revisions are left above this one.
+    #[error(
+        "revision space exhausted: the new cluster would start at revision {0}, and the limit is \
+         {FIRST_REVISION_MAX}; check the clock of this host"
+    )]
     Exhausted(Revision),
     /// There is data in the directory.
     #[error("the data directory already contains data")]
@@ -162,6 +168,7 @@ impl Request<'_> {
         let since_2025_ms = Timestamp::now().as_millisecond() - YEAR_2025_MS;
         // A clock from before then decides nothing.
         let since_2025_ms = u64::try_from(since_2025_ms).unwrap_or(0);
-        Revision::of_restore(backup, since_2025_ms, self.revision_min).ok_or(RestoreError::Exhausted(backup))
+        let first = Revision::of_restore(backup, since_2025_ms, self.revision_min).unwrap_or(Revision::MAX);
+        if FIRST_REVISION_MAX < first.as_u64() { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
     }
 }

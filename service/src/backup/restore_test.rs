@@ -165,9 +165,11 @@ fn a_revision_that_is_asked_for_is_the_first() {
     let revision_min = Revision::new(1 << 52);
     let request = Request { revision_min, ..places.request() };
     assert_eq!(restore(&request, |_, _| ()).unwrap().revision, 1 << 52);
-    let request = Request { revision_min: Revision::MAX, replace: true, ..places.request() };
-    let restored = restore(&request, |_, _| ());
-    assert!(matches!(restored, Err(RestoreError::Exhausted(_))), "{restored:?}");
+    for revision_min in [Revision::MAX, Revision::new(Revision::MAX.as_u64() - (1 << 40))] {
+        let request = Request { revision_min, replace: true, ..places.request() };
+        let restored = restore(&request, |_, _| ());
+        assert!(matches!(restored, Err(RestoreError::Exhausted(_))), "{restored:?}");
+    }
 }
 
 #[test]

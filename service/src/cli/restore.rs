@@ -14,6 +14,9 @@ use crate::exit::{Ending, Fatal};
 use crate::node::data_refused;
 use crate::storage::data_dir::Occupant;
 
+/// The highest `--min-revision`: low enough that the new cluster can in turn be backed up and restored.
+const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;
+
 /// The flags of `holdfast restore`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -32,11 +35,21 @@ pub(super) struct RestoreArgs {
     /// Lower bound for new revisions and fencing tokens. They are normally derived from the
     /// clock; if it may be wrong, or an earlier restore used this flag, give a value above the
     /// last revision you know of
-    #[arg(long, value_name = "REV", value_parser = clap::value_parser!(u64).range(..Revision::MAX.as_u64()))]
+    #[arg(long, value_name = "REV", value_parser = min_revision)]
     min_revision: Option<u64>,
     /// Name that the node will be started with [default: the name given at its first start]
     #[arg(long)]
     name: Option<String>,
+}
+
+fn min_revision(text: &str) -> Result<u64, String> {
+    let revision = text.parse().ok().filter(|revision| *revision <= MIN_REVISION_MAX);
+    revision.ok_or_else(|| {
+        format!(
+            "expected a number up to {MIN_REVISION_MAX}: revisions end at 2^53, and a higher one would leave \
+             the new cluster too few"
+        )
+    })
 }
 
 /// Restores a backup.

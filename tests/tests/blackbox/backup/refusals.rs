@@ -8,6 +8,7 @@ use holdfast_tests::harness::{Cluster, Scratch, Shell};
 
 /// Exit codes.
 const REFUSED: i32 = 1;
+const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
 const CONFLICT: i32 = 4;
 const DATA_IN_USE: i32 = 10;
@@ -52,6 +53,9 @@ async fn a_backup_that_is_not_whole_is_refused_and_names_what_is_wrong() -> Resu
         )?;
         ensure!(!dir.exists(), "something was made of a backup with a fault");
     }
+    let exhausting =
+        ["restore", utf8(&whole)?, "--data-dir", utf8(&dir)?, "--min-revision", "9007199254740989"];
+    complains(&shell.refusal(USAGE, &exhausting)?, "would leave the new cluster too few")?;
     shell.refusal(NOT_FOUND, &["backup", "verify", "nowhere"])?;
     complains(&shell.refusal(CONFLICT, &["backup", utf8(&other)?])?, "use --force to replace it")?;
     ensure!(std::fs::read(&other)? == b"{}", "a file was replaced");
