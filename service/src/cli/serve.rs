@@ -20,11 +20,11 @@ Exit codes:
   11  the data directory is not writable; the data is untouched
   12  the data directory belongs to another cluster or node, or is not Holdfast's
   13  the data directory has a newer format than this version supports
-  14  the data is corrupt or incomplete
+  14  the data is corrupt or incomplete; after a power failure, see `holdfast repair`
   15  cannot listen on an address
   16  the data directory has an older format than this version supports
   20  reading or writing the log or the state failed; the data may be intact
-  21  Raft stopped with a fatal error
+  21  Raft stopped with a fatal error, or another internal error such as a panic
   22  the disk is full and the disk reserve is used up; the data is intact";
 
 /// The text after the flags in the long help.

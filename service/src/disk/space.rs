@@ -19,7 +19,7 @@ use crate::storage::log_db::LogDb;
 use crate::storage::reserve::ReserveFile;
 use crate::storage::space::{DiskSize, Fullness, Space};
 use crate::storage::state_db::StateDb;
-use crate::storage::upkeep::{Appetite, Compactions};
+use crate::storage::upkeep::{Appetite, Compactions, RECLAIM_BYTES_MIN};
 
 /// The reserve is this part of the disk, ...
 const RESERVE_SHARE: u64 = 20;
@@ -106,11 +106,12 @@ fn compactions(Appetite { files, live, .. }: Appetite, before: Compactions, free
         bytes + bytes / 8 + beside <= free
     };
     let edge = match before {
-        Compactions::Undecided | Compactions::Usual => 0,
+        Compactions::Undecided | Compactions::Usual | Compactions::Reclaiming => 0,
         Compactions::Eager | Compactions::Paused => files.min(MERGE_BYTES_MAX) / 4,
     };
     if fits(files, SLACK_BYTES + edge) {
-        Compactions::Usual
+        let is_wasteful = live + live.max(RECLAIM_BYTES_MIN) <= files;
+        if is_wasteful { Compactions::Reclaiming } else { Compactions::Usual }
     } else if 2 * live <= files && fits(live, SPENT_BYTES) {
         Compactions::Eager
     } else {
@@ -329,6 +330,8 @@ mod tests {
         let needs = |files, live| Appetite { owed: 0, files: files * MIB, live: live * MIB };
         let chosen = |files, live, free| compactions(needs(files, live), Compactions::Undecided, free * MIB);
         assert_eq!(chosen(80, 80, 106), Compactions::Usual);
+        assert_eq!(chosen(80, 40, 106), Compactions::Reclaiming);
+        assert_eq!([chosen(80, 41, 106), chosen(15, 0, 106)], [Compactions::Usual; 2]);
         assert_eq!(chosen(80, 80, 105), Compactions::Paused);
         assert_eq!(chosen(80, 8, 17), Compactions::Eager, "what is left of them is small");
         assert_eq!(chosen(80, 8, 16), Compactions::Paused);

@@ -10,21 +10,28 @@
 //! other for ever. So the leader makes none while somebody is on the way: then nothing is dropped that the member needs, and
 //! when it has to connect again it is offered the same files and goes on with them.
 //!
-//! Nobody who is dead or stands still can hold up the log for long, because only signs of life count. And the log never grows
-//! beyond what another snapshot would cost, see [`StateMachine`](crate::raft::state_machine::StateMachine).
+//! Nobody who is dead or stands still can hold up the log for long, because only signs of life count. [`super::retention`]
+//! limits the log that is kept in bytes.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_core::NodeId;
-use tokio::sync::OwnedMutexGuard;
+use openraft::errors::{NetworkError, RPCError};
+use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::Instant;
+
+use crate::raft::types::{AppendEntriesRequest, TypeConfig};
 
 /// How long a member may be silent before nothing is kept for it: it may restart meanwhile.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How long the log is kept for a member before it has taken anything.
 const FIRST_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A member counts as making progress for this long after a sign of life.
+const PROGRESS_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// Who is on the way.
 #[derive(Debug, Default)]
@@ -33,6 +40,10 @@ pub(super) struct CatchingUp {
     kept_until: Mutex<BTreeMap<NodeId, Instant>>,
     /// Held while this node makes a snapshot.
     making: Arc<tokio::sync::Mutex<()>>,
+    /// Whether more log is kept for them than is allowed.
+    is_over_budget: AtomicBool,
+    /// Entries up to this index are about to be purged, and are not replicated any more.
+    interrupted_up_to: watch::Sender<Option<u64>>,
 }
 
 impl CatchingUp {
@@ -88,11 +99,51 @@ impl CatchingUp {
         kept_until.retain(|_, until| now < *until);
         !kept_until.is_empty()
     }
+
+    /// Whether any of them has recently received part of a snapshot or acknowledged entries.
+    pub(super) fn is_progressing(&self, now: Instant) -> bool {
+        self.kept_until().values().any(|until| now + SILENCE_MAX < *until + PROGRESS_GAP_MAX)
+    }
+
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.is_over_budget.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_over_budget(&self, is_over: bool) {
+        self.is_over_budget.store(is_over, Ordering::Relaxed);
+    }
+
+    /// Fails the replication of entries up to `index`, whose purge must have been requested. openraft postpones a purge for
+    /// as long as a member keeps acknowledging older entries; after a failure it purges, and sends that member a snapshot.
+    pub(super) fn interrupt_replication_up_to(&self, index: u64) {
+        self.interrupted_up_to.send_replace(Some(index));
+    }
+
+    /// Runs the `call` that sends `request`, unless [`Self::interrupt_replication_up_to`] reaches its entries.
+    ///
+    /// # Errors
+    /// That of the call, or a network error for the interruption.
+    pub(super) async fn unless_interrupted<T>(
+        &self,
+        request: &AppendEntriesRequest,
+        call: impl Future<Output = Result<T, RPCError<TypeConfig>>>,
+    ) -> Result<T, RPCError<TypeConfig>> {
+        let Some(first) = request.entries.first().map(|entry| entry.log_id.index) else { return call.await };
+        let mut interrupted = self.interrupted_up_to.subscribe();
+        tokio::select! {
+            biased;
+            () = async { drop(interrupted.wait_for(|up_to| Some(first) <= *up_to).await) } => {
+                let error = std::io::Error::other("the member lags too far behind and needs a snapshot");
+                Err(RPCError::Network(NetworkError::new(&error)))
+            }
+            response = call => response,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CatchingUp, FIRST_PATIENCE, SILENCE_MAX};
+    use super::{CatchingUp, FIRST_PATIENCE, PROGRESS_GAP_MAX, SILENCE_MAX};
     use holdfast_core::NodeId;
     use std::time::Duration;
     use tokio::time::Instant;
@@ -118,9 +169,11 @@ mod tests {
         let (members, begin) = (CatchingUp::default(), Instant::now());
         let member = NodeId::new(1).unwrap();
         assert!(!members.expect(member, begin).await);
+        assert!(!members.is_progressing(begin));
         assert!(members.is_anybody(begin) && !members.is_anybody(begin + FIRST_PATIENCE));
         let almost = SILENCE_MAX - Duration::from_millis(1);
         members.takes_snapshot(member, begin);
+        assert!(members.is_progressing(begin) && !members.is_progressing(begin + PROGRESS_GAP_MAX));
         members.takes_snapshot(member, begin + almost);
         assert!(members.is_anybody(begin + 2 * almost));
         members.acknowledged(member, None, Some(9), begin + 2 * almost);

@@ -14,6 +14,7 @@ use crate::raft::StateReader;
 use crate::raft::codec::{Encoded, Malformed, Reader};
 use crate::raft::handle::Handle;
 use crate::raft::network::{KIND_DISK, decode_answer};
+use crate::raft::retention::Admission;
 use crate::storage::log_db::LogDb;
 use crate::storage::log_sync::SyncStats;
 use crate::storage::record::Kind;
@@ -69,6 +70,8 @@ pub(super) struct Disks {
     own_sync: Mutex<Option<Duration>>,
     /// On the leader: so many others have no room that no majority could take more data.
     others_are_full: AtomicBool,
+    /// What this node's log accepts.
+    pub(super) log: Admission,
 }
 
 impl Handle {

@@ -220,7 +220,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.entries(start, end, READ_BYTES_MAX)
+        let entries = self.entries(start, end, READ_BYTES_MAX)?;
+        // A replication task that is being closed may ask for purged entries, and would send later ones in their place.
+        Ok(if entries.first().is_some_and(|first| first.log_id.index == start) {
+            entries
+        } else {
+            Vec::new()
+        })
     }
 
     async fn entries_stream<RB>(

@@ -41,9 +41,6 @@ use crate::storage::state_db::{StateDb, StateHandle};
 const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
 /// Entries that are written together at most: enough to share one write, few enough to answer the first soon.
 const BATCH_ENTRIES_MAX: usize = 256;
-/// So much of the log is kept for a member that installs a snapshot, or as much as that has: beyond that, another snapshot
-/// costs less.
-const KEPT_FOR_MEMBER_BYTES: u64 = 256 << 20;
 
 /// What the state contains, as its own row says.
 pub(super) fn applied_row(
@@ -74,8 +71,6 @@ pub(crate) struct StateMachine {
     log: LogStore,
     flushed: watch::Receiver<Option<u64>>,
     snapshots: Arc<SnapshotStore>,
-    /// Bytes of the proposals applied since this node last made a snapshot, or started.
-    log_bytes: u64,
     catching_up: Arc<CatchingUp>,
     counters: Arc<RaftCounters>,
     applied: watch::Sender<AppliedMark>,
@@ -122,7 +117,6 @@ impl StateMachine {
             data,
             log,
             snapshots,
-            log_bytes: 0,
             catching_up,
             counters,
             applied,
@@ -158,9 +152,7 @@ impl StateMachine {
     /// Whether no snapshot is to be made, because the log below it would be dropped and a member needs that, or this node for a
     /// state that it is being sent. A disk that is nearly full needs the room more.
     fn keeps_log(&self) -> bool {
-        let snapshot_bytes = self.snapshots.newest().map_or(0, |newest| newest.size());
-        let is_worth_it =
-            self.log_bytes < snapshot_bytes.max(KEPT_FOR_MEMBER_BYTES) && !self.data.space().is_low;
+        let is_worth_it = !self.catching_up.is_over_budget() && !self.data.space().is_low;
         let is_needed = self.catching_up.is_anybody(Instant::now()) || self.counters.arriving().is_some();
         is_worth_it && is_needed && !active(SeededBug::LogDroppedUnderJoin)
     }
@@ -220,7 +212,6 @@ impl StateMachine {
                     Response::Nothing
                 }
                 Payload::Normal(bytes) => {
-                    self.log_bytes += bytes.0.len() as u64;
                     let proposal = Proposal::decode(&bytes.0).map_err(io::Error::other)?;
                     let mut applied =
                         batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
@@ -308,9 +299,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         // Nothing is applied while this waits: when one is being built for a member, the next one comes later.
         let source = self.snapshot_source();
-        let builder = if force { source.builder().await } else { source.builder_at_once()? };
-        self.log_bytes = 0;
-        Some(builder)
+        if force { Some(source.builder().await) } else { source.builder_at_once() }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {

@@ -4,8 +4,10 @@
 //! next start removes all and begins again. Without it, a directory that has an identity must have everything else too;
 //! what is missing is never made up for by an empty database.
 
+mod repair;
 mod restoring;
 
+pub(crate) use repair::{Repair, RepairError};
 pub(crate) use restoring::{NewDirectory, Occupant, Place, Restored};
 
 use crate::storage::durable::{self, TEMPORARY};

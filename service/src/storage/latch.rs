@@ -23,6 +23,12 @@ pub(crate) enum StorageError {
         /// What the system said.
         detail: String,
     },
+    /// A file of the database is damaged.
+    #[error("{detail}")]
+    Damaged {
+        /// The file, the offset and what is wrong there.
+        detail: String,
+    },
     /// A row is damaged or newer than this build.
     #[error("in {}: {source}", path.display())]
     Record {
@@ -81,7 +87,7 @@ impl StorageError {
             Self::Failed { detail, .. } if GONE.iter().any(|gone| detail.contains(gone)) => Finding::Damaged,
             Self::Failed { detail, .. } => Finding::of_text(detail),
             Self::Record { source, .. } => source.finding(),
-            Self::Missing { .. } | Self::Reverted { .. } => Finding::Damaged,
+            Self::Damaged { .. } | Self::Missing { .. } | Self::Reverted { .. } => Finding::Damaged,
             Self::NotNext { .. } | Self::Stopped { .. } => Finding::Nothing,
         }
     }

@@ -10,13 +10,15 @@
 //! 3. A write-ahead log is synced as a whole before the next one is started (see [`crate::storage::wal_check`]).
 
 mod room;
+mod sizes;
 
 use crate::seeded_bugs::{SeededBug, active};
 use crate::storage::latch::{Latch, StorageError};
+use crate::storage::log_db::sizes::Sizes;
 use crate::storage::log_sync::{FlushCallback, LogSync, Request, SyncStats, Wal};
 use crate::storage::record::{Finding, Kind, RecordError};
-use crate::storage::upkeep::{Compactions, MANIFEST_STEP_BYTES};
-use crate::storage::wal_check::{self, WalError};
+use crate::storage::upkeep::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, RECLAIM_BYTES_MIN};
+use crate::storage::wal_check::{self, Database, WalError};
 use bytes::Bytes;
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, DBRecoveryMode, FlushOptions, LogLevel,
@@ -58,7 +60,8 @@ pub(crate) fn entry_key(index: u64) -> [u8; 9] {
     key
 }
 
-fn index_of(key: &[u8]) -> Option<u64> {
+/// The inverse of [`entry_key`].
+pub(super) fn index_of(key: &[u8]) -> Option<u64> {
     let (prefix, index) = key.split_first_chunk::<1>()?;
     if *prefix == [ENTRY_PREFIX] { Some(u64::from_be_bytes(index.try_into().ok()?)) } else { None }
 }
@@ -145,6 +148,8 @@ struct Log {
     latch: Latch,
     writer: Mutex<Writer>,
     tail: Mutex<Tail>,
+    /// Not part of `writer`, whose lock may be held during a sync.
+    sizes: Mutex<Sizes>,
     flushed: watch::Sender<Option<u64>>,
     /// At this size of the memtable the sync thread switches.
     switch_bytes: AtomicU64,
@@ -158,6 +163,8 @@ struct Writer {
     /// The last entry that the flush under way will make durable; a truncation lowers it.
     marked: Option<u64>,
     memtable_bytes: u64,
+    /// Bytes of the entries purged by this memtable. Compaction cannot remove them from files until it is flushed.
+    purged_bytes: u64,
     /// Something was written since the last mark.
     unsynced: bool,
 }
@@ -188,18 +195,10 @@ impl LogDb {
         if !path.join("CURRENT").exists() {
             return Err(LogOpenError::Absent { path: path.to_owned() });
         }
-        if let Some(cut) = wal_check::check_and_cut(path)? {
-            let wal_check::Cut { path, offset, bytes } = cut;
-            tracing::info!(
-                path = %path.display(),
-                offset,
-                bytes,
-                "truncated an incomplete write at the end of the write-ahead log"
-            );
-        }
+        wal_check::check_and_cut(path, Database::Log)?;
         let db = DB::open(&options(), path)
             .map_err(|error| StorageError::failed("open the Raft log", path, &error))?;
-        let bounds = check_rows(&db, path, entries)?;
+        let (bounds, sizes) = check_rows(&db, path, entries)?;
         let latch = Latch::default();
         let end = bounds.last.or(bounds.purged).map_or(0, |last| last + 1);
         let log = Arc::new(Log {
@@ -208,6 +207,7 @@ impl LogDb {
             latch: latch.clone(),
             writer: Mutex::new(Writer { bounds, ..Writer::default() }),
             tail: Mutex::new(Tail { start: end, ..Tail::default() }),
+            sizes: Mutex::new(sizes),
             flushed: watch::Sender::new(bounds.last.or(bounds.purged)),
             switch_bytes: AtomicU64::new(MEMTABLE_BYTES_SWITCH),
             compactions: Mutex::new(Compactions::Undecided),
@@ -234,6 +234,11 @@ impl LogDb {
     /// What the log holds now.
     pub(crate) fn bounds(&self) -> LogBounds {
         self.log.writer().bounds
+    }
+
+    /// The sizes of the entries. Writes wait while the guard is held.
+    pub(crate) fn sizes(&self) -> MutexGuard<'_, Sizes> {
+        self.log.sizes()
     }
 
     /// The last entry that is durable here (or purged); it goes back when entries are truncated. An entry may be applied
@@ -297,6 +302,7 @@ impl LogDb {
         batch.delete_range(entry_key(start).as_slice(), &[ENTRY_PREFIX + 1]);
         self.log.write(&mut writer, batch)?;
         self.log.tail().truncate(start);
+        self.sizes().truncate_after(index);
         let LogBounds { purged, first, last } = &mut writer.bounds;
         *last = last.and_then(|last| if last < start { Some(last) } else { index });
         if *last < *first {
@@ -329,6 +335,11 @@ impl LogDb {
         batch.put(PURGED_INDEX_KEY, position);
         self.log.write(&mut writer, batch)?;
         self.log.tail().purge(index.saturating_add(1));
+        writer.purged_bytes += self.sizes().purge(index);
+        if RECLAIM_BYTES_MIN <= writer.purged_bytes {
+            // Wakes the sync thread, which flushes the memtable even if nothing else is written.
+            self.sync(Box::new(drop));
+        }
         let LogBounds { purged, first, last } = &mut writer.bounds;
         *purged = Some(index);
         if *last <= Some(index) {
@@ -393,6 +404,10 @@ impl Log {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn sizes(&self) -> MutexGuard<'_, Sizes> {
+        self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn fail(&self, action: &'static str, error: &rocksdb::Error) -> StorageError {
         self.latch.fail(StorageError::failed(action, &self.path, error))
     }
@@ -430,6 +445,9 @@ impl Log {
             last = index;
         }
         self.write(writer, batch)?;
+        for (index, row) in (first..).zip(&rows) {
+            self.sizes().push(index, row.len());
+        }
         self.tail().append(first, rows);
         writer.bounds.first.get_or_insert(first);
         writer.bounds.last = Some(last);
@@ -492,6 +510,7 @@ impl Log {
             .flush_opt(&options)
             .map_err(|error| StorageError::failed("rotate the write-ahead log", &self.path, &error))?;
         writer.memtable_bytes = 0;
+        writer.purged_bytes = 0;
         Ok(())
     }
 }
@@ -521,9 +540,9 @@ impl Wal for Log {
     fn tidy(&self) -> Result<(), StorageError> {
         let mut writer = self.writer();
         let switch_bytes = self.switch_bytes.load(Ordering::Relaxed);
-        let due = switch_bytes <= writer.memtable_bytes;
         // Between two bursts it costs no extra fsync; at twice the size it cannot wait for that.
-        if !due || (writer.unsynced && writer.memtable_bytes < 2 * switch_bytes) {
+        let due_bytes = if writer.unsynced { 2 * switch_bytes } else { switch_bytes };
+        if writer.memtable_bytes < due_bytes && writer.purged_bytes < RECLAIM_BYTES_MIN {
             return Ok(());
         }
         if writer.unsynced {
@@ -602,7 +621,7 @@ fn entries_of(db: &DB) -> DBRawIterator<'_> {
 }
 
 /// Reads every entry: that none is missing, that each is intact. Memory is bounded by one row.
-fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<LogBounds, StorageError> {
+fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<(LogBounds, Sizes), StorageError> {
     let failed = |error: &rocksdb::Error| StorageError::failed("verify the Raft log", path, error);
     let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
     let purged = match db.get(PURGED_INDEX_KEY).map_err(|error| failed(&error))? {
@@ -614,6 +633,7 @@ fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<LogBounds, StorageE
         }
     };
     let mut bounds = LogBounds { purged, first: None, last: None };
+    let mut sizes = Sizes::default();
     let mut next = purged.map_or(0, |purged| purged + 1);
     let mut iterator = entries_of(db);
     iterator.seek([ENTRY_PREFIX]);
@@ -628,11 +648,12 @@ fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<LogBounds, StorageE
         }
         bounds.first.get_or_insert(next);
         bounds.last = Some(next);
+        sizes.push(next, row.len());
         next += 1;
         iterator.next();
     }
     iterator.status().map_err(|error| failed(&error))?;
-    Ok(bounds)
+    Ok((bounds, sizes))
 }
 
 fn options() -> Options {
@@ -653,9 +674,12 @@ fn options() -> Options {
     options.set_max_background_jobs(2);
     // Until somebody has looked at the disk (`Compactions::Undecided`).
     options.set_disable_auto_compactions(true);
+    // A single level below level 0, so that the first compaction of a purge removes all of its entries.
+    options.set_max_bytes_for_level_base(1 << 40);
     options.set_max_open_files(OPEN_FILES_MAX);
     // With a single column family this bounds nothing but the steps.
     options.set_max_total_wal_size(WAL_STEP_BYTES);
+    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);

@@ -15,6 +15,7 @@
 //! ├── RESTORED        only until the first start on a restored backup
 //! ├── CURRENT_STATE   the name of the live directory below state/
 //! ├── reserve         room that is kept back for what must go on when the disk is full
+//! ├── repair/         only after `holdfast repair`: copies of what it cut off
 //! ├── log/            RocksDB: the Raft log, the vote
 //! ├── state/<number>/ RocksDB: the applied state
 //! └── snapshots/
@@ -28,6 +29,7 @@ pub(crate) mod latch;
 pub(crate) mod log_db;
 pub(crate) mod log_sync;
 pub(crate) mod record;
+mod record_file;
 pub(crate) mod reserve;
 pub(crate) mod snapshot_store;
 pub(crate) mod space;

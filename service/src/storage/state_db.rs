@@ -6,7 +6,8 @@
 
 use crate::storage::durable;
 use crate::storage::latch::{Latch, StorageError};
-use crate::storage::upkeep::{Compactions, MANIFEST_STEP_BYTES, Upkeep};
+use crate::storage::upkeep::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, Upkeep};
+use crate::storage::wal_check::{self, Database};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, LogLevel, Options, ReadOptions, Snapshot,
@@ -55,8 +56,9 @@ impl StateDb {
     /// Opens the state in `path`. An absent one is an error, not an empty one.
     ///
     /// # Errors
-    /// When RocksDB refuses.
+    /// When its MANIFEST is damaged, or RocksDB refuses.
     pub(crate) fn open(path: &Path) -> Result<Self, StorageError> {
+        wal_check::check_and_cut(path, Database::State)?;
         let db = DB::open(&options(), path)
             .map_err(|error| StorageError::failed("open the state", path, &error))?;
         Ok(Self::of(db, path))
@@ -421,6 +423,7 @@ fn options() -> Options {
     // Until somebody has looked at the disk (`Compactions::Undecided`).
     options.set_disable_auto_compactions(true);
     options.set_max_open_files(OPEN_FILES_MAX);
+    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);

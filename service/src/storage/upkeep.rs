@@ -11,6 +11,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// disk full, or the database stops.
 pub(super) const MANIFEST_STEP_BYTES: usize = 1 << 20;
 
+/// RocksDB starts a new MANIFEST at this size. It only ever appends to one, and every snapshot has a copy.
+pub(super) const MANIFEST_BYTES_MAX: usize = 16 << 20;
+/// Less deleted data than this is not worth an extra flush or compaction.
+pub(crate) const RECLAIM_BYTES_MIN: u64 = 16 << 20;
+
 /// When the files of a database are merged. New files are written beside the old ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compactions {
@@ -18,6 +23,8 @@ pub(crate) enum Compactions {
     Undecided,
     /// When some have come together.
     Usual,
+    /// At once, because at least half of their content is deleted.
+    Reclaiming,
     /// At once: what was deleted from them takes room that is needed.
     Eager,
     /// Never, because there is no room for new ones.
@@ -31,7 +38,7 @@ impl Compactions {
         const FILES: &str = "level0_file_num_compaction_trigger";
         match self {
             Self::Usual => [(DISABLED, "false"), (FILES, "4")],
-            Self::Eager => [(DISABLED, "false"), (FILES, "1")],
+            Self::Reclaiming | Self::Eager => [(DISABLED, "false"), (FILES, "1")],
             Self::Undecided | Self::Paused => [(DISABLED, "true"), (FILES, "4")],
         }
     }

@@ -3,4 +3,6 @@
 mod early;
 mod failing;
 mod full;
+mod log_bytes;
 mod slow;
+mod torn;

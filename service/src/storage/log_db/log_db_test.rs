@@ -88,6 +88,7 @@ fn entries_survive_and_end_where_they_were_truncated_or_purged() {
     let db = reopen(&path);
     assert_eq!((db.bounds(), payloads(&db, 0, 9)), (bounds, vec!["b".into(), "c".into(), "D".into()]));
     assert_eq!(db.meta(MetaRow::Purged).unwrap().unwrap(), "purged");
+    assert_eq!(db.sizes().bytes_after(None), 3 * row(1, b"b").len() as u64);
     db.purge(7, b"far").unwrap();
     db.purge(5, b"back").unwrap();
     assert_eq!(db.bounds(), LogBounds { purged: Some(7), first: None, last: None });
@@ -155,7 +156,7 @@ fn rows_older_than_the_tail_in_memory_are_read_from_the_database() {
         path.extension().is_some_and(|extension| extension == "log")
     });
     assert!(1 < logs.count());
-    assert_eq!(wal_check::check_and_cut(&path).unwrap(), None);
+    assert_eq!(wal_check::check_and_cut(&path, wal_check::Database::Log).unwrap(), []);
     assert_eq!(reopen(&path).bounds(), LogBounds { purged: None, first: Some(0), last: Some(count - 1) });
 }
 

@@ -1,0 +1,95 @@
+//! `holdfast repair`: cuts off the invalid end of a stopped node's write-ahead log or MANIFEST.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::cli::output;
+use crate::exit::{Ending, Fatal};
+use crate::node::data_refused;
+use crate::storage::data_dir::{Repair, RepairError};
+use crate::storage::wal_check::{Tail, WalError};
+
+const LOG_RISK: &str = "\
+risk      If the node had acknowledged these entries or votes, it forgets them. The cluster can then
+          lose acknowledged writes, grant a lock twice, or elect two leaders in one term. A leader
+          that remembers the acknowledgement stops this node with code 14 again.
+instead   If the other members have a quorum, remove this member and add a new node on an empty
+          data directory. That loses nothing.";
+
+const MANIFEST_LOSS: &str = "\
+RocksDB's latest changes to its list of files, and no data: the node recovers from its
+          logs or its snapshot, or exits with an error if it cannot";
+
+/// The flags of `holdfast repair`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  holdfast repair --data-dir /var/lib/holdfast
+  holdfast repair --data-dir /var/lib/holdfast --force")]
+pub(super) struct RepairArgs {
+    /// Data directory of the stopped node
+    #[arg(long, value_name = "PATH")]
+    data_dir: PathBuf,
+    /// Make the cuts, after copying what they remove to PATH/repair. Without this flag, only
+    /// report them
+    #[arg(long)]
+    force: bool,
+}
+
+/// Reports the cuts that a data directory needs, and makes them if forced.
+///
+/// # Errors
+/// [`Fatal`] when cuts are needed but not forced, or cannot repair the directory.
+pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fatal> {
+    let repair = Repair::plan(data_dir).map_err(failed)?;
+    if repair.tails().is_empty() {
+        return output::line(
+            "nothing to cut off: the write-ahead logs and MANIFEST files are valid (other files were not checked)",
+        );
+    }
+    let mut report: Vec<String> = repair.tails().iter().map(describe).collect();
+    if repair.tails().iter().any(|tail| tail.loss.is_some() && tail.damage.is_some()) {
+        report.push(LOG_RISK.to_owned());
+    }
+    // A reader that has gone away must not turn a repair that was not made into a success.
+    output::line(&report.join("\n")).map_err(|fatal| Fatal::new(Ending::Refused, fatal.reason))?;
+    if !force {
+        return Err(Fatal::new(
+            Ending::Conflict,
+            "nothing was changed; repeat with --force to make these cuts",
+        ));
+    }
+    let copies: Vec<PathBuf> =
+        repair.tails().iter().map(|tail| repair.cut(tail)).collect::<Result<_, _>>().map_err(failed)?;
+    for copy in copies {
+        output::line(&format!("kept      {} (the bytes that were cut off)", copy.display()))?;
+    }
+    output::line("next      start the node")
+}
+
+fn describe(tail: &Tail) -> String {
+    let Tail { path, offset, bytes, damage, loss } = tail;
+    let problem =
+        damage.map_or("an incomplete last write, which the node cuts off by itself", |(_, why)| why);
+    let loss = loss.map_or_else(|| MANIFEST_LOSS.to_owned(), |loss| loss.to_string());
+    format!(
+        "file      {}\nproblem   {problem}\ncut       the last {} bytes, from offset {offset}\nloses     {loss}",
+        path.display(),
+        bytes.len()
+    )
+}
+
+fn failed(error: RepairError) -> Fatal {
+    match &error {
+        RepairError::NoData(_) => Fatal::new(Ending::NotFound, error.to_string()),
+        RepairError::Directory(error) => data_refused(error),
+        RepairError::Database(WalError::Io { source, .. }) if source.kind() != ErrorKind::NotFound => {
+            Fatal::new(Ending::StorageFailed, error.to_string())
+        }
+        RepairError::Database(_) => Fatal::new(
+            Ending::DataDamaged,
+            format!("{error}; this cannot be repaired: replace the member, or restore a backup"),
+        ),
+    }
+}
