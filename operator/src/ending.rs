@@ -30,7 +30,7 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
-    const fn code(&self) -> u8 {
+    pub(crate) const fn code(&self) -> u8 {
         match self {
             Self::Usage(_) => 2,
             Self::Address { .. } => 15,
@@ -61,8 +61,8 @@ impl Ending {
 /// Leaves the last words of this process, a line of JSON, in its log and where Kubernetes looks for them.
 pub(crate) fn leave(words: &impl Serialize) {
     let line = serde_json::to_string(words).expect("the termination message serializes to JSON");
-    // Standard error may be closed, and outside of Kubernetes nobody reads termination messages.
-    let _ = writeln!(std::io::stderr(), "{line}");
+    crate::telemetry::write_last_line(&line);
+    // Outside of Kubernetes there is no such file.
     if let Ok(mut file) = std::fs::OpenOptions::new().write(true).truncate(true).open(TERMINATION_LOG) {
         let _ = writeln!(file, "{line}");
     }

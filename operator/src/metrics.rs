@@ -113,6 +113,7 @@ impl Metrics {
 
     fn registered(mut self) -> Self {
         let registry = &mut self.registry;
+        registry.register_collector(Box::new(crate::telemetry::DroppedLogLines));
         registry.register(
             "operator_leading",
             "1 if this operator replica holds the leader election Lease, otherwise 0",

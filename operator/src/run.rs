@@ -29,6 +29,7 @@ use crate::{backup, config, controller, telemetry};
 #[must_use]
 pub fn main(args: &RunArgs) -> ExitCode {
     telemetry::start(&args.log_level, args.log_format);
+    telemetry::exit_on_panic();
     let runtime = match Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return Ending::Defect(format!("start the async runtime: {error}")).report(),
@@ -37,7 +38,10 @@ pub fn main(args: &RunArgs) -> ExitCode {
     // Calls that are under way may end anywhere.
     runtime.shutdown_background();
     match ended {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            telemetry::flush();
+            ExitCode::SUCCESS
+        }
         Err(ending) => ending.report(),
     }
 }

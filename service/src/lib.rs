@@ -30,6 +30,7 @@ mod whereabouts;
 
 mod raft;
 
+mod audit;
 mod backup;
 mod compaction;
 mod disk;

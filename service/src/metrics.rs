@@ -6,6 +6,7 @@ mod agreement;
 mod arrival;
 mod disk;
 mod gossip;
+mod log;
 mod room;
 mod streams;
 
@@ -204,6 +205,7 @@ impl Metrics {
         arrival.register(&mut registry);
         let disk = DiskGauges::default();
         disk.register(&mut registry);
+        registry.register_collector(Box::new(log::DroppedLogLines));
         let agreement = AgreementGauges::default();
         agreement.register(&mut registry);
         let gossip = GossipCounters::default();

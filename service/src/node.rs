@@ -34,7 +34,6 @@ use crate::storage::record::Finding;
 use crate::storage::space::Fullness;
 use crate::waits::Waits;
 use crate::watch::Feed;
-use crate::whereabouts::Whereabouts;
 
 /// How long the node stays unready before it takes no new requests: load balancers need that to look elsewhere.
 const ENDPOINTS_PATIENCE: Duration = Duration::from_secs(2);
@@ -80,7 +79,7 @@ impl Node {
         let stop_http = CancellationToken::new();
         // A start that fails closes the port.
         let starting = stop_http.clone().drop_guard();
-        let ops = OpsPort::open(ops, stop_http.clone()).map_err(|error| {
+        let ops = OpsPort::open(ops, config.hosts, stop_http.clone()).map_err(|error| {
             Fatal::new(Ending::ConsensusStopped, format!("cannot start the thread for the ops port: {error}"))
         })?;
         let mut loops = JoinSet::new();
@@ -100,8 +99,8 @@ impl Node {
         };
         let pool = PeerPool::new(own, Arc::clone(&peer_metrics));
         pool.pace_files(config.snapshot_bytes_per_second);
-        let (heard_at, whereabouts) = watch::channel(Whereabouts::default());
-        pool.look_by(whereabouts.clone());
+        let heard_at = watch::Sender::clone(pool.whereabouts());
+        let whereabouts = heard_at.subscribe();
         if let Some(cluster) = &identity.cluster_id {
             pool.join_cluster(cluster).map_err(|other| Fatal::new(Ending::DataForeign, other))?;
         }
@@ -112,6 +111,9 @@ impl Node {
             started.map_err(|error| start_failed(&config, &error))?;
         let (control, drain) = drain();
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
+        let (isolation, isolated) = watch::channel(false);
+        let drain = drain.with_isolation(isolated);
+        loops.spawn(crate::ready::detect_isolation(handle.clone(), config.raft.election_ms_max, isolation));
         let (leases, waits) = (Leases::default(), Waits::default());
         // What is applied by now is not told again; whoever asks for it is answered from the state.
         let feed = Feed::new(handle.applied().revision);
@@ -142,7 +144,7 @@ impl Node {
             feed: feed.clone(),
             admission: Arc::default(),
             connections: Connections::of_api(http::raise_open_files()),
-            forward: forward_client()?,
+            forward: http::LeaderClient::default(),
             drain,
             policy: admin_tokens.map_or(Policy::Open, Policy::Administered),
             metrics,
@@ -185,6 +187,7 @@ impl Node {
                         break "Raft stopped unexpectedly".to_owned();
                     }
                 }
+                fatal = crate::exit::panicked() => return fatal,
                 _ = look.tick() => {
                     if self.app.raft.storage_failure().is_some() {
                         break String::new();
@@ -379,23 +382,6 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
     )
 }
 
-fn forward_client() -> Result<reqwest::Client, Fatal> {
-    reqwest::Client::builder()
-        .no_proxy()
-        .tcp_nodelay(true)
-        .tcp_keepalive(Duration::from_secs(10))
-        .tcp_user_timeout(Duration::from_secs(10))
-        .connect_timeout(Duration::from_secs(2))
-        .redirect(reqwest::redirect::Policy::none())
-        .build()
-        .map_err(|error| {
-            Fatal::new(
-                Ending::Usage,
-                format!("cannot create the HTTP client for requests to other nodes: {error}"),
-            )
-        })
-}
-
 /// Begins what a node does by itself for as long as it lives.
 fn look_after(app: &Arc<App>, loops: &mut JoinSet<()>) {
     let (handle, peers, settings) = (&app.raft, &app.peers, &app.config.raft);
@@ -409,7 +395,9 @@ fn look_after(app: &Arc<App>, loops: &mut JoinSet<()>) {
     loops.spawn(handle.clone().finish_left_changes());
     loops.spawn(handle.clone().learn_removal(peers.clone(), silence_max));
     loops.spawn(forget_removed(handle.clone(), peers.clone()));
+    loops.spawn(handle.clone().follow_addresses(app.config.member()));
 
+    loops.spawn(handle.clone().bound_log(*settings));
     loops.spawn(handle.clone().scan_state());
     loops.spawn(handle.clone().compare_states(peers.clone()));
     loops.spawn(handle.clone().stand_aside(settings.election_ms_max));

@@ -611,6 +611,14 @@ fn membership_calls_are_as_written() {
         expected_membership_log_id: membership_log_id.clone(),
     };
     check("add_member_request", &add);
+    let moved = holdfast_api::cluster::SetAddressRequest {
+        api: text("10.1.0.2:7700"),
+        peer: text("10.1.0.2:7701"),
+        gossip: text("10.1.0.2:7702"),
+        expected_membership_log_id: membership_log_id.clone(),
+        local: true,
+    };
+    check("set_address_request", &moved);
     let expected_membership_log_id = membership_log_id.clone();
     check("promote_request", &PromoteRequest { expected_membership_log_id });
     let members = vec![member(N1, MemberRole::Voter), member(N2, MemberRole::Observer)];

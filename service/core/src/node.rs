@@ -69,8 +69,8 @@ pub enum Suffrage {
     Observer,
 }
 
-/// What the membership remembers of a node. Set when the node is added, never changed afterwards:
-/// changing an address in place can split a cluster in two.
+/// A node's entry in the membership. The name and the suffrage never change; an administrator can change
+/// the addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// A label for people, such as the pod's name. Not an identity.

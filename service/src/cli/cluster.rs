@@ -112,6 +112,19 @@ enum Command {
         #[arg(value_name = "ID|NAME")]
         member: String,
     },
+    /// Change the addresses of members that have moved
+    ///
+    /// Start each moved node on its data directory with its new addresses, then list them all
+    /// in one command. This works even if the whole cluster has moved and has no leader. The
+    /// command contacts the listed nodes and the other members directly, not --endpoint.
+    #[command(after_help = "Examples:
+  holdfast cluster set-address 10.1.0.2:7700
+  holdfast cluster set-address 10.1.0.1:7700 10.1.0.2:7700 10.1.0.3:7700")]
+    SetAddress {
+        /// New API URL of each moved node, which is queried for its ID and addresses
+        #[arg(value_name = "NODE_API_URL", required = true)]
+        nodes: Vec<String>,
+    },
     /// Transfer leadership to another voter
     #[command(after_help = "Examples:
   holdfast cluster transfer
@@ -168,6 +181,7 @@ pub(super) async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> 
         Command::Promote { member } => promote(&cluster, &member, output).await,
         Command::Remove { member } => remove(&cluster, &member, output).await,
         Command::Transfer { to } => transfer(&cluster, to.as_deref(), output).await,
+        Command::SetAddress { nodes } => cluster.set_addresses(&nodes, output).await,
         Command::Rebuild { member } => rebuild(&cluster, &member, output).await,
     }
 }
@@ -231,6 +245,7 @@ fn show_status(view: &ClusterView) -> Result<(), Fatal> {
             view.name
         ))?;
     }
+    Cluster::show_moved(view)?;
     if view.joint.is_some() {
         output::line("\nA membership change is in progress (joint consensus); the leader will complete it.")?;
     }

@@ -121,7 +121,7 @@ impl Home {
             Self::Temporary(dir) => {
                 let path = dir.path().to_owned();
                 if let Err(error) = dir.close() {
-                    output::complaint(&format!("cannot remove {}: {error}", path.display()));
+                    tracing::error!("cannot remove {}: {error}", path.display());
                 }
             }
         }
@@ -235,7 +235,8 @@ async fn serve(configs: &[NodeConfig], home: &Home) -> Result<std::convert::Infa
         .collect();
     let banner = banner::banner(view.cluster_id.as_deref().unwrap_or("none"), &places, home.data());
     // The cluster serves whether or not somebody reads where.
-    let _ = output::line(&banner);
+    // A blocked standard output must not keep this task from handling a signal or a failed node.
+    drop(std::thread::Builder::new().spawn(move || output::line(&banner)));
     std::future::pending().await
 }
 

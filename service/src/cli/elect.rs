@@ -57,7 +57,7 @@ enum Command {
     )]
     Leader {
         /// Election name
-        #[arg(value_name = "NAME")]
+        #[arg(value_name = "NAME", value_parser = crate::cli::names::election)]
         name: String,
         /// Keep running and print each change of the leader or its published value
         #[arg(long)]
@@ -76,7 +76,7 @@ enum Command {
     )]
     Publish {
         /// Election name
-        #[arg(value_name = "NAME")]
+        #[arg(value_name = "NAME", value_parser = crate::cli::names::election)]
         name: String,
         /// Value to publish
         #[arg(value_name = "VALUE")]

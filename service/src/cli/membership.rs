@@ -100,6 +100,11 @@ impl Cluster {
         self.endpoints.client()
     }
 
+    /// Returns the client for status requests, whose default timeout is shorter.
+    pub(super) fn status_client(&self) -> Client {
+        self.endpoints.client_with_default_timeout(LOOK_DEADLINE)
+    }
+
     /// As [`Endpoints::failed`].
     pub(super) fn failed(&self, what: &str, error: &ClientError) -> Fatal {
         self.endpoints.failed(what, error)
@@ -115,7 +120,7 @@ impl Cluster {
     /// # Errors
     /// [`Fatal`] when none answers.
     pub(super) async fn view(&self) -> Result<ClusterView, Fatal> {
-        let answer = self.client().with_deadline(LOOK_DEADLINE).cluster().await;
+        let answer = self.status_client().cluster().await;
         Ok(answer.map_err(|error| self.failed("get the cluster status", &error))?.value)
     }
 

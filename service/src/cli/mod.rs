@@ -5,13 +5,14 @@
 //!   lock, config,        ask a cluster over the client, by the global flags:  target
 //!   session, namespace,  what they print: output, progress; how they fail: names, retries, failure
 //!   cluster, backup
-//!   restore              makes a data directory, asks nobody
+//!   restore, repair      work on a data directory, offline
 //!   man, completions     tell about the command line itself:  manual, formats
 //!   gossip-sim           measures gossip on simulated clusters
 //!   openapi              tells about the REST API
 //! ```
 
 mod dev;
+mod repair;
 mod restore;
 mod serve;
 
@@ -59,6 +60,7 @@ use crate::cli::gossip_sim::GossipSimArgs;
 use crate::cli::lock::LockArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
 use crate::cli::namespace::NamespaceArgs;
+use crate::cli::repair::RepairArgs;
 use crate::cli::restore::RestoreArgs;
 use crate::cli::session::SessionArgs;
 use crate::cli::target::{GlobalArgs, Target};
@@ -135,6 +137,16 @@ enum Command {
     /// directories and add them with `holdfast cluster add --wait`.
     #[command(verbatim_doc_comment)]
     Restore(RestoreArgs),
+    /// Cut off an incomplete write that keeps a stopped node from starting
+    ///
+    /// After a power failure, a node cuts off an incomplete last write by itself. If it cannot
+    /// rule out that the write was acknowledged, it exits with code 14 instead. This command
+    /// reports what the cut would lose, and makes it only with --force.
+    ///
+    /// A repair can lose acknowledged writes. If the other members have a quorum, replace the
+    /// member instead.
+    #[command(verbatim_doc_comment)]
+    Repair(RepairArgs),
     /// Run a local development cluster in one process
     ///
     /// Prints the address of each node and example requests, then runs until Ctrl-C.
@@ -176,8 +188,8 @@ enum Command {
 }
 
 /// Commands that ask no cluster: a global flag after or before one of them is a mistake.
-const LOCAL_COMMANDS: [&str; 8] =
-    ["dev", "serve", "backup verify", "restore", "completions", "man", "gossip-sim", "openapi"];
+const LOCAL_COMMANDS: [&str; 9] =
+    ["dev", "serve", "backup verify", "restore", "repair", "completions", "man", "gossip-sim", "openapi"];
 /// Commands that work on the whole cluster: they take a namespace like all others, so that an alias may name one, and
 /// their help leaves it out.
 const CLUSTER_WIDE_COMMANDS: [&str; 4] = ["session", "namespace", "cluster", "backup"];
@@ -211,7 +223,8 @@ pub fn run() -> ExitCode {
         }
         Command::Backup(args) => ask(globals, async |target| backup::run(args, &target).await),
         Command::Restore(args) => finish(restore::run(args)),
-        Command::Dev(args) => serve_until_end(dev::run(args), explain),
+        Command::Repair(args) => finish(repair::run(&args)),
+        Command::Dev(args) => serve_until_end(dev::run(args), Fatal::report_as_text),
         Command::Serve(args) => serve_until_end(serve::run(*args), Fatal::report),
     }
 }
@@ -245,12 +258,16 @@ fn serve_until_end(
     tell: impl FnOnce(&Fatal) -> ExitCode,
 ) -> ExitCode {
     let outcome = runtime().and_then(|runtime| {
-        let outcome = runtime.block_on(Box::pin(command));
+        let outcome = runtime.block_on(crate::exit::supervise(Box::pin(command)));
         // Work on the databases that is under way ends before the process does: RocksDB does not survive its own end.
         runtime.shutdown_timeout(DISK_PATIENCE);
         outcome
     });
-    outcome.map_or_else(|fatal| tell(&fatal), |()| ExitCode::SUCCESS)
+    let Err(fatal) = outcome else {
+        crate::telemetry::flush();
+        return ExitCode::SUCCESS;
+    };
+    tell(&fatal)
 }
 
 /// The whole command line as clap parses it.
@@ -334,7 +351,7 @@ impl StopSignal {
     /// [`Fatal`] when signals cannot be caught.
     pub(crate) fn catch() -> Result<Self, Fatal> {
         let failed = |error: std::io::Error| {
-            Fatal::new(Ending::Usage, format!("cannot install signal handlers: {error}"))
+            Fatal::new(Ending::ConsensusStopped, format!("cannot install signal handlers: {error}"))
         };
         Ok(Self {
             terminate: signal(SignalKind::terminate()).map_err(failed)?,

@@ -53,8 +53,8 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "HOLDFAST_OPS_ADDR", value_name = "HOST:PORT")]
     pub(crate) ops_addr: Option<String>,
     /// Hostname or IP address at which other nodes reach this one. Set it when listening on a
-    /// wildcard address. It cannot change once the node is a member, so prefer a stable DNS
-    /// name [default: the host of each listen address]
+    /// wildcard address. Prefer a stable DNS name: after a change, a member needs
+    /// `holdfast cluster set-address` [default: the host of each listen address]
     #[arg(long, env = "HOLDFAST_ADVERTISE_HOST", value_name = "HOST")]
     pub(crate) advertise_host: Option<String>,
     /// Expected cluster ID. The node exits with code 12 if its data directory belongs to a

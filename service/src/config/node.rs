@@ -57,6 +57,8 @@ pub(crate) struct NodeConfig {
     pub(crate) gossip_addr: SocketAddr,
     /// Where health checks and metrics listen.
     pub(crate) ops_addr: SocketAddr,
+    /// The `Host` headers that the API and the ops port accept.
+    pub(crate) hosts: crate::http::Hosts,
     /// The API's address as others reach it.
     pub(crate) api_advertised: String,
     /// The peer port's address as others reach it.
@@ -136,6 +138,7 @@ impl NodeConfig {
             peer_advertised: advertised("peer-addr", peer_addr)?,
             gossip_advertised: advertised("gossip-addr", gossip_addr)?,
             ops_advertised: advertised("ops-addr", ops_addr)?,
+            hosts: crate::http::Hosts::Any,
             name,
             data_dir: args.data_dir.or(file.data_dir).unwrap_or_else(|| PathBuf::from("holdfast-data")),
             cluster_id: args.cluster_id.or(file.cluster_id),

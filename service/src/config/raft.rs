@@ -29,6 +29,11 @@ pub(crate) struct RaftArgs {
     /// disk, at the cost of more frequent snapshots [default: 50000]
     #[arg(long = "raft-snapshot-entries", env = "HOLDFAST_RAFT_SNAPSHOT_ENTRIES", value_name = "N")]
     pub(crate) snapshot_entries: Option<u64>,
+    /// Bytes of Raft log between snapshots, and kept behind the latest snapshot (1 MiB to
+    /// 64 GiB). While a member catches up, the log can grow to 12 times this size, or more if
+    /// the snapshot is larger. The default is 64 MiB [default: 67108864]
+    #[arg(long = "raft-snapshot-bytes", env = "HOLDFAST_RAFT_SNAPSHOT_BYTES", value_name = "BYTES")]
+    pub(crate) snapshot_bytes: Option<u64>,
     /// Number of Raft log entries kept behind the latest snapshot. A member that lags further
     /// needs a full snapshot. Raise it if members need one after a short outage
     /// [default: 20000]
@@ -47,6 +52,8 @@ pub(crate) struct RaftConfig {
     pub(crate) election_ms_max: u64,
     /// Entries between two snapshots.
     pub(crate) snapshot_entries: u64,
+    /// Bytes of entries between two snapshots, and kept below a snapshot.
+    pub(crate) snapshot_bytes: u64,
     /// Entries kept below a snapshot.
     pub(crate) keep_entries: u64,
 }
@@ -62,6 +69,7 @@ impl RaftConfig {
             election_ms_min: args.election_ms_min.or(file.election_ms_min).unwrap_or(400),
             election_ms_max: args.election_ms_max.or(file.election_ms_max).unwrap_or(800),
             snapshot_entries: args.snapshot_entries.or(file.snapshot_entries).unwrap_or(50_000),
+            snapshot_bytes: args.snapshot_bytes.or(file.snapshot_bytes).unwrap_or(64 << 20),
             keep_entries: args.keep_entries.or(file.keep_entries).unwrap_or(20_000),
         };
         let invalid = ConfigError::invalid;
@@ -82,6 +90,10 @@ impl RaftConfig {
                 config.election_ms_max,
                 "it must be above --raft-election-ms-min and at most 60000",
             ));
+        }
+        if !(1 << 20..=64 << 30).contains(&config.snapshot_bytes) {
+            let why = "it must be from 1048576 (1 MiB) to 68719476736 (64 GiB)";
+            return Err(invalid("raft-snapshot-bytes", config.snapshot_bytes, why));
         }
         if config.snapshot_entries == 0 {
             return Err(invalid("raft-snapshot-entries", config.snapshot_entries, "it must be at least 1"));

@@ -63,11 +63,11 @@ impl Wanted {
     }
 
     /// Where it stands now, on this node.
-    fn look(&self, view: &View<'_, impl Tables>) -> Result<Stand, Fault> {
+    fn look(&self, app: &App, view: &View<'_, impl Tables>) -> Result<Stand, Fault> {
         // The tombstone of what is not there went with its session.
         let gone = Stand::Ended { reason: EndReason::Expired, token: None };
         Ok(match self {
-            Self::Claim(acquire) => match view.claim(&acquire.claim)? {
+            Self::Claim(acquire) => match super::ages::claim(app, view, &acquire.claim)? {
                 Some(ClaimState::Held { token, session, .. }) => {
                     Stand::Held { session, tokens: Tokens::One(token) }
                 }
@@ -256,7 +256,7 @@ async fn wait_for_grant(
 }
 
 fn stand_now(app: &App, ask: &Ask) -> Result<(Stand, Revision), ApiError> {
-    let look = app.raft.look(|view| Ok((ask.wanted.look(view)?, view.meta()?.revision)));
+    let look = app.raft.look(|view| Ok((ask.wanted.look(app, view)?, view.meta()?.revision)));
     look.map_err(error::from_read)
 }
 

@@ -200,7 +200,7 @@ async fn get(
         let Some(_) = view.namespace(&claim.lock.namespace)? else {
             return Ok(Err(error::from_rejection(Rejection::NamespaceNotFound)));
         };
-        let Some(state) = view.claim(&claim)? else {
+        let Some(state) = super::ages::claim(&app, view, &claim)? else {
             return Ok(Err(error::from_rejection(Rejection::ClaimNotFound)));
         };
         let claim = claim.claim.as_str().to_owned();

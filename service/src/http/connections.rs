@@ -54,11 +54,19 @@ impl Connections {
         self.open.load(Ordering::Relaxed)
     }
 
+    /// Returns whether even the overflow connections are taken.
+    pub(super) fn is_full(&self) -> bool {
+        self.max_with_overflow() <= self.open()
+    }
+
+    fn max_with_overflow(&self) -> usize {
+        // With few files the spare ones are few, too.
+        self.max + SPARE_MAX.min(self.max / 4)
+    }
+
     /// A place for one more; none when even the spare ones are taken.
     pub(super) fn admit(self: &Arc<Self>) -> Option<Seat> {
-        // With few files the spare ones are few, too.
-        let spare_max = SPARE_MAX.min(self.max / 4);
-        let added = |open: usize| (open < self.max + spare_max).then_some(open + 1);
+        let added = |open: usize| (open < self.max_with_overflow()).then_some(open + 1);
         let before = self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added).ok()?;
         Some(Seat { connections: Arc::clone(self), is_spare: self.max <= before })
     }

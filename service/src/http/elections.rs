@@ -29,7 +29,7 @@ pub(crate) async fn get(
     let election = lock_ref(ContestKind::Election, namespace, name)?;
     locks::show(&app, request, election, |store, election| {
         let LockView { namespace, name, holders, queue, last_token, delay_remaining_ms, .. } =
-            locks::view(store, election, QUEUE_SHOWN_MAX)?;
+            locks::view(&app, store, election, QUEUE_SHOWN_MAX)?;
         // At most one claim holds an election.
         let leader = holders.into_iter().next();
         let published = store.election_value(election)?.map(published);

@@ -145,7 +145,7 @@ pub(crate) fn from_propose(error: ProposeError, replayable: bool) -> ApiError {
         ProposeError::NotLeading => no_leader("this node is not the leader; nothing was changed"),
         ProposeError::NoQuorum => no_leader("the leader cannot reach a quorum; nothing was changed"),
         ProposeError::Overloaded => {
-            overloaded("too many writes are in flight on the leader; nothing was changed")
+            overloaded("too many writes are in flight or in the Raft log on the leader; nothing was changed")
         }
         ProposeError::DiskReserve => ApiError::new(
             ErrorCode::DiskReserve,

@@ -49,6 +49,7 @@ pub(crate) async fn list(
             return Ok(Err(refusal));
         }
         let found = store.config_history(&namespace, &key, before, limit)?;
+        let found = super::ages::history(&app, store, found)?;
         if found.versions.is_empty() && before.is_none() {
             return Ok(Err(key_not_found(&key)));
         }

@@ -29,11 +29,12 @@ pub(crate) const QUEUE_SHOWN_MAX: usize = limits::PAGE_ROWS_MAX;
 
 /// A lock, or an election as one.
 pub(crate) fn view(
+    app: &App,
     store: &View<'_, impl Tables>,
     lock: &LockRef,
     queue_max: usize,
 ) -> Result<LockView, Fault> {
-    let found = store.lock(lock, queue_max)?;
+    let found = super::ages::lock(app, store, lock, queue_max)?;
     let queue = found.queue.into_iter().zip(1..).map(|(waiter, position)| QueuedView {
         claim: waiter.claim.as_str().to_owned(),
         session: waiter.session.as_str().to_owned(),
@@ -66,7 +67,7 @@ pub(crate) async fn get(
     request: Request,
 ) -> Result<Response, ApiError> {
     let lock = lock_ref(ContestKind::Lock, namespace, name)?;
-    show(&app, request, lock, |store, lock| view(store, lock, QUEUE_SHOWN_MAX)).await
+    show(&app, request, lock, |store, lock| view(&app, store, lock, QUEUE_SHOWN_MAX)).await
 }
 
 /// Answers a read of a lock, or of an election as one.
@@ -116,7 +117,7 @@ pub(crate) async fn list(
         };
         let lock = |name: LockName| LockRef { namespace: namespace.clone(), lock: name };
         let items =
-            found.items.into_iter().map(|found| view(store, &lock(found.lock), QUEUE_SHOWN_IN_LIST_MAX));
+            found.items.into_iter().map(|item| view(&app, store, &lock(item.lock), QUEUE_SHOWN_IN_LIST_MAX));
         let items = items.collect::<Result<Vec<_>, Fault>>()?;
         let next = found.next.map(|last| Cursor { revision, after: last.as_str().to_owned() }.to_text());
         let answer = LockList { items, revision: revision.as_u64(), next_cursor: next };
@@ -142,11 +143,12 @@ pub(crate) async fn force_release(
     let replays = replay.is_some();
     let same_body = |_| -> Bytes { sent.clone() };
     dispatch(&app, Call::same(&context, &same_body, replays), || async {
+        let audit = crate::audit::ForceRelease::prepare(&app.raft, &lock, token, &reason);
         let command = Command::ForceRelease { lock: lock.clone(), token, reason: reason.clone() };
         let (success, store_revision) = write::propose(&app, command, replay).await?;
         match success {
             Success::ForceReleased { claim, session, revision } => {
-                tracing::info!(token = fencing_token, reason, "lock force-released");
+                audit.log(&claim, &session);
                 let answer = ForceReleaseView {
                     claim: claim.claim.as_str().to_owned(),
                     session: session.as_str().to_owned(),

@@ -3,8 +3,11 @@
 //! Handlers read a request into validated types, pass `authorize`, and hand the rest to `dispatch` (writes and linearizable
 //! reads) or to the local state. Statuses are decided here and in `api` only.
 
+mod abandoned;
 mod acquire;
 mod admission;
+mod browser;
+mod ages;
 mod claims;
 mod cluster;
 mod config;
@@ -18,6 +21,7 @@ mod explain;
 mod gossip;
 mod history;
 mod item;
+mod leader_client;
 mod lock_sets;
 mod locks;
 mod markdown;
@@ -34,7 +38,9 @@ mod sessions;
 mod snapshot;
 mod text_diff;
 mod txn;
+mod unread_body;
 mod watch;
+mod write;
 
 use std::sync::{Arc, OnceLock};
 
@@ -68,7 +74,9 @@ use crate::watch::Feed;
 use crate::whereabouts::Whereabouts;
 
 pub(crate) use admission::{Admission, Scarce};
+pub(crate) use browser::Hosts;
 pub(crate) use connections::{Connections, raise_open_files};
+pub(crate) use leader_client::LeaderClient;
 pub(crate) use openapi::text as description;
 pub(crate) use ops::OpsPort;
 pub(crate) use server::serve;
@@ -94,7 +102,7 @@ pub(crate) struct App {
     /// The connections of the REST API.
     pub(crate) connections: Arc<Connections>,
     /// The client to the leader.
-    pub(crate) forward: reqwest::Client,
+    pub(crate) forward: LeaderClient,
     /// The way out.
     pub(crate) drain: Drain,
     /// Who may do what.
@@ -165,26 +173,6 @@ impl App {
         let node = self.sight(status).leader().filter(|leader| *leader != self.node_id)?;
         status.membership.members.get(&node).map(|member| Leader { node, api: member.api.clone() })
     }
-
-    /// Sends a request to the leader: where that was last heard, and by its name if nobody takes it there.
-    async fn send_to(
-        &self,
-        leader: &Leader,
-        request: reqwest::Request,
-    ) -> reqwest::Result<reqwest::Response> {
-        let heard_at = self.whereabouts.borrow().find(leader.node, &leader.api);
-        if let Some(heard_at) = heard_at
-            && let Some(mut same) = request.try_clone()
-            && same.url_mut().set_ip_host(heard_at.ip()).is_ok()
-        {
-            match self.forward.execute(same).await {
-                // Not a byte of it was sent.
-                Err(failure) if failure.is_connect() => {}
-                sent => return sent,
-            }
-        }
-        self.forward.execute(request).await
-    }
 }
 
 /// The routes of the REST API. A list of its own, because a router does not tell what it has.
@@ -227,6 +215,7 @@ fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at("/v1/cluster/bootstrap", post(cluster::bootstrap)),
         at("/v1/cluster/members", post(cluster::add)),
         at("/v1/cluster/members/{id}", axum::routing::delete(cluster::remove)),
+        at("/v1/cluster/members/{id}/address", put(cluster::set_address)),
         at("/v1/cluster/members/{id}/promote", post(cluster::promote)),
         at("/v1/cluster/members/{id}/rebuild", post(rebuild::post)),
         at("/v1/cluster/transfer-leader", post(cluster::transfer)),
@@ -243,17 +232,21 @@ fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
 
 /// The REST API.
 pub(crate) fn router(app: Arc<App>) -> Explaining {
-    let routes =
-        routes().into_iter().fold(Router::new(), |router, (path, methods)| router.route(&path, methods));
+    let conditions = axum::middleware::from_fn(request::conditions::reject_unsupported);
+    let routes = routes().into_iter().fold(Router::new(), |router, (path, methods)| {
+        router.route(&path, methods.route_layer(conditions.clone()))
+    });
     let routes = routes
         .fallback(no_route)
+        .layer(axum::middleware::from_fn_with_state(app.config.hosts, browser::guard))
         .layer(axum::middleware::from_fn_with_state(Arc::clone(&app), around))
+        .layer(axum::middleware::from_fn(unread_body::discard_or_close))
         .with_state(app);
     Explaining::new(routes)
 }
 
 async fn no_route(request: Request) -> ApiError {
-    ApiError::new(ErrorCode::RouteNotFound, format!("no route matches {}", request.uri().path()))
+    ApiError::new(ErrorCode::RouteNotFound, request::target::no_route(request.uri().path()))
 }
 
 /// The request's id: the caller's if it is usable, else a new one.
@@ -307,6 +300,7 @@ async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -
     if !headers.contains_key(header::REVISION) {
         headers.insert(header::REVISION, HeaderValue::from(app.raft.applied().revision.as_u64()));
     }
+    dispatch::close_if_unavailable(&app, &mut response);
     let status = response.status().as_u16();
     span.in_scope(|| tracing::debug!(status, elapsed_ms = began.elapsed().as_millis(), "request completed"));
     app.metrics.request_ended(RequestLabels::new(&method, route, status), began.elapsed());

@@ -57,7 +57,8 @@ pub(crate) async fn serve(
     let mut guests = Guests::default();
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            // At the limit, new connections wait in the backlog: overflow connections end within moments.
+            accepted = listener.accept(), if !seats.is_full() => accepted,
             () = stop.cancelled() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
@@ -67,11 +68,11 @@ pub(crate) async fn serve(
                 if seat.as_ref().is_none_or(|seat| seat.is_spare) {
                     guests.make_room(Instant::now());
                 }
-                // Closed at once: to tell why would take what is missing.
                 let Some(seat) = seat else { continue };
                 // A socket that cannot be prepared is dead; its connection notices that.
                 let _ = crate::socket::prepare(&stream, CLIENT_STALL);
                 let is_spare = seat.is_spare;
+                let patience = if is_spare { Patience::OVERFLOW } else { patience };
                 let service = service.clone().map_request(move |mut request: http::Request<Incoming>| {
                     if is_spare {
                         request.extensions_mut().insert(Spare);

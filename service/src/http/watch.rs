@@ -34,7 +34,7 @@ use crate::http::watch::opening::{Opened, open};
 use crate::watch::{Prefixes, Stream, Subject};
 
 /// Prefixes of one watch: enough for a program's own keys and those that it shares; each costs a comparison a change.
-const PREFIXES_MAX: usize = 128;
+pub(super) const PREFIXES_MAX: usize = 128;
 
 /// `GET …/watch`: changes of config keys.
 pub(crate) async fn config(

@@ -10,12 +10,18 @@ use crate::metrics::CopiedCounter;
 pub(super) struct DiskGauges {
     free_bytes: CopiedCounter,
     reserve_bytes: CopiedCounter,
+    log_bytes: CopiedCounter,
     is_full: Gauge,
 }
 
 impl DiskGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("disk");
+        registry.register(
+            "log_bytes",
+            "Size in bytes of the entries in this node's Raft log",
+            self.log_bytes.clone(),
+        );
         registry.register(
             "free_bytes",
             "Free bytes on the file system of the data directory, excluding the disk reserve",
@@ -39,6 +45,7 @@ impl DiskGauges {
         let space = app.data.space();
         self.free_bytes.set(space.free_bytes);
         self.reserve_bytes.set(space.reserve_bytes);
+        self.log_bytes.set(app.raft.log_bytes());
         self.is_full.set(i64::from(app.raft.is_full()));
     }
 }

@@ -14,6 +14,8 @@ pub(crate) struct AppliedMark {
     pub(crate) revision: Revision,
     /// The replicated clock there.
     pub(crate) time: LogTime,
+    /// When this node applied it, or loaded it from disk.
+    pub(crate) at: Option<std::time::Instant>,
 }
 
 /// Notices that wait for who follows the state: some seconds of a busy store. When there are more, nothing is applied until some

@@ -104,8 +104,8 @@ impl RaftCounters {
     pub(crate) fn log_sync_durations(&self) -> SyncDurations {
         let Some(log) = self.log.get() else { return SyncDurations::default() };
         let counts = log.durations();
-        let bounds =
-            SYNC_DURATION_US_MAX.iter().map(|us| Duration::from_micros(*us).as_secs_f64()).chain([f64::MAX]);
+        let bounds = SYNC_DURATION_US_MAX.iter().map(|us| Duration::from_micros(*us).as_secs_f64());
+        let bounds = bounds.chain([f64::INFINITY]);
         SyncDurations {
             sum_seconds: Duration::from_micros(log.duration_us_sum()).as_secs_f64(),
             count: counts.iter().sum(),

@@ -31,7 +31,8 @@ use crate::storage::state_db::StateHandle;
 /// Proposals in flight on one node. Beyond that, more waiting does not make anything faster.
 pub(super) const IN_FLIGHT_MAX: usize = 4_096;
 /// Proposals in flight beyond that, for what frees something: under overload releases must still get through.
-const IN_FLIGHT_RESERVE: usize = 1_024;
+/// It exceeds the number of API connections, each of which has one request at a time, so no release is refused.
+const IN_FLIGHT_RESERVE: usize = 32_768;
 /// How long a proposal may take before its outcome is called unknown.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits for the round that confirms the leader.
@@ -346,6 +347,9 @@ impl Handle {
         let bytes = proposal.encode();
         if limits::ENTRY_BYTES_MAX < bytes.len() {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max: limits::ENTRY_BYTES_MAX });
+        }
+        if turn == Turn::InOrder && !self.log_admits(bytes.len()) {
+            return Err(ProposeError::Overloaded);
         }
         let mut proposed = self.inner.proposer.propose(&self.raft, bytes, turn);
         // Looked at after it was handed in: whoever refuses those that wait has seen it, or is seen here.

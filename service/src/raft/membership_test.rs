@@ -27,6 +27,7 @@ async fn a_change_that_was_left_half_done_is_finished() {
         election_ms_min: 400,
         election_ms_max: 800,
         snapshot_entries: 1_000,
+        snapshot_bytes: 64 << 20,
         keep_entries: 1_000,
     };
     let started = start(data, &config, pool, Arc::default()).await.unwrap();

@@ -37,6 +37,7 @@ mod reach;
 mod rebuild;
 mod recent;
 mod removal;
+mod retention;
 mod reversion;
 mod rounds;
 mod scan;

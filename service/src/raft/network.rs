@@ -149,8 +149,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             CallChannel::Control => option.hard_ttl(),
         };
         let frame = join(&codec::encode_append(&request));
-        let answer: AppendEntriesResponse =
-            self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries).await?;
+        let call = self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries);
+        let answer: AppendEntriesResponse = self.catching_up.unless_interrupted(&request, call).await?;
         if self.appends == CallChannel::Append && answer == AppendEntriesResponse::Success {
             let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
             let index = |id: Option<LogId>| id.map(|id| id.index());

@@ -78,6 +78,10 @@ impl RaftPeers {
                     tokio::time::sleep(FULL_PAUSE).await;
                     return Ok(refuse(&"not enough free disk space to append to the Raft log"));
                 }
+                if !request.entries.is_empty() && self.handle.is_log_full() {
+                    tokio::time::sleep(FULL_PAUSE).await;
+                    return Ok(refuse(&"the Raft log is at its size limit"));
+                }
                 let answered = self.raft().append_entries(request).await?;
                 self.reversion.append(&answered).await;
                 answer(&answered)

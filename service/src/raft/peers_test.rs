@@ -37,6 +37,7 @@ async fn follower(dir: &TempDir) -> (RaftPeers, Handle) {
         election_ms_min: 400,
         election_ms_max: 800,
         snapshot_entries: 1_000,
+        snapshot_bytes: 64 << 20,
         keep_entries: 1_000,
     };
     let started = start(Arc::clone(&data), &config, pool.clone(), counters).await.unwrap();

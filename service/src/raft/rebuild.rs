@@ -78,7 +78,7 @@ type Outcome = Option<Result<(), RebuildError>>;
 
 /// What a node needs to give its state away, and to take another one.
 pub(super) struct Donor {
-    source: SnapshotSource,
+    pub(super) source: SnapshotSource,
     under_way: Mutex<BTreeMap<NodeId, watch::Receiver<Outcome>>>,
     /// Whether the next snapshot that comes is to take the place of the live state.
     is_expecting: AtomicBool,

@@ -41,8 +41,6 @@ use crate::storage::state_db::{StateDb, StateHandle};
 const INSTALL_SNAPSHOT_MS: u64 = 300_000;
 /// Entries in one message to a follower.
 const PAYLOAD_ENTRIES: u64 = 300;
-/// Entries purged at once.
-const PURGE_ENTRIES: u64 = 1_024;
 
 /// How often positions in the log and acknowledgements are looked at while they move.
 const POSITIONS_PERIOD: std::time::Duration = std::time::Duration::from_millis(20);
@@ -121,11 +119,11 @@ fn consensus_config(settings: &RaftConfig) -> Config {
         cluster_name: "holdfast".to_owned(),
         install_snapshot_timeout: INSTALL_SNAPSHOT_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_entries),
-        max_in_snapshot_log_to_keep: settings.keep_entries,
+        // `retention` decides what is purged.
+        max_in_snapshot_log_to_keep: u64::MAX,
         // A follower that lacks more than what is kept needs a snapshot anyway.
         replication_lag_threshold: settings.keep_entries.max(1_000),
         max_payload_entries: PAYLOAD_ENTRIES,
-        purge_batch_size: PURGE_ENTRIES,
         enable_pre_vote: Some(true),
         // A leader without a majority gives up its term, so that a partial partition cannot leave the cluster without a
         // usable leader for ever. It must be at least twice the lease.
@@ -301,6 +299,7 @@ async fn watch_status(
                 counters.leader_changed();
                 tracing::info!(term = now.term, %leader, "leader changed");
             }
+            crate::audit::membership(before, &now);
             let changed = **before != now;
             *before = Arc::new(now);
             changed

@@ -146,6 +146,7 @@ impl StateMachine {
             index: self.last_applied.map(|id| id.index()),
             revision: meta.revision,
             time: meta.time,
+            at: Some(std::time::Instant::now()),
         });
     }
 

@@ -9,7 +9,8 @@ use serde_json::Value;
 use crate::harness::binary::Binary;
 
 /// The environment that decides about the output, left to the test.
-const LEFT_OUT: [&str; 7] = [
+const LEFT_OUT: [&str; 8] = [
+    "HOLDFAST_TIMEOUT",
     "HOLDFAST_ENDPOINT",
     "HOLDFAST_NAMESPACE",
     "HOLDFAST_TOKEN",

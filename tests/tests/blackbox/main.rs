@@ -5,7 +5,9 @@
 mod agreement;
 mod backup;
 mod banner;
+mod browsers;
 mod cli;
+mod consumers;
 mod contract;
 mod description;
 mod disks;

@@ -24,6 +24,6 @@ mod namespaces;
 mod reads;
 mod replays;
 mod sessions;
-mod sockets;
+pub(crate) mod sockets;
 mod txn;
 pub(crate) mod wire;

@@ -23,6 +23,15 @@ pub(crate) struct WireRequest {
     pub(crate) body: Option<Bytes>,
 }
 
+impl WireRequest {
+    /// Starts a request with its headers. A path with `%2F` is repeated in a header, because a proxy may decode it.
+    fn builder(&self, http: &reqwest::Client, url: Url) -> reqwest::RequestBuilder {
+        let builder = http.request(self.method.clone(), url).headers(self.headers.clone());
+        let path = self.path_and_query.split('?').next().unwrap_or_default();
+        if path.contains("%2F") { builder.header(crate::header::PATH, path) } else { builder }
+    }
+}
+
 /// A success as it came in.
 #[derive(Debug)]
 pub(crate) struct WireAnswer {
@@ -60,8 +69,7 @@ pub(crate) async fn attempt(
     request: &WireRequest,
     timeout: Duration,
 ) -> Result<WireAnswer, Conclusion> {
-    let mut builder =
-        http.request(request.method.clone(), url).headers(request.headers.clone()).timeout(timeout);
+    let mut builder = request.builder(http, url).timeout(timeout);
     if let Some(body) = &request.body {
         builder = builder.body(body.clone());
     }
@@ -78,7 +86,7 @@ pub(crate) async fn open(
     request: &WireRequest,
     timeout: Duration,
 ) -> Result<reqwest::Response, Conclusion> {
-    let builder = http.request(request.method.clone(), url).headers(request.headers.clone());
+    let builder = request.builder(http, url);
     let opened = async {
         let response = send(builder).await?;
         if response.status() == StatusCode::OK {

@@ -66,6 +66,19 @@ impl Client {
         self.json(membership_call(Method::POST, path::promote(id)).with_json(request)).await
     }
 
+    /// Changes the addresses of a member. The member must be running at the new peer address.
+    ///
+    /// # Errors
+    /// `invalid-field` if the member is not there or still runs at its old address, `member-not-found`, or
+    /// the errors of [`add_member`](Self::add_member).
+    pub async fn set_member_address(
+        &self,
+        id: NodeId,
+        request: &crate::cluster::SetAddressRequest,
+    ) -> Result<Answer<MembershipView>, ClientError> {
+        self.json(membership_call(Method::PUT, path::member(id) + "/address").with_json(request)).await
+    }
+
     /// Removes a member permanently.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ const EDITOR_DEFAULT: &str = "vi";
 #[derive(Debug, Args)]
 pub(super) struct EditArgs {
     /// Key to edit
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = crate::cli::names::key)]
     key: String,
     /// Media type of the value
     /// [default: the current type, or inferred from the extension of KEY]

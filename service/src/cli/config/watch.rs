@@ -56,6 +56,7 @@ pub(super) struct WatchArgs {
 /// `holdfast config watch`.
 pub(super) async fn watch(args: WatchArgs, target: &Target) -> Result<(), Fatal> {
     let WatchArgs { prefix, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } = args;
+    prefix.iter().for_each(|prefix| crate::cli::names::warn_about_prefix(prefix));
     let initial = initial.then_some(Initial::State);
     let query = WatchQuery { prefix, from_revision: from, initial, consistency: None };
     let mut watch = target.client().watch_config(&target.namespace, &query);

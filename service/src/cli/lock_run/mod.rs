@@ -29,7 +29,6 @@ use clap::Args;
 use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::client::{Lost, Session};
 use holdfast_api::duration;
-use holdfast_core::LockName;
 
 use crate::cli::lock_run::hold::{Held, HeldEnd};
 use crate::cli::lock_run::signals::{Relayed, Signals};
@@ -68,7 +67,7 @@ pub(super) fn notes(examples: &str) -> String {
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {
     /// Name of the lock or election
-    #[arg(value_name = "NAME", value_parser = name)]
+    #[arg(value_name = "NAME", value_parser = crate::cli::names::lock)]
     name: String,
     /// Session TTL, from 1s to 1h. If this process dies, the next holder waits up to this long
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse)]
@@ -116,10 +115,6 @@ impl ShareArgs {
             (false, None) => None,
         }
     }
-}
-
-fn name(text: &str) -> Result<String, String> {
-    LockName::new(text.to_owned()).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
 /// How long to wait.

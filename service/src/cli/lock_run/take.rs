@@ -29,7 +29,7 @@ const WITHDRAW_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Takes the lock.
 pub(super) async fn take(run: &Run<'_>, signals: &mut Signals) -> Result<(Session, LockGuard), Failure> {
-    let client = run.target.client().with_deadline(REACH_PATIENCE);
+    let client = run.target.session_client(REACH_PATIENCE);
     let mut session = client.session(run.timing.ttl());
     if let Some(name) = process_name() {
         session = session.name(name);
@@ -44,7 +44,10 @@ pub(super) async fn take(run: &Run<'_>, signals: &mut Signals) -> Result<(Sessio
         signal = asked_to_end(signals) => Err(signalled(run, signal)),
     };
     match guard {
-        Ok(guard) => Ok((session, guard)),
+        Ok(guard) => {
+            run.target.mute_retry_warnings();
+            Ok((session, guard))
+        }
         Err(failure) => {
             // With the session ends the claim. If nobody answers, both end one TTL later.
             let _ = tokio::time::timeout(WITHDRAW_PATIENCE, Box::pin(session.end())).await;
@@ -161,9 +164,9 @@ struct Contender<'a> {
 
 impl Contender<'_> {
     async fn compete(&self) -> Result<LockGuard, Failure> {
+        // The try has its own claim id, because the client deletes it if one of its attempts got no response.
         match Box::pin(self.request().acquire()).await {
             Ok(guard) => return Ok(guard),
-            // A refused try leaves nothing behind, so the same claim may queue.
             Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::LockHeld => {
                 if self.run.wait == Wait::For(Duration::ZERO) {
                     return Err(self.held(&problem));
@@ -174,7 +177,8 @@ impl Contender<'_> {
         let since = Instant::now();
         self.queue(since).await?;
         // The claim is granted: the same request again is answered with its token, and makes the lease count.
-        let guard = Box::pin(self.request().acquire()).await.map_err(|error| refused(self.run, &error))?;
+        let request = self.request().claim(&self.claim);
+        let guard = Box::pin(request.acquire()).await.map_err(|error| refused(self.run, &error))?;
         let token = guard.fencing_token();
         say(&format!("{} granted after {}, token {token}", self.run.what(), brief(since.elapsed())));
         Ok(guard)
@@ -186,7 +190,7 @@ impl Contender<'_> {
             ContestKind::Lock => self.client.lock(namespace, name),
             ContestKind::Election => self.client.campaign(namespace, name),
         };
-        let request = request.claim(&self.claim).session(self.session);
+        let request = request.session(self.session);
         let request = match (self.run.share.mode(), self.run.share.of) {
             (Some(ClaimMode::Shared), _) => request.shared(),
             (Some(ClaimMode::Permits), Some(of)) => request.permits(self.run.share.permits.unwrap_or(1), of),

@@ -71,6 +71,9 @@ fn members() -> Vec<(&'static str, &'static str, Value)> {
         ("AddMemberRequest", "api", address()),
         ("AddMemberRequest", "peer", address()),
         ("AddMemberRequest", "gossip", address()),
+        ("SetAddressRequest", "api", address()),
+        ("SetAddressRequest", "peer", address()),
+        ("SetAddressRequest", "gossip", address()),
     ]
 }
 

@@ -93,7 +93,7 @@ pub(super) fn in_query(parameter: Parameter) -> Value {
 pub(super) enum Heeded {
     /// `Idempotency-Key`.
     IdempotencyKey,
-    /// `If-Match` of a write.
+    /// `If-Match`.
     IfMatch,
     /// `If-None-Match` of a write.
     IfNoneMatch,
@@ -121,13 +121,14 @@ pub(super) fn in_header(heeded: Heeded) -> Value {
             "Identifies one logical write. A retry with the same key returns the original response and is \
              not applied again.",
             // Something besides blanks and quotes.
-            "[\\t -~]*[!#-~][\\t -~]*".to_owned(),
+            "[\\t -~\\xa0-\\xff]*[!#-~\\xa1-\\xff][\\t -~\\xa0-\\xff]*".to_owned(),
             "5f0c6a52-0001",
         ),
         Heeded::IfMatch => (
             "If-Match",
-            "Write only if the item has this entity tag. With `*`, write only if the item exists.",
-            format!("(\\*|\"{number}\")"),
+            "Proceed only if the item has one of these entity tags, weak or strong. With `*`, proceed only \
+             if the item exists.",
+            format!("(\\*|(W/)?\"{number}\"([\\t ]*,[\\t ]*(W/)?\"{number}\")*)"),
             "\"812\"",
         ),
         Heeded::IfNoneMatch => {
@@ -155,7 +156,7 @@ pub(super) fn in_header(heeded: Heeded) -> Value {
         Heeded::ManagedBy => (
             header::MANAGED_BY,
             "Tool or person that manages the item. It is returned with the item and has no other effect.",
-            "[\\t -~]*".to_owned(),
+            "[\\t -~\\xa0-\\xff]*".to_owned(),
             "git",
         ),
         Heeded::LastEventId => (

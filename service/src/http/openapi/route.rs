@@ -62,6 +62,8 @@ impl Route {
         if admission::is_exempt(method, path) {
             refusals.remove(&ErrorCode::Overloaded);
         }
+        // Every route rejects the conditions that it cannot evaluate.
+        refusals.insert(ErrorCode::InvalidHeader);
         if path.starts_with("/v1/") {
             // An unknown query parameter is a misunderstanding, so it is refused everywhere.
             refusals.insert(ErrorCode::InvalidField);
@@ -208,7 +210,7 @@ impl Route {
             OCTETS: binary(),
         });
         self.body = Some(json!({ "description": about, "required": false, "content": content }));
-        self.refuses(&[ErrorCode::InvalidHeader, ErrorCode::TooLarge])
+        self.refuses(&[ErrorCode::TooLarge, ErrorCode::UnsupportedMediaType])
     }
 
     fn answers(mut self, status: u16, about: &'static str, content: Option<(&'static str, Value)>) -> Self {

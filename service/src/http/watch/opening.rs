@@ -151,7 +151,7 @@ fn state(
     let Standing { revision, history, .. } = *standing;
     Ok(match (subject, session) {
         (Subject::Lock(lock), _) => {
-            let lock = locks::view(view, lock, locks::QUEUE_SHOWN_MAX)?;
+            let lock = locks::view(app, view, lock, locks::QUEUE_SHOWN_MAX)?;
             Some(sse::lock_state(lock, history, revision))
         }
         (Subject::Session(id), Some(SessionState::Live(session))) => {

@@ -133,7 +133,7 @@ fn free_base_port() -> Result<u16> {
     bail!("no range of free ports")
 }
 
-fn curl_lines(text: &str) -> Vec<String> {
+pub(super) fn curl_lines(text: &str) -> Vec<String> {
     let lines = text.lines().map(|line| line.trim_start_matches("$ "));
     lines.filter(|line| line.starts_with("curl ")).map(ToOwned::to_owned).collect()
 }
@@ -149,7 +149,7 @@ fn paste(line: &str) -> Result<(String, u16)> {
 }
 
 /// Runs the whole list once and checks every answer. Gives the token that was granted.
-fn take_the_tour(lines: &[String], stored_before: bool) -> Result<u64> {
+pub(super) fn take_the_tour(lines: &[String], stored_before: bool) -> Result<u64> {
     let [take, take_again, write, read, release, look] = lines else {
         bail!("the banner has other lines: {lines:#?}");
     };

@@ -120,7 +120,11 @@ async fn the_backup_of_the_manual_becomes_a_cluster_of_its_own() -> Result<()> {
 #[tokio::test]
 async fn the_readme_acquires_a_lock_by_curl_and_by_the_command_line() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let endpoint = &cluster.endpoints()[0];
+    readme_tour(&cluster.endpoints()[0])
+}
+
+/// Runs the README's commands against an endpoint.
+pub(super) fn readme_tour(endpoint: &str) -> Result<()> {
     let run = |part: &str| -> Result<String> {
         let block = block_with("README.md", part)?.replace("http://127.0.0.1:7700", endpoint);
         let output = bash(&block, endpoint)?.output().context("run bash")?;
@@ -138,7 +142,7 @@ async fn the_readme_acquires_a_lock_by_curl_and_by_the_command_line() -> Result<
 }
 
 /// A command that goes on until it is dropped.
-struct Running(Child);
+pub(super) struct Running(pub(super) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -150,15 +154,19 @@ impl Drop for Running {
 
 #[tokio::test]
 async fn the_commands_of_the_manual_do_what_it_says_while_its_watch_shows_them() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    cli_tour(&cluster.endpoints()[0]).await
+}
+
+/// Runs the manual's CLI commands against an endpoint, with its watch beside them.
+pub(super) async fn cli_tour(endpoint: &str) -> Result<()> {
     let (tour, watch) = (
         block_with(GETTING_STARTED, "holdfast lock run nightly")?,
         block_with(GETTING_STARTED, "config watch")?,
     );
-    let cluster = Cluster::start(3).await?;
-    let endpoint = &cluster.endpoints()[0];
     let scratch = Scratch::new()?;
     let seen = scratch.path().join("seen");
-    Shell::at(&cluster.endpoints())?.text(&["config", "put", "app/first", "here"])?;
+    Shell::at(&[endpoint.to_owned()])?.text(&["config", "put", "app/first", "here"])?;
     // The shell becomes the command, so that the end of the one is the end of the other.
     let watching = bash(&format!("exec {watch}"), endpoint)?.stdout(File::create(&seen)?).spawn();
     let _watching = Running(watching.context("run bash")?);

@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use super::{all_refused, refusing, request};
 use crate::rest::wire::{ask, connect, exchange};
 
-/// The places of a node for new work, and for what keeps or frees something.
+/// The places of a node for new work, and for administrative requests.
 const WORK_PLACES: usize = 512;
-const URGENT_PLACES: usize = 4_096;
+const URGENT_PLACES: usize = 512;
 /// More requests than there are places, of each kind: one that gives up leaves its place to the next.
 const SPARE: usize = 128;
 
@@ -46,7 +46,7 @@ async fn overloaded_in_the_end(api: SocketAddr, operation: &'static Operation) {
 }
 
 #[tokio::test]
-async fn a_node_without_a_free_place_refuses_every_request() {
+async fn a_node_without_a_free_place_refuses_everything_but_keepalives_and_releases() {
     raise_open_files();
     let _cpu = cpu::half().await;
     // A leader that misses its followers stays in office for three of these: long enough to ask it everything.
@@ -66,7 +66,8 @@ async fn a_node_without_a_free_place_refuses_every_request() {
         let request = if number < writes {
             ask("PUT", format!("/v1/namespaces/default/config/flood-{number}")).body("x")
         } else {
-            ask("DELETE", format!("/v1/namespaces/default/locks/flood/claims/c{number}"))
+            ask("POST", "/v1/namespaces/default/locks/flood/force-release")
+                .json(&serde_json::json!({ "fencing_token": 1, "reason": "flood" }))
         };
         connections.push((connect(api).await, keep_alive(request.bytes())));
     }
@@ -90,6 +91,15 @@ async fn a_node_without_a_free_place_refuses_every_request() {
     full.await.unwrap_or_else(|error| panic!("{error:#}"));
     let operations = refusing("overloaded").into_iter();
     join_all(operations.map(|operation| overloaded_in_the_end(api, operation))).await;
+    // More releases than the leader takes other writes are admitted all the same, and wait for the quorum.
+    const RELEASES: u32 = 5_200;
+    for number in 0..RELEASES {
+        let release = ask("DELETE", format!("/v1/namespaces/default/locks/flood/claims/c{number}"));
+        flood.spawn(insist(connect(api).await, keep_alive(release.bytes())));
+    }
+    let (pending, limit) = ("holdfast_raft_proposals_pending", Duration::from_secs(30));
+    let admitted = cluster.wait_metric_above(leader, pending, RELEASES.into(), limit);
+    admitted.await.unwrap_or_else(|error| panic!("{error:#}"));
 }
 
 #[tokio::test]

@@ -99,7 +99,7 @@ fn unpacked(answer: &Reply) -> String {
 async fn the_page_is_there_as_a_whole_without_any_other_network() {
     let fixture = Fixture::shared().await;
     for door in fixture.both().await {
-        assert_eq!(door.send(ask("GET", "/docs")).await.expect(308).header("Location"), Some("/docs/"));
+        assert_eq!(door.send(ask("GET", "/docs")).await.expect(308).header("Location"), Some("docs/"));
         let page = door.send(ask("GET", "/docs/")).await.expect(200);
         let policy = page.header("Content-Security-Policy").unwrap_or_default();
         assert!(policy.starts_with("default-src 'self';"), "{policy}");
@@ -113,7 +113,7 @@ async fn the_page_is_there_as_a_whole_without_any_other_network() {
             assert!(!loaded.body.is_empty(), "{file}");
         }
         let start = unpacked(&door.send(ask("GET", "/docs/swagger-initializer.js")).await.expect(200));
-        assert!(start.contains("/openapi.json") && !start.contains("://"), "{start}");
+        assert!(start.contains("\"../openapi.json\"") && !start.contains("://"), "{start}");
         door.send(ask("GET", "/docs/no-such-file")).await.refused(404, "route-not-found");
     }
 }

@@ -86,6 +86,8 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     ensure!(admin.view(OBSERVER).await?.phase == Phase::Electing);
+    let end: serde_json::Value = stream.next_telling(SHOWN_LIMIT).await?.parse()?;
+    ensure!(end["code"] == "no-leader", "{end}");
     let stale = ReadQuery { consistency: Some(Consistency::Stale), ..ReadQuery::default() };
     ensure!(here.get_config("default", "seen", &stale).await?.value.bytes == "early".as_bytes());
 
@@ -94,7 +96,9 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
     }
     cluster.wait_serving().await?;
     write(&voters, "late").await?;
-    ensure!(stream.next_telling(SHOWN_LIMIT).await?.data.contains("late"), "the stream goes on");
+    let resumed = EventStream::open(&streaming, &url, end["resume"].as_str()).await?;
+    let mut stream = resumed.map_err(|refused| anyhow::anyhow!("no stream: {refused:?}"))?;
+    ensure!(stream.next_telling(SHOWN_LIMIT).await?.data.contains("late"), "the stream resumes");
     admin.make(OBSERVER, Goal::Gone).await
 }
 

@@ -274,7 +274,10 @@ async fn a_leader_that_lost_its_majority_changes_no_member() {
     });
     under_way.await.unwrap_or_else(|error| panic!("{error:#}"));
     let now = nodes.membership(0).await;
-    for request in [nodes.add(3, &now).await, promote(&learner, &now), remove(&lost[0], &now)] {
+    let at = "127.0.0.1:1";
+    let moved = json!({ "api": at, "peer": at, "gossip": at, "expected_membership_log_id": now });
+    let moved = ask("PUT", format!("/v1/cluster/members/{}/address", lost[0])).json(&moved);
+    for request in [nodes.add(3, &now).await, promote(&learner, &now), remove(&lost[0], &now), moved] {
         let shown = format!("{} {}", request.method, request.target);
         let answer = nodes.send(0, request).await;
         assert_eq!(answer.value()["code"], "change-in-flight", "{shown}: {}", answer.shown());

@@ -59,6 +59,13 @@ impl Fixture {
         Self { shared, _changes: Changes::Nobodys { _guard: guard } }
     }
 
+    /// A cluster for one test, which then neither waits for other tests nor blocks them.
+    pub(crate) async fn own() -> Self {
+        let shared = start().await;
+        let guard = Arc::clone(&shared.changes).write_owned().await;
+        Self { shared, _changes: Changes::Nobodys { _guard: guard } }
+    }
+
     /// All nodes, the leader first.
     pub(crate) async fn doors(&self) -> Vec<Door> {
         let mut doors = self.shared.doors.clone();
@@ -111,6 +118,12 @@ async fn shared() -> Arc<Shared> {
     if let Some(running) = slot.upgrade() {
         return running;
     }
+    let shared = start().await;
+    *slot = Arc::downgrade(&shared);
+    shared
+}
+
+async fn start() -> Arc<Shared> {
     let options = NodeOptions { args: vec!["--log-level".to_owned(), "debug".to_owned()], env: vec![] };
     let cluster = Cluster::start_with(3, &options).await.unwrap_or_else(|error| panic!("{error:#}"));
     let mut seen = Vec::new();
@@ -128,9 +141,7 @@ async fn shared() -> Arc<Shared> {
         node_ids: Arc::clone(&node_ids),
         cluster_id: text(view, "cluster_id"),
     });
-    let shared = Arc::new(Shared { doors: doors.collect(), cluster, changes: Arc::new(RwLock::new(())) });
-    *slot = Arc::downgrade(&shared);
-    shared
+    Arc::new(Shared { doors: doors.collect(), cluster, changes: Arc::new(RwLock::new(())) })
 }
 
 impl Door {

@@ -132,7 +132,7 @@ async fn every_error_code_has_a_page_on_every_node() {
         let listed = list.text().lines().filter(|line| line.starts_with("- [")).count();
         assert_eq!(listed, codes.split_whitespace().count(), "{}", list.shown());
         let moved = door.send(ask("GET", "/errors")).await.expect(308);
-        assert_eq!(moved.header("Location"), Some("/errors/"));
+        assert_eq!(moved.header("Location"), Some("errors/"));
         door.send(ask("GET", "/errors/no-such-code")).await.refused(404, "route-not-found");
     }
 }

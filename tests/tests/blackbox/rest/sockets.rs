@@ -138,7 +138,7 @@ async fn a_body_that_says_it_is_too_large_is_refused_before_it_comes(fixture: &F
             ("PUT", "/v1/namespaces/default/locks/large/claims/a", JSON_BYTES_MAX),
             ("PUT", "/v1/namespaces/large", JSON_BYTES_MAX),
             ("POST", "/v1/cluster/members", JSON_BYTES_MAX),
-            ("POST", "/v1/sessions/large/keepalive", 0),
+            ("POST", "/v1/sessions/large/keepalive", 256),
         ] {
             for length in [(bytes_max + 1).to_string(), (1_u64 << 40).to_string()] {
                 let request = ask(method, target).header("Content-Type", "application/json");

@@ -2,7 +2,7 @@
 
 use holdfast_api::cluster::{
     AddMemberRequest, BootstrapRequest, BootstrapView, ClusterView, JoinRole, MembershipView, NodeId,
-    PromoteRequest, RebuildView, TransferRequest, TransferView,
+    PromoteRequest, RebuildView, SetAddressRequest, TransferRequest, TransferView,
 };
 use holdfast_api::gossip::GossipView;
 use holdfast_api::query::SnapshotQuery;
@@ -33,6 +33,13 @@ pub(super) fn routes() -> Vec<Route> {
         gossip: "10.0.0.2:7702".to_owned(),
         role: JoinRole::Voter,
         expected_membership_log_id: membership(),
+    };
+    let moved = SetAddressRequest {
+        api: "10.1.0.2:7700".to_owned(),
+        peer: "10.1.0.2:7701".to_owned(),
+        gossip: "10.1.0.2:7702".to_owned(),
+        expected_membership_log_id: membership(),
+        local: false,
     };
     let promote = PromoteRequest { expected_membership_log_id: membership() };
     vec![
@@ -77,6 +84,16 @@ pub(super) fn routes() -> Vec<Route> {
             Route::post("/v1/cluster/members/{id}/promote", "promoteMember", "Promote a learner to voter")
                 .takes::<PromoteRequest>(sent(&promote))
                 .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::WouldLoseQuorum]),
+        ),
+        step(
+            Route::put("/v1/cluster/members/{id}/address", "setMemberAddress", "Change a member's addresses")
+                .about(
+                    "The member must be running at the new `peer` address, and no longer at the old one; \
+                     otherwise the request fails with `invalid-field`. If so many members have moved that \
+                     there is no leader, first send each one's address to every other member with `local`.",
+                )
+                .takes::<SetAddressRequest>(sent(&moved))
+                .refuses(&[ErrorCode::MemberNotFound]),
         ),
         step(
             Route::delete("/v1/cluster/members/{id}", "removeMember", "Remove a member permanently")
