@@ -9,20 +9,21 @@ use crate::config::ConfigError;
 pub(crate) struct RaftArgs {
     /// Interval between the leader's heartbeats, in milliseconds (10 to 10000). Keep it above
     /// the disk's fsync latency. The defaults suit disks that sync within 50 ms and round trips
-    /// of up to 150 ms between nodes; beyond that, raise it above the round trip, together with
-    /// both election timeouts [default: 100]
+    /// of up to 150 ms between nodes; beyond that, raise it above the round trip. The election
+    /// timeouts follow unless they are set [default: 100]
     #[arg(long = "raft-heartbeat-ms", env = "HOLDFAST_RAFT_HEARTBEAT_MS", value_name = "MS")]
     pub(crate) heartbeat_ms: Option<u64>,
     /// Lower bound of the randomized election timeout, in milliseconds; at least three
     /// heartbeat intervals. When the leader goes silent, a follower waits for the leader lease
     /// and then for the election timeout before it starts an election. Raise it if a healthy
-    /// cluster keeps changing its leader [default: 400]
+    /// cluster keeps changing its leader [default: 400, or four heartbeat intervals above 133]
     #[arg(long = "raft-election-ms-min", env = "HOLDFAST_RAFT_ELECTION_MS_MIN", value_name = "MS")]
     pub(crate) election_ms_min: Option<u64>,
     /// Upper bound of the election timeout, and the length of the leader lease, in
     /// milliseconds; above --raft-election-ms-min and at most 60000. Replacing a silent leader
     /// takes the lease plus the election timeout: 1.2 to 1.5 s with the defaults. Higher values
-    /// tolerate longer stalls but slow down failover [default: 800]
+    /// tolerate longer stalls but slow down failover [default: 800, or twice a lower bound of
+    /// 800 or more]
     #[arg(long = "raft-election-ms-max", env = "HOLDFAST_RAFT_ELECTION_MS_MAX", value_name = "MS")]
     pub(crate) election_ms_max: Option<u64>,
     /// Number of Raft log entries between snapshots. A lower value keeps the log smaller on
@@ -64,10 +65,16 @@ impl RaftConfig {
     /// # Errors
     /// [`ConfigError`] names the flag.
     pub(super) fn resolve(args: RaftArgs, file: RaftArgs) -> Result<Self, ConfigError> {
+        let heartbeat_ms = args.heartbeat_ms.or(file.heartbeat_ms).unwrap_or(100);
+        // A default that does not fit the settings below it grows with them.
+        let fitting_min = if heartbeat_ms <= 400 / 3 { 400 } else { heartbeat_ms.saturating_mul(4) };
+        let election_ms_min = args.election_ms_min.or(file.election_ms_min).unwrap_or(fitting_min);
+        let fitting_max =
+            if election_ms_min < 800 { 800 } else { election_ms_min.saturating_mul(2).min(60_000) };
         let config = Self {
-            heartbeat_ms: args.heartbeat_ms.or(file.heartbeat_ms).unwrap_or(100),
-            election_ms_min: args.election_ms_min.or(file.election_ms_min).unwrap_or(400),
-            election_ms_max: args.election_ms_max.or(file.election_ms_max).unwrap_or(800),
+            heartbeat_ms,
+            election_ms_min,
+            election_ms_max: args.election_ms_max.or(file.election_ms_max).unwrap_or(fitting_max),
             snapshot_entries: args.snapshot_entries.or(file.snapshot_entries).unwrap_or(50_000),
             snapshot_bytes: args.snapshot_bytes.or(file.snapshot_bytes).unwrap_or(64 << 20),
             keep_entries: args.keep_entries.or(file.keep_entries).unwrap_or(20_000),
@@ -99,5 +106,21 @@ impl RaftConfig {
             return Err(invalid("raft-snapshot-entries", config.snapshot_entries, "it must be at least 1"));
         }
         Ok(config)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RaftArgs, RaftConfig};
+
+    #[test]
+    fn election_timeouts_follow_a_heartbeat_that_their_defaults_do_not_fit() {
+        for (heartbeat_ms, timeouts) in
+            [(133, (400, 800)), (150, (600, 800)), (200, (800, 1_600)), (10_000, (40_000, 60_000))]
+        {
+            let args = RaftArgs { heartbeat_ms: Some(heartbeat_ms), ..RaftArgs::default() };
+            let config = RaftConfig::resolve(args, RaftArgs::default()).unwrap();
+            assert_eq!((config.election_ms_min, config.election_ms_max), timeouts);
+        }
     }
 }
