@@ -91,30 +91,55 @@ impl<'de> Visitor<'de> for Settings<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let Self { command, prefix, values } = self;
-        let flags = || command.get_arguments().filter(|arg| arg.get_id() != "config");
-        while let Some(key) = map.next_key::<String>()? {
-            let flag = format!("{prefix}{}", key.trim_start_matches("--").replace(['_', '.'], "-"));
-            if SECTIONS.contains(&flag.as_str()) {
+        while let Some((flag, arg)) = map.next_key_seed(Key { command, prefix: &prefix })? {
+            let Some(arg) = arg else {
                 map.next_value_seed(Settings { command, prefix: flag + "-", values })?;
                 continue;
-            }
-            let Some(arg) = flags().find(|arg| arg.get_long() == Some(&flag)) else {
-                let known: Vec<_> = flags().filter_map(|arg| arg.get_long()?.strip_prefix(&prefix)).collect();
-                return Err(Error::custom(format!(
-                    "unknown key {key:?}, expected one of {}",
-                    known.join(", ")
-                )));
             };
             let value = if arg.get_value_delimiter().is_some() {
                 map.next_value_seed(List)?
             } else {
                 map.next_value::<Option<String>>()?.map(|value| as_argument(arg, value))
             };
-            if values.insert(flag, value).is_some() {
-                return Err(Error::custom(format!("{key} is set twice")));
+            if values.insert(flag.clone(), value).is_some() {
+                return Err(Error::custom(format!("{flag} is set twice")));
             }
         }
         Ok(())
+    }
+}
+
+/// Reads a key as the name of a flag, and finds that flag. A section has none.
+struct Key<'a, 'p> {
+    command: &'a Command,
+    prefix: &'p str,
+}
+
+impl<'de, 'a> DeserializeSeed<'de> for Key<'a, '_> {
+    type Value = (String, Option<&'a Arg>);
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_str(self)
+    }
+}
+
+impl<'a> Visitor<'_> for Key<'a, '_> {
+    type Value = (String, Option<&'a Arg>);
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the name of a flag")
+    }
+
+    fn visit_str<E: Error>(self, key: &str) -> Result<Self::Value, E> {
+        let Self { command, prefix } = self;
+        let flag = format!("{prefix}{}", key.trim_start_matches("--").replace(['_', '.'], "-"));
+        let flags = || command.get_arguments().filter(|arg| arg.get_id() != "config");
+        let arg = flags().find(|arg| arg.get_long() == Some(&flag));
+        if arg.is_some() || SECTIONS.contains(&flag.as_str()) {
+            return Ok((flag, arg));
+        }
+        let known: Vec<_> = flags().filter_map(|arg| arg.get_long()?.strip_prefix(prefix)).collect();
+        Err(Error::custom(format!("unknown key {key:?}, expected one of {}", known.join(", "))))
     }
 }
 
