@@ -13,7 +13,7 @@ use crate::kubernetes::{CallError, failed};
 pub const API_PORT: u16 = 7700;
 
 /// How long a question to a node may take. A node that needs longer is not fit for a voluntary step anyway.
-const QUESTION: Duration = Duration::from_secs(2);
+pub(crate) const QUESTION: Duration = Duration::from_secs(2);
 
 /// Makes clients of single nodes, with the admin token of their cluster.
 #[derive(Clone)]
