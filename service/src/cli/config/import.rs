@@ -134,7 +134,7 @@ pub(super) async fn import(args: ImportArgs, target: &Target) -> Result<(), Fata
 fn read(file: &Path, max_bytes: u64) -> Result<Archive, Fatal> {
     let name = file.display().to_string();
     let archive = if name == "-" {
-        Archive::read(std::io::stdin().lock(), max_bytes)
+        Archive::read(output::stdin().lock(), max_bytes)
     } else {
         let file = File::open(file).map_err(|error| cannot_read(&name, &error))?;
         if file.metadata().is_ok_and(|file| file.len() > max_bytes) {
