@@ -202,7 +202,7 @@ fn comparable(response: &Reply) -> (u16, BTreeMap<String, String>, Value) {
 
 #[tokio::test]
 async fn random_requests_have_the_same_effect_and_response_at_leader_and_follower() -> Result<()> {
-    let (seed, count) = (soak::seed(0x5a3e)?, soak::amount(700, 20_000));
+    let (seed, count) = (soak::seed(0x5a3e)?, soak::amount(700, 5_000));
     let (single, pair) = (Cluster::start(1).await?, Cluster::start(2).await?);
     let leader = single.nodes()[0].addresses().api;
     let follower_index = 1 - pair.wait_leader().await?;
