@@ -1,6 +1,6 @@
 //! Shares the CPUs between the tests that run side by side.
 //!
-//! Most scenarios wait for timers, so a few can run at once: every [`Cluster`](super::Cluster) takes one permit. Too many would
+//! Most scenarios wait for timers, so a few can run at once: every [`Cluster`](super::Cluster) takes some permits. Too many would
 //! slow each other down until a bound on failover measured the machine instead of the service. A test that bounds a latency or
 //! saturates the CPUs therefore takes [`half`] or [`all`] of the permits, before it starts its cluster.
 
@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::harness::soak::amount;
 
 /// Sized for two cores, whatever the machine has.
-const PERMITS: u32 = 4;
+const PERMITS: u32 = 12;
 
 static SEMAPHORE: Semaphore = Semaphore::const_new(PERMITS as usize);
 
@@ -40,11 +40,11 @@ pub async fn half() -> Share {
     take(amount(PERMITS / 2, PERMITS)).await
 }
 
-/// Waits for one permit, unless the test has some.
+/// Waits for a sixth of the CPUs, or a quarter in a full-size run, unless the test has a share.
 pub(super) async fn some() -> Share {
     match HELD.with_borrow(Weak::upgrade) {
         Some(permits) => Share { _permits: permits },
-        None => take(1).await,
+        None => take(amount(PERMITS / 6, PERMITS / 4)).await,
     }
 }
 
