@@ -41,7 +41,7 @@ pub(crate) async fn smoke(act: &Act, cluster: &Cluster) -> Result<()> {
 
 /// Scales to five voters, and returns the members that there were before.
 async fn grow(act: &Act, cluster: &Cluster) -> Result<Members> {
-    let before = ids(&cluster.settled().await?);
+    let before = ids(&cluster.view().await?);
     let clients = Clients::start(cluster, "growth", None).await?;
     follow(&cluster.kube, examples::CHANGE).await?;
     let grown = cluster.settled().await?;

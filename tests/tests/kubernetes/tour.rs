@@ -17,6 +17,9 @@ const RELEASE: &str = "holdfast";
 pub(crate) const CLUSTER: &str = "prod";
 /// So soon after the first command the cluster has to be ready.
 const READY_WITHIN: Duration = Duration::from_secs(90);
+/// This step transfers the leadership, which an idle operator reports only at its next periodic reconcile. It comes right
+/// before a change, so that no step waits for that.
+const PLUGIN: &str = "the examples of the kubectl plugin run";
 
 /// Installs the operator as this section says, and creates and uses a first cluster.
 async fn begin(act: &Act, install: Section) -> Result<(Release, Cluster)> {
@@ -31,12 +34,12 @@ async fn begin(act: &Act, install: Section) -> Result<(Release, Cluster)> {
         Ok(())
     };
     act.scene("the examples install the operator, create a cluster and acquire a lock", started).await?;
-    act.step("the examples of the kubectl plugin run", plugin(&cluster)).await?;
     Ok((Release::named(&act.kube.within(SYSTEM), RELEASE), cluster))
 }
 
 pub(crate) async fn smoke(act: &Act) -> Result<()> {
     let (_, cluster) = begin(act, examples::README).await?;
+    act.step(PLUGIN, plugin(&cluster)).await?;
     changes::smoke(act, &cluster).await?;
     follow(&act.kube, examples::DELETE).await?;
     cluster.gone().await
@@ -49,6 +52,7 @@ pub(crate) async fn play(act: &Act, machines: Option<&Machines>) -> Result<()> {
         .await?;
     let upgraded = releases::upgraded(&cluster, &release);
     act.step("a new operator takes over and restarts no pod", upgraded).await?;
+    act.step(PLUGIN, plugin(&cluster)).await?;
     changes::play(act, &cluster, &release, machines).await?;
     if let Some(machines) = machines {
         let drained = evictions::second_drain(&cluster, &release);
