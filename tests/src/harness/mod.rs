@@ -14,6 +14,7 @@
 //! the ends of the nodes' logs. No process outlives the value that started it.
 
 mod binary;
+mod checkout;
 mod client;
 mod cluster;
 pub mod cpu;
@@ -36,6 +37,7 @@ pub mod soak;
 mod workload;
 
 pub use binary::{Binary, write_program};
+pub use checkout::in_checkout;
 pub use client::{CallClient, CallError};
 pub use cluster::{Cluster, ClusterStatus, Member, SelfRecord};
 pub use event_stream::{EventStream, RefusedStream, SentEvent};

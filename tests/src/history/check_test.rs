@@ -9,7 +9,7 @@ use crate::history::{
 };
 
 fn recordings(kind: &str) -> Vec<(String, Recording)> {
-    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("histories").join(kind);
+    let dir = crate::harness::in_checkout("tests/histories").join(kind);
     let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     let read = |path: PathBuf| {

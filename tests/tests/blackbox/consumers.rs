@@ -1,17 +1,13 @@
 //! Third-party programs read what a node serves: the scripts in `tests/consumers`.
 
-use std::path::Path;
-
 use anyhow::{Context as _, Result, ensure};
-use holdfast_tests::harness::{Cluster, Scratch};
+use holdfast_tests::harness::{Cluster, Scratch, in_checkout};
 use tokio::process::Command;
 
 /// Runs a script, and returns its output.
 async fn consume(script: &str, args: &[&str]) -> Result<String> {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    let package = Path::new(&package);
-    let mut command = Command::new(package.join("../.ci/consumer-python"));
-    command.arg(package.join("consumers").join(script)).args(args).env("no_proxy", "127.0.0.1");
+    let mut command = Command::new(in_checkout(".ci/consumer-python"));
+    command.arg(in_checkout("tests/consumers").join(script)).args(args).env("no_proxy", "127.0.0.1");
     let output = command.kill_on_drop(true).output().await?;
     let printed = String::from_utf8(output.stdout)?;
     ensure!(output.status.success(), "{script}: {printed}{}", String::from_utf8_lossy(&output.stderr));

@@ -1,11 +1,10 @@
 //! The recipes of the fencing page, pasted: each lets the newest token write and refuses an older one.
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_tests::harness::{Cluster, Scratch};
+use holdfast_tests::harness::{Cluster, Scratch, in_checkout};
 use serde_json::{Value, json};
 
 /// Runs a list of `[statement, token]` on a database in memory, each by itself, and prints for each the rows that it
@@ -23,9 +22,7 @@ json.dump([said, base.execute("SELECT total, fence FROM report").fetchall()], sy
 "#;
 
 fn page() -> Result<String> {
-    // Asked for when it runs: a binary in a shared target directory may be another checkout's.
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    let path: PathBuf = Path::new(&package).join("../docs/fencing.md");
+    let path = in_checkout("docs/fencing.md");
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 

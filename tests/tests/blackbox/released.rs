@@ -1,13 +1,15 @@
 //! Everything that release 7091c85 stored opens whole in this build. `tests/fixtures/README.md` describes the fixtures.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Addresses, Binary, Cluster, Node, NodeOptions, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{
+    Addresses, Binary, Cluster, Node, NodeOptions, Scratch, Seen, Shell, in_checkout, poll,
+};
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -31,8 +33,7 @@ struct Exchange {
 }
 
 fn fixture(name: &str) -> Result<PathBuf> {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    Ok(Path::new(&package).join("fixtures/7091c85").join(name).canonicalize()?)
+    Ok(in_checkout("tests/fixtures/7091c85").join(name).canonicalize()?)
 }
 
 fn exchanges() -> Result<Vec<Exchange>> {

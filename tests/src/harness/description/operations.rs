@@ -1,15 +1,15 @@
 //! The routes of the description: which one a request is for, and what it may be answered with.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::LazyLock;
 
 use serde_json::Value;
 
 use crate::harness::description::schemas::Schemas;
+use crate::harness::in_checkout;
 
 /// The description, as it is in the repository. A test of the service keeps it equal to what is served.
-const PATH: &str = "../docs/openapi.json";
+const PATH: &str = "docs/openapi.json";
 
 /// The parameter that stands for the rest of a path: the key of a config item may have slashes of its own.
 const REST: &str = "{key}";
@@ -53,8 +53,7 @@ pub struct Response {
 /// The description, read once.
 pub fn description() -> &'static Description {
     static DESCRIPTION: LazyLock<Description> = LazyLock::new(|| {
-        let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-        let text = std::fs::read_to_string(Path::new(&package).join(PATH)).expect("the description is there");
+        let text = std::fs::read_to_string(in_checkout(PATH)).expect("the description is there");
         let document: Value = serde_json::from_str(&text).expect("the description is JSON");
         Description::of(document)
     });

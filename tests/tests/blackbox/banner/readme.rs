@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::harness::{Binary, Cluster, PortReservation, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Binary, Cluster, PortReservation, Scratch, Seen, Shell, in_checkout, poll};
 
 /// The page with the tours.
 pub(super) const GETTING_STARTED: &str = "docs/getting-started.md";
@@ -22,9 +22,7 @@ const ADDRESS_IN_USE: &str = "address-in-use";
 
 /// A page, by its path from the root of the repository.
 pub(super) fn page(path: &str) -> Result<String> {
-    // Asked for when it runs: a binary in a shared target directory may be another checkout's.
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    let path = Path::new(&package).join("..").join(path);
+    let path = in_checkout(path);
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 
