@@ -189,10 +189,8 @@ impl Target {
         let token = match token_file {
             Some(path) => Some(first_token(&path)?),
             // The variable is often a whole file, from a Secret or `$(cat FILE)`.
-            None => {
-                holdfast_api::text::first_entry(std::env::var(TOKEN_ENV).unwrap_or_default().as_bytes())
-                    .map_err(|error| Fatal::new(Ending::Usage, format!("{TOKEN_ENV}: {error}")))?
-            }
+            None => holdfast_api::text::first_entry(std::env::var(TOKEN_ENV).unwrap_or_default().as_bytes())
+                .map_err(|error| Fatal::new(Ending::Usage, format!("{TOKEN_ENV}: {error}")))?,
         };
         let endpoints = Endpoints::asked(
             &endpoint,

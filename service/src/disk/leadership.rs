@@ -161,8 +161,10 @@ pub(crate) async fn look_after_leadership(handle: Handle, peers: PeerPool, slow:
         let Some((to, why)) = better else { continue };
         tracing::warn!(%to, why, "transferring leadership");
         // The voter with the best disk may not reach all the others.
-        let is_better = |node: &NodeId| successor(own, &Reports::from([(*node, others[node])]), slow).is_some();
-        let wanted: Vec<NodeId> = std::iter::once(to).chain(others.keys().copied().filter(is_better)).collect();
+        let is_better =
+            |node: &NodeId| successor(own, &Reports::from([(*node, others[node])]), slow).is_some();
+        let wanted: Vec<NodeId> =
+            std::iter::once(to).chain(others.keys().copied().filter(is_better)).collect();
         if let Err(error) = handle.transfer_to_one_of(&wanted).await {
             tracing::warn!(%error, "leadership transfer failed");
         }

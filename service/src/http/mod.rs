@@ -6,8 +6,8 @@
 mod abandoned;
 mod acquire;
 mod admission;
-mod browser;
 mod ages;
+mod browser;
 mod claims;
 mod cluster;
 mod config;
