@@ -120,9 +120,17 @@ impl RecordFile<'_> {
 
     fn valid_fragments(self, mut offset: usize) -> impl Iterator<Item = Fragment> {
         std::iter::from_fn(move || {
-            let fragment = (offset..self.0.len()).find_map(|start| self.valid_fragment(start))?;
-            offset = fragment.end;
-            Some(fragment)
+            while offset + HEADER <= self.0.len() {
+                // The type rules out most positions cheaply.
+                if matches!(self.0[offset + HEADER - 1], FULL..=LAST)
+                    && let Some(fragment) = self.valid_fragment(offset)
+                {
+                    offset = fragment.end;
+                    return Some(fragment);
+                }
+                offset += 1;
+            }
+            None
         })
     }
 

@@ -86,11 +86,15 @@ async fn join_under_load(cluster: &Cluster, client: &Client, leader: usize, memb
 /// A member that keeps acknowledging entries, but fewer than are written, must not block the purge.
 async fn fall_behind(cluster: &mut Cluster, client: &Client, leader: usize, member: usize) -> Result<()> {
     let installed = cluster.metric(member, INSTALLED).await?;
-    for _ in 0..10 {
+    let nodes = [leader];
+    for _ in 0..30 {
         let last = cluster.metric(member, LAST).await?;
         cluster.node_mut(member).pause()?;
         for _ in 0..6 {
-            write(cluster, client, MIB, &[leader]).await?;
+            // If a snapshot transfer began just before the pause, writes are throttled until the member resumes.
+            let writing = tokio::time::timeout(Duration::from_secs(1), write(cluster, client, MIB, &nodes));
+            let Ok(written) = writing.await else { break };
+            written?;
         }
         cluster.node_mut(member).resume()?;
         cluster.wait_metric_above(member, LAST, last, TIMEOUT).await?;
