@@ -14,6 +14,7 @@ use crate::cli::membership::{Cluster, Goal};
 use crate::cli::{StopSignal, output};
 use crate::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
 use crate::exit::{Ending, Fatal};
+use crate::http::Hosts;
 use crate::node::{ListenError, Listeners, Node};
 use crate::telemetry;
 
@@ -120,7 +121,7 @@ impl Home {
             Self::Temporary(dir) => {
                 let path = dir.path().to_owned();
                 if let Err(error) = dir.close() {
-                    output::complaint(&format!("cannot remove {}: {error}", path.display()));
+                    tracing::error!("cannot remove {}: {error}", path.display());
                 }
             }
         }
@@ -158,7 +159,8 @@ fn node_config(args: &DevArgs, home: &Path, index: u16) -> Result<NodeConfig, Fa
         raft: RaftArgs::default(),
         founding: FoundingArgs::default(),
     };
-    NodeConfig::resolve(flags).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))
+    let config = NodeConfig::resolve(flags).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+    Ok(NodeConfig { hosts: Hosts::Loopback, ..config })
 }
 
 /// A cluster of which some nodes are left out may have no majority, and would seem to hang.
@@ -233,7 +235,8 @@ async fn serve(configs: &[NodeConfig], home: &Home) -> Result<std::convert::Infa
         .collect();
     let banner = banner::banner(view.cluster_id.as_deref().unwrap_or("none"), &places, home.data());
     // The cluster serves whether or not somebody reads where.
-    let _ = output::line(&banner);
+    // A blocked standard output must not keep this task from handling a signal or a failed node.
+    drop(std::thread::Builder::new().spawn(move || output::line(&banner)));
     std::future::pending().await
 }
 

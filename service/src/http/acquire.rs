@@ -22,6 +22,7 @@ use crate::http::error::{self, ApiError};
 use crate::http::request::Context;
 use crate::http::respond;
 use crate::leases::OpenWait;
+use crate::raft::ProposeError;
 
 /// What a request takes.
 #[derive(Debug, Clone)]
@@ -62,11 +63,11 @@ impl Wanted {
     }
 
     /// Where it stands now, on this node.
-    fn look(&self, view: &View<'_, impl Tables>) -> Result<Stand, Fault> {
+    fn look(&self, app: &App, view: &View<'_, impl Tables>) -> Result<Stand, Fault> {
         // The tombstone of what is not there went with its session.
         let gone = Stand::Ended { reason: EndReason::Expired, token: None };
         Ok(match self {
-            Self::Claim(acquire) => match view.claim(&acquire.claim)? {
+            Self::Claim(acquire) => match super::ages::claim(app, view, &acquire.claim)? {
                 Some(ClaimState::Held { token, session, .. }) => {
                     Stand::Held { session, tokens: Tokens::One(token) }
                 }
@@ -255,7 +256,7 @@ async fn wait_for_grant(
 }
 
 fn stand_now(app: &App, ask: &Ask) -> Result<(Stand, Revision), ApiError> {
-    let look = app.raft.look(|view| Ok((ask.wanted.look(view)?, view.meta()?.revision)));
+    let look = app.raft.look(|view| Ok((ask.wanted.look(app, view)?, view.meta()?.revision)));
     look.map_err(error::from_read)
 }
 
@@ -302,13 +303,7 @@ async fn time_is_over(app: &App, ask: &Ask, queued: &Queued) -> Result<Response,
     }
     let wait = WaitRef { claim: ask.wanted.claim(), enqueued: queued.enqueued };
     let applied =
-        app.raft.propose(Command::CancelWait(wait), None).await.map_err(
-            |failure| match error::from_propose(failure, true) {
-                // The claim itself is queued, so a certain failure of its cancelling leaves the request open.
-                failure if failure.code() == ErrorCode::OutcomeUnknown => failure,
-                failure => error::outcome_unknown(failure.0.detail.clone(), true),
-            },
-        )?;
+        app.raft.propose(Command::CancelWait(wait), None).await.map_err(|failure| not_cancelled(&failure))?;
     match applied.outcome {
         Ok(Success::WaitTimedOut) => Err(wait_timeout()),
         Ok(other) => match stand_of(other)? {
@@ -324,6 +319,12 @@ async fn time_is_over(app: &App, ask: &Ask, queued: &Queued) -> Result<Response,
         Err(Rejection::ClaimEnded { reason, token }) => Err(ended(reason, token)),
         Err(rejection) => Err(error::from_rejection(rejection)),
     }
+}
+
+/// Returns the error for a wait that timed out but may still be queued, whatever became of its cancellation.
+fn not_cancelled(failure: &ProposeError) -> ApiError {
+    let detail = format!("the wait timed out, but the claim may still be queued or be granted: {failure}");
+    error::outcome_unknown(detail, true)
 }
 
 fn held(

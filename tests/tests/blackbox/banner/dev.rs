@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::readme::{GETTING_STARTED, page};
+use crate::rest::wire::{ask, exchange};
 
 /// Bound on a start on a loaded machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -132,7 +133,7 @@ fn free_base_port() -> Result<u16> {
     bail!("no range of free ports")
 }
 
-fn curl_lines(text: &str) -> Vec<String> {
+pub(super) fn curl_lines(text: &str) -> Vec<String> {
     let lines = text.lines().map(|line| line.trim_start_matches("$ "));
     lines.filter(|line| line.starts_with("curl ")).map(ToOwned::to_owned).collect()
 }
@@ -148,7 +149,7 @@ fn paste(line: &str) -> Result<(String, u16)> {
 }
 
 /// Runs the whole list once and checks every answer. Gives the token that was granted.
-fn take_the_tour(lines: &[String], stored_before: bool) -> Result<u64> {
+pub(super) fn take_the_tour(lines: &[String], stored_before: bool) -> Result<u64> {
     let [take, take_again, write, read, release, look] = lines else {
         bail!("the banner has other lines: {lines:#?}");
     };
@@ -258,5 +259,23 @@ async fn a_busy_port_is_named_before_anything_is_written() -> Result<()> {
     // Where another process took the port first, it is as busy.
     ensure!(busy_socket.is_err() || complaint.contains(&busy.to_string()), "{complaint} names not {busy}");
     ensure!(!data.exists(), "{} was made", data.display());
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_api_and_the_ops_port_serve_only_local_host_names() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let dev = Dev::start(scratch.path(), &["--nodes", "1"]).await?;
+    for (port, path) in [(dev.base_port, "/v1/namespaces/default"), (dev.base_port + 3, "/metrics")] {
+        for (host, status) in [
+            (format!("localhost:{port}"), 200),
+            (format!("127.0.0.1:{port}"), 200),
+            ("upstream".to_owned(), 200),
+            (format!("rebound.test:{port}"), 403),
+        ] {
+            let request = ask("GET", path).header("Host", host);
+            exchange((Ipv4Addr::LOCALHOST, port).into(), &request.bytes()).await?.expect(status);
+        }
+    }
     Ok(())
 }

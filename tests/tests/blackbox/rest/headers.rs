@@ -73,6 +73,20 @@ async fn every_request_gets_an_id_of_its_own_and_an_unusable_one_is_replaced() {
 }
 
 #[tokio::test]
+async fn a_forwarded_prefix_goes_before_links_only_if_it_is_a_plain_path() {
+    let fixture = Fixture::shared().await;
+    for door in fixture.both().await {
+        for (sent, prefix) in
+            [("/a/b/", "/a/b"), ("/", ""), ("//host", ""), ("/\\host", ""), ("http://host", "")]
+        {
+            let problem =
+                door.send(ask("GET", "/v1/sessions/absent").header("X-Forwarded-Prefix", sent)).await;
+            assert_eq!(problem.value()["type"], format!("{prefix}/errors/session-not-found"));
+        }
+    }
+}
+
+#[tokio::test]
 async fn what_was_passed_on_to_another_node_is_carried_out_by_no_other() {
     let fixture = Fixture::shared().await;
     let [follower, leader] = fixture.both().await;
@@ -118,7 +132,7 @@ async fn every_error_code_has_a_page_on_every_node() {
         let listed = list.text().lines().filter(|line| line.starts_with("- [")).count();
         assert_eq!(listed, codes.split_whitespace().count(), "{}", list.shown());
         let moved = door.send(ask("GET", "/errors")).await.expect(308);
-        assert_eq!(moved.header("Location"), Some("/errors/"));
+        assert_eq!(moved.header("Location"), Some("errors/"));
         door.send(ask("GET", "/errors/no-such-code")).await.refused(404, "route-not-found");
     }
 }
