@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::config::RaftConfig;
 use crate::raft::Handle;
-use crate::raft::snapshot::SnapshotSource;
+use crate::raft::snapshot::{SnapshotSource, meta_of};
 
 const BUDGET_UNITS: u64 = 8;
 const INTERRUPT_UNITS: u64 = 2;
@@ -133,6 +133,13 @@ impl Handle {
             self.raft.trigger().snapshot().await.ok()?;
         }
 
+        // An older snapshot is no fallback once the log has been purged past it, and it keeps obsolete state files.
+        let older = store.second_newest().and_then(|older| meta_of(older.meta()).ok());
+        if older.is_some_and(|older| older.last_log_id.map(|id| id.index()) <= purged) {
+            let store = Arc::clone(store);
+            tokio::task::spawn_blocking(move || store.keep_newest()).await.ok()?;
+        }
+
         let purge_by_count = snapshot
             .and_then(|last| last.checked_sub(settings.keep_entries))
             .filter(|index| purged.map_or(0, |purged| purged + 1) + PURGE_ENTRIES <= index + 1);
@@ -144,9 +151,7 @@ impl Handle {
         if budget + INTERRUPT_UNITS * unit <= total {
             catching_up.interrupt_replication_up_to(index);
         }
-        // The log does not continue from older snapshots, and they keep obsolete state files on the disk.
-        let store = Arc::clone(store);
-        tokio::task::spawn_blocking(move || store.keep_newest()).await.ok()
+        Some(())
     }
 }
 

@@ -283,6 +283,11 @@ impl SnapshotStore {
         self.kept().last().cloned()
     }
 
+    /// The snapshot before [`Self::newest`].
+    pub(crate) fn second_newest(&self) -> Option<Arc<Snapshot>> {
+        self.kept().iter().nth_back(1).cloned()
+    }
+
     /// The newest snapshot of which every byte is intact, and what is wrong with newer ones. Blocks when one of them was not
     /// read since the process began.
     pub(crate) fn newest_valid(&self) -> (Option<Arc<Snapshot>>, Vec<SnapshotError>) {
