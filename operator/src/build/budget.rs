@@ -42,10 +42,17 @@ impl Headcount {
     }
 }
 
+/// Builds the budget of a cluster whose pods are all voters. See [`budget_for`].
+#[must_use]
+pub fn budget(desired: &Desired, voters: u32) -> Option<PodDisruptionBudget> {
+    let voters = usize::try_from(voters).ok()?;
+    budget_for(desired, Headcount { voters, pods: voters })
+}
+
 /// Builds a budget that allows one pod to be unavailable, or none while the cluster has or is about to have fewer than
 /// three voters. A single pod has no budget, because its Kubernetes node could never be drained.
 #[must_use]
-pub fn budget(desired: &Desired, Headcount { voters, pods }: Headcount) -> Option<PodDisruptionBudget> {
+pub fn budget_for(desired: &Desired, Headcount { voters, pods }: Headcount) -> Option<PodDisruptionBudget> {
     if pods < 2 {
         return None;
     }
@@ -66,13 +73,13 @@ pub fn budget(desired: &Desired, Headcount { voters, pods }: Headcount) -> Optio
 mod tests {
     use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-    use super::{Headcount, budget};
+    use super::{Headcount, budget_for};
     use crate::fixtures::{NAME, desired, observed};
     use crate::observed::Slot;
     use crate::plan::model::{Reach, World};
 
     fn min_available(world: &World) -> Option<usize> {
-        let budget = budget(&world.desired, Headcount::of(NAME, &world.observe())?)?;
+        let budget = budget_for(&world.desired, Headcount::of(NAME, &world.observe())?)?;
         let Some(IntOrString::Int(needed)) = budget.spec?.min_available else { panic!("not a count") };
         usize::try_from(needed).ok()
     }

@@ -10,8 +10,8 @@ use holdfast_crds::cluster::ImageSpec;
 use serde::Serialize;
 
 use super::{
-    Headcount, budget, client_service, first_claim, keys, labels, matching, nodes_service, pod_template,
-    restore_job, selected, selector, service_monitor, spec_hash, stateful_set,
+    budget, client_service, first_claim, keys, labels, matching, nodes_service, pod_template, restore_job,
+    selected, selector, service_monitor, spec_hash, stateful_set,
 };
 use crate::desired::Desired;
 use crate::validate::validate;
@@ -51,8 +51,7 @@ fn objects(desired: &Desired) -> String {
         objects.extend([yaml(&first_claim(desired)), yaml(&restore_job(desired, backup))]);
     }
     objects.push(yaml(&stateful_set(desired, voters, Some("c-1"), "holdfast-system/holdfast")));
-    let count = usize::try_from(voters).unwrap();
-    objects.extend(budget(desired, Headcount { voters: count, pods: count }).map(|budget| yaml(&budget)));
+    objects.extend(budget(desired, voters).map(|budget| yaml(&budget)));
     if desired.has_service_monitor {
         objects.push(yaml(&service_monitor(desired)));
     }
@@ -136,7 +135,7 @@ fn an_operator_upgrade_restarts_no_pod() {
 fn the_budget_and_the_services_select_pods_by_their_template() {
     let desired = desired("full");
     let template = pod_template(&desired.identity, &desired.pods).metadata.unwrap().labels.unwrap();
-    let budget = budget(&desired, Headcount { voters: 5, pods: 5 }).unwrap().spec.unwrap().selector.unwrap();
+    let budget = budget(&desired, 5).unwrap().spec.unwrap().selector.unwrap();
     assert_eq!(budget.match_expressions, None);
     let services =
         [client_service(&desired), nodes_service(&desired)].map(|service| service.spec.unwrap().selector);

@@ -31,7 +31,7 @@ use kube::Resource;
 
 use crate::desired::Identity;
 
-pub use budget::{Headcount, budget};
+pub use budget::{Headcount, budget, budget_for};
 pub use keys::keys;
 pub(crate) use pod::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 pub use pod::{pod_template, spec_hash};

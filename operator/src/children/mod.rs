@@ -128,7 +128,7 @@ async fn budget(
 ) -> Result<(), ChildError> {
     // Nobody knows how many vote: then the budget stays as strict as it is.
     let (Some(kind), Some(headcount)) = (&abilities.budgets, headcount) else { return Ok(()) };
-    let Some(budget) = build::budget(desired, headcount) else {
+    let Some(budget) = build::budget_for(desired, headcount) else {
         return remove(kube, kind, desired, &names::stateful_set(&desired.identity.name)).await;
     };
     let mut budget = plain(&budget);
