@@ -1,19 +1,17 @@
 //! The log: one subscriber for the process, on standard error. A healthy operator is quiet.
 
-mod queue;
-
 use std::backtrace::{Backtrace, BacktraceStatus};
 
 use clap::ValueEnum;
+use holdfast_api::log_queue::{Queue, dropped_lines};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use tracing_subscriber::EnvFilter;
 
 use crate::ending::Ending;
-use crate::telemetry::queue::Queue;
 
-pub(crate) use queue::{flush, write_last_line};
+pub(crate) use holdfast_api::log_queue::{flush, write_last_line};
 
 /// The libraries below tell their errors to their callers as well, and some put whole objects into the log.
 const QUIET_BELOW: &str =
@@ -65,7 +63,7 @@ pub(crate) struct DroppedLogLines;
 
 impl Collector for DroppedLogLines {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let counter = ConstCounter::new(queue::dropped_lines());
+        let counter = ConstCounter::new(dropped_lines());
         let help = "Number of log lines dropped since process start because standard error was blocked, closed \
                     or failing.";
         let name = "operator_log_lines_dropped";
@@ -77,7 +75,7 @@ impl Collector for DroppedLogLines {
 mod tests {
     use std::process::{Command, Stdio};
 
-    use super::{LogFormat, exit_on_panic, queue, start};
+    use super::{LogFormat, dropped_lines, exit_on_panic, start};
 
     const CHILD: &str = "HOLDFAST_TELEMETRY_TEST_CHILD";
     const TEST: &str = "telemetry::tests::a_panic_in_any_thread_ends_the_process_even_if_the_log_is_blocked";
@@ -89,7 +87,7 @@ mod tests {
             start("info", LogFormat::Json);
             exit_on_panic();
             tracing::info!("before the panic");
-            while mode == "blocked" && queue::dropped_lines() == 0 {
+            while mode == "blocked" && dropped_lines() == 0 {
                 tracing::info!("filler");
             }
             drop(std::thread::spawn(|| panic!("seeded defect")).join());

@@ -1,14 +1,12 @@
 //! The log: one subscriber for the process, on standard error. A healthy node is quiet.
 
-mod queue;
-
+use holdfast_api::log_queue::Queue;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
 
 use crate::config::LogFormat;
-use crate::telemetry::queue::Queue;
 
-pub(crate) use queue::{dropped_lines, flush, write_last_line};
+pub(crate) use holdfast_api::log_queue::{dropped_lines, flush, write_last_line};
 
 /// What the libraries below say only matters when they fail: openraft reports every election step at info.
 const QUIET_BELOW: &str = "openraft=error,hyper=warn,reqwest=warn";

@@ -27,11 +27,12 @@ static FAILED: AtomicU64 = AtomicU64::new(0);
 static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Queues each write as one line.
-pub(super) struct Queue;
+#[derive(Debug)]
+pub struct Queue;
 
 impl Queue {
     /// Starts the thread that writes the lines.
-    pub(super) fn start() {
+    pub fn start() {
         LazyLock::force(&QUEUE);
     }
 }
@@ -63,7 +64,7 @@ impl Write for Stderr {
 }
 
 /// The number of lines that did not fit into the queue, or that standard error rejected.
-pub(crate) fn dropped_lines() -> u64 {
+pub fn dropped_lines() -> u64 {
     // Before the first line there is no queue, and no thread is started for one.
     if LOGGED.load(Ordering::Relaxed) == 0 {
         return 0;
@@ -71,8 +72,8 @@ pub(crate) fn dropped_lines() -> u64 {
     QUEUE.error_counter().dropped_lines() as u64 + FAILED.load(Ordering::Relaxed)
 }
 
-/// Waits up to [`FLUSH_TIMEOUT`] for the lines that are queued.
-pub(crate) fn flush() {
+/// Waits up to one second for the lines that are queued.
+pub fn flush() {
     let logged = LOGGED.load(Ordering::Relaxed);
     for _ in 0..FLUSH_POLLS {
         if logged <= WRITTEN.load(Ordering::Relaxed) + dropped_lines() {
@@ -82,8 +83,8 @@ pub(crate) fn flush() {
     }
 }
 
-/// Writes the queued lines and then `line`, whatever the log level. Waits up to [`FLUSH_TIMEOUT`] for each.
-pub(crate) fn write_last_line(line: &str) {
+/// Writes the queued lines and then `line`, whatever the log level. Waits up to one second for each.
+pub fn write_last_line(line: &str) {
     flush();
     IS_CLOSED.store(true, Ordering::Relaxed);
     let write = |line: &str| drop(io::stderr().write_all(format!("{line}\n").as_bytes()));
