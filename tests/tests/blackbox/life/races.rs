@@ -135,6 +135,8 @@ async fn kill_successors(cluster: &mut Cluster) -> Result<()> {
         let (handed, led) = (handed?, cluster.wait_leader().await?);
         ensure!(led != successor, "the dead one leads: {}", handed.text());
         cluster.node_mut(successor).start()?;
+        // If the transfer was refused, the leader has not noticed the restart and still reports the node as healthy.
+        cluster.wait_node_serving(successor).await?;
         admin.wait_settled(3).await?;
         let name = format!("n{successor} killed {after:?} after it was asked to lead");
         steps.push(Step { name, from, until: Instant::now(), has_kill: true, standstill: None });
