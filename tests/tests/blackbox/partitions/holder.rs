@@ -133,7 +133,8 @@ impl Parted {
         let [old, other] = [self.old, self.other].map(|index| scene.cluster.nodes()[index].api_url());
         let client = scene.client(1)?;
         acquire(&client, &other, RIVAL, RIVAL_TTL_MS).await?;
-        let (key, mut values) = (Key::new("news"), 0);
+        // Values are unique in a history, and the upper half of the workload's values is the id of its client.
+        let (key, mut values) = (Key::new("news"), u64::from(u32::MAX) << 32);
         let write = || {
             values += 1;
             let (key, value) = (key.clone(), ValueId(values));
