@@ -9,7 +9,7 @@ use crate::config::LogFormat;
 pub(crate) use holdfast_api::log_queue::{dropped_lines, flush, write_last_line};
 
 /// What the libraries below say only matters when they fail: openraft reports every election step at info.
-const QUIET_BELOW: &str = "openraft=error,hyper=warn,reqwest=warn";
+const QUIET_BELOW: &str = "openraft=error,hyper=warn";
 
 /// Whether standard error is a terminal of somebody who has not asked for plain text (<https://no-color.org>).
 fn shows_colours() -> bool {
