@@ -62,7 +62,7 @@ pub(super) struct GlobalArgs {
     // Parsed by `Target::of`: a bad value in the environment must not stop `holdfast serve`.
     #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "TIME", global = true)]
     timeout: Option<String>,
-    /// File whose first line is an admin token, for clusters that require one. Alternatively,
+    /// File whose first entry is an admin token, for clusters that require one. Alternatively,
     /// set HOLDFAST_TOKEN to the token itself
     #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "PATH", global = true)]
     token_file: Option<PathBuf>,

@@ -34,7 +34,7 @@ const PURGE_ENTRIES: u64 = 1_024;
 /// The log is checked whenever the Raft status changes, and at least this often.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// What may be added to the log.
+/// The size limit and the throttle for new log entries.
 #[derive(Debug, Default)]
 pub(super) struct Admission(Mutex<Allowance>);
 
