@@ -3,15 +3,14 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 
 use clap::ValueEnum;
-use holdfast_api::log_queue::{Queue, dropped_lines};
+use holdfast_runtime::log_queue::{Queue, dropped_lines};
+pub(crate) use holdfast_runtime::log_queue::{flush, write_last_line};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use tracing_subscriber::EnvFilter;
 
 use crate::ending::Ending;
-
-pub(crate) use holdfast_api::log_queue::{flush, write_last_line};
 
 /// The libraries below tell their errors to their callers as well, and some put whole objects into the log.
 const QUIET_BELOW: &str =

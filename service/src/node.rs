@@ -10,30 +10,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::domain::Command;
+use holdfast_node::auth::Policy;
+use holdfast_node::compaction;
+use holdfast_node::config::NodeConfig;
+use holdfast_node::disk::{self, SpaceKeeper};
+use holdfast_node::gossip::{self, Gossiper};
+use holdfast_node::leases::Leases;
+use holdfast_node::metrics::Metrics;
+use holdfast_node::ready::silence_max;
+use holdfast_node::service::Service;
+use holdfast_node::waits::Waits;
+use holdfast_node::watch::Feed;
+use holdfast_peer::{self as peer, PeerIdentity, PeerMetrics, PeerPool};
+use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, Started};
+use holdfast_rest::{self as http, App, Connections, OpsPort, Signature};
+use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
+use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::keys;
+use holdfast_storage::data_dir::{DataDir, Expected, OpenError};
+use holdfast_storage::record::Finding;
+use holdfast_storage::space::Fullness;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-
-use crate::auth::Policy;
-use crate::compaction;
-use crate::config::NodeConfig;
-use crate::disk::{self, SpaceKeeper};
-use crate::drain::{DrainControl, DrainStage, drain};
-use crate::exit::{Ending, Fatal};
-use crate::gossip::{self, Gossiper};
-use crate::http::{self, App, Connections, OpsPort, Signature};
-use crate::keys;
-use crate::leases::Leases;
-use crate::metrics::Metrics;
-use crate::peer::{self, PeerIdentity, PeerMetrics, PeerPool};
-use crate::raft::{self, Handle, RaftCounters, RaftPeers, StartError, Started};
-use crate::ready::silence_max;
-use crate::storage::data_dir::{DataDir, Expected, OpenError};
-use crate::storage::record::Finding;
-use crate::storage::space::Fullness;
-use crate::waits::Waits;
-use crate::watch::Feed;
 
 /// How long the node stays unready before it takes no new requests: load balancers need that to look elsewhere.
 const ENDPOINTS_PATIENCE: Duration = Duration::from_secs(2);
@@ -113,7 +113,11 @@ impl Node {
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
         let (isolation, isolated) = watch::channel(false);
         let drain = drain.with_isolation(isolated);
-        loops.spawn(crate::ready::detect_isolation(handle.clone(), config.raft.election_ms_max, isolation));
+        loops.spawn(holdfast_node::ready::detect_isolation(
+            handle.clone(),
+            config.raft.election_ms_max,
+            isolation,
+        ));
         let (leases, waits) = (Leases::default(), Waits::default());
         // What is applied by now is not told again; whoever asks for it is answered from the state.
         let feed = Feed::new(handle.applied().revision);
@@ -134,7 +138,7 @@ impl Node {
         };
         let (gossiper, hearsay) = Gossiper::new(&config, parts);
         loops.spawn(gossiper.run());
-        let app = Arc::new(App {
+        let service = Arc::new(Service {
             node_id: identity.node_id,
             config,
             data,
@@ -142,15 +146,18 @@ impl Node {
             leases: leases.clone(),
             waits: waits.clone(),
             feed: feed.clone(),
-            admission: Arc::default(),
-            connections: Connections::of_api(http::raise_open_files()),
-            forward: http::LeaderClient::default(),
             drain,
             policy: admin_tokens.map_or(Policy::Open, Policy::Administered),
             metrics,
             hearsay,
             whereabouts,
             peers: pool,
+        });
+        let app = Arc::new(App {
+            service,
+            admission: Arc::default(),
+            connections: Connections::of_api(http::raise_open_files()),
+            forward: http::LeaderClient::default(),
             signature: Signature::of(identity.node_id),
         });
         loops.spawn(leases.follow(handle.clone(), waits, feed, notices));
@@ -187,7 +194,7 @@ impl Node {
                         break "Raft stopped unexpectedly".to_owned();
                     }
                 }
-                fatal = crate::exit::panicked() => return fatal,
+                fatal = holdfast_runtime::exit::panicked() => return fatal,
                 _ = look.tick() => {
                     if self.app.raft.storage_failure().is_some() {
                         break String::new();
@@ -297,7 +304,7 @@ pub(crate) struct ListenError {
 }
 
 fn listen(field: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
-    crate::socket::listen(address).map_err(|source| ListenError { field, address, source })
+    holdfast_runtime::socket::listen(address).map_err(|source| ListenError { field, address, source })
 }
 
 fn listen_for_gossip(config: &NodeConfig) -> Result<Option<gossip::Sockets>, ListenError> {

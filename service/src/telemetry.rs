@@ -1,12 +1,10 @@
 //! The log: one subscriber for the process, on standard error. A healthy node is quiet.
 
-use holdfast_api::log_queue::Queue;
+use holdfast_node::config::LogFormat;
+use holdfast_runtime::log_queue::Queue;
+pub(crate) use holdfast_runtime::log_queue::flush;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
-
-use crate::config::LogFormat;
-
-pub(crate) use holdfast_api::log_queue::{dropped_lines, flush, write_last_line};
 
 /// What the libraries below say only matters when they fail: openraft reports every election step at info.
 const QUIET_BELOW: &str = "openraft=error,hyper=warn";

@@ -40,8 +40,6 @@ pub mod gossip;
 
 pub mod duration;
 pub mod log_level;
-#[cfg(feature = "log-queue")]
-pub mod log_queue;
 pub mod terminal;
 pub mod text;
 

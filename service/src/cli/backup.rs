@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use holdfast_api::draft::Draft;
 use holdfast_api::query::{Consistency, SnapshotQuery};
+use holdfast_cli::output;
+use holdfast_cli::progress::BytesPassed;
+use holdfast_cli::target::Target;
 use holdfast_core::NodeId;
 use holdfast_core::domain::Table;
+use holdfast_node::backup::{Fault, Manifest, Piece, RestoreError, Summary, Unpacker, hex, read};
+use holdfast_runtime::exit::{Ending, Fatal};
 use serde::Serialize;
 
-use crate::backup::{Fault, Manifest, Piece, RestoreError, Summary, Unpacker, hex, read};
-use crate::cli::output;
-use crate::cli::progress::BytesPassed;
 use crate::cli::restore;
-use crate::cli::target::Target;
-use crate::exit::{Ending, Fatal};
 
 /// What failures say that could not be done.
 const WHAT: &str = "back up the cluster";

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures_util::future::{join_all, select_all};
 use holdfast_api::cluster::{BootstrapRequest, ClusterView, Phase};
+use holdfast_cli::membership::{Cluster, Goal};
+use holdfast_cli::output;
+use holdfast_cli::signal::StopSignal;
+use holdfast_node::config::Hosts;
+use holdfast_node::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
+use holdfast_runtime::exit::{Ending, Fatal};
 
 use crate::cli::banner::{self, Data, Place};
-use crate::cli::membership::{Cluster, Goal};
-use crate::cli::{StopSignal, output};
-use crate::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
-use crate::exit::{Ending, Fatal};
-use crate::http::Hosts;
 use crate::node::{ListenError, Listeners, Node};
 use crate::telemetry;
 

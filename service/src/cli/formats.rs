@@ -2,14 +2,13 @@
 
 use std::sync::LazyLock;
 
+use holdfast_cli::config::EXPORT_VERSION;
 use holdfast_core::domain::{PROPOSAL_FORMAT, ROW_FORMAT};
-
-use crate::backup::FORMAT;
-use crate::cli::config::EXPORT_VERSION;
-use crate::peer::PROTOCOL_VERSION;
-use crate::raft::LOG_ENTRY_RECORD;
-use crate::storage::data_dir::IDENTITY_RECORD;
-use crate::storage::snapshot_store::MANIFEST_RECORD;
+use holdfast_node::backup::FORMAT;
+use holdfast_peer::PROTOCOL_VERSION;
+use holdfast_raft::LOG_ENTRY_RECORD;
+use holdfast_storage::data_dir::IDENTITY_RECORD;
+use holdfast_storage::snapshot_store::MANIFEST_RECORD;
 
 /// The version, and a line for each format.
 pub(super) fn version_and_formats() -> &'static str {

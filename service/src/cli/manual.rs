@@ -6,9 +6,10 @@ use clap::{Arg, Args};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
+use holdfast_cli::output;
+use holdfast_runtime::exit::{Ending, Fatal};
 
-use crate::cli::{LOCAL_COMMANDS, output};
-use crate::exit::{Ending, Fatal};
+use crate::cli::LOCAL_COMMANDS;
 
 /// The flags of `holdfast man`.
 #[derive(Debug, Args)]

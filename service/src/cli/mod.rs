@@ -17,55 +17,36 @@ mod restore;
 mod serve;
 
 mod backup;
-mod cluster;
-mod config;
-mod elect;
-mod lock;
-mod lock_run;
-mod namespace;
-mod session;
 
-mod names;
-mod retries;
-mod target;
-
-mod gossip_sim;
 mod manual;
 
 mod banner;
-mod descendants;
-mod failure;
 mod formats;
-mod health;
-mod membership;
-mod output;
-mod pages;
-mod progress;
 
-use std::process::{ExitCode, Termination};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
-use tokio::runtime::Runtime;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use holdfast_cli::cluster::ClusterArgs;
+use holdfast_cli::config::ConfigArgs;
+use holdfast_cli::elect::ElectArgs;
+use holdfast_cli::gossip_sim::GossipSimArgs;
+use holdfast_cli::lock::LockArgs;
+use holdfast_cli::namespace::NamespaceArgs;
+use holdfast_cli::run::{ask, finish, runtime};
+use holdfast_cli::session::SessionArgs;
+use holdfast_cli::target::GlobalArgs;
+use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, namespace, output, session};
+use holdfast_node::config::ServeArgs;
+use holdfast_runtime::exit::Fatal;
 
 use crate::cli::backup::{BackupArgs, BackupCommand};
-use crate::cli::cluster::ClusterArgs;
-use crate::cli::config::ConfigArgs;
 use crate::cli::dev::DevArgs;
-use crate::cli::elect::ElectArgs;
-use crate::cli::gossip_sim::GossipSimArgs;
-use crate::cli::lock::LockArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
-use crate::cli::namespace::NamespaceArgs;
 use crate::cli::repair::RepairArgs;
 use crate::cli::restore::RestoreArgs;
-use crate::cli::session::SessionArgs;
-use crate::cli::target::{GlobalArgs, Target};
-use crate::config::ServeArgs;
-use crate::exit::{Ending, Fatal};
 
 /// A distributed lock and config service.
 ///
@@ -211,7 +192,7 @@ pub fn run() -> ExitCode {
         Command::Completions(args) => finish(manual::completions(&args, Cli::command())),
         Command::Man(args) => finish(manual::man(&args, self::command())),
         Command::GossipSim(args) => finish(gossip_sim::run(&args)),
-        Command::Openapi => finish(output::bytes(crate::http::description().as_bytes())),
+        Command::Openapi => finish(output::bytes(holdfast_rest::description().as_bytes())),
         Command::Lock(args) => ask(globals, async |target| lock::run(args, &target).await),
         Command::Config(args) => ask(globals, async |target| config::run(args, &target).await),
         Command::Elect(args) => ask(globals, async |target| elect::run(args, &target).await),
@@ -229,36 +210,13 @@ pub fn run() -> ExitCode {
     }
 }
 
-fn runtime() -> Result<Runtime, Fatal> {
-    let built = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    built.map_err(|error| Fatal::new(Ending::ConsensusStopped, format!("cannot start the runtime: {error}")))
-}
-
-/// The exit code of a command that has ended. One that has more to say than "done" gives a code itself.
-fn finish<T: Termination>(outcome: Result<T, Fatal>) -> ExitCode {
-    outcome.map_or_else(|fatal| explain(&fatal), T::report)
-}
-
-/// Runs a command that asks a cluster.
-fn ask<T: Termination>(
-    globals: GlobalArgs,
-    command: impl AsyncFnOnce(Target) -> Result<T, Fatal>,
-) -> ExitCode {
-    finish(runtime().and_then(|runtime| {
-        let outcome = Target::of(globals).and_then(|target| runtime.block_on(Box::pin(command(target))));
-        // Nothing that is left of it is worth waiting for, and a read of the terminal would never end.
-        runtime.shutdown_background();
-        outcome
-    }))
-}
-
 /// Runs a command that has databases open.
 fn serve_until_end(
     command: impl Future<Output = Result<(), Fatal>>,
     tell: impl FnOnce(&Fatal) -> ExitCode,
 ) -> ExitCode {
     let outcome = runtime().and_then(|runtime| {
-        let outcome = runtime.block_on(crate::exit::supervise(Box::pin(command)));
+        let outcome = runtime.block_on(holdfast_runtime::exit::supervise(Box::pin(command)));
         // Work on the databases that is under way ends before the process does: RocksDB does not survive its own end.
         runtime.shutdown_timeout(DISK_PATIENCE);
         outcome
@@ -326,45 +284,6 @@ fn refuse_unread_globals(mut command: clap::Command, matches: &ArgMatches) {
                 format!("`holdfast {name}` is not a client command and does not accept --{flag}"),
             )
             .exit();
-    }
-}
-
-/// Says to the person at the terminal why a command failed.
-fn explain(fatal: &Fatal) -> ExitCode {
-    if fatal.ending != Ending::ReaderGone {
-        output::complaint(&format!("error: {fatal}"));
-    }
-    ExitCode::from(fatal.ending.code())
-}
-
-/// The signals to stop: Ctrl-C, or SIGTERM as Kubernetes sends it. From its making on, a signal no longer kills the
-/// process but waits to be asked for.
-pub(crate) struct StopSignal {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl StopSignal {
-    /// Catches the signals.
-    ///
-    /// # Errors
-    /// [`Fatal`] when signals cannot be caught.
-    pub(crate) fn catch() -> Result<Self, Fatal> {
-        let failed = |error: std::io::Error| {
-            Fatal::new(Ending::ConsensusStopped, format!("cannot install signal handlers: {error}"))
-        };
-        Ok(Self {
-            terminate: signal(SignalKind::terminate()).map_err(failed)?,
-            interrupt: signal(SignalKind::interrupt()).map_err(failed)?,
-        })
-    }
-
-    /// Waits until one has come.
-    pub(crate) async fn received(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
     }
 }
 

@@ -4,12 +4,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_cli::output;
+use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_storage::data_dir::{Repair, RepairError};
+use holdfast_storage::wal_check::{Tail, WalError};
 
-use crate::cli::output;
-use crate::exit::{Ending, Fatal};
 use crate::node::data_refused;
-use crate::storage::data_dir::{Repair, RepairError};
-use crate::storage::wal_check::{Tail, WalError};
 
 const LOG_RISK: &str = "\
 risk      If the node had acknowledged these entries or votes, it forgets them. The cluster can then

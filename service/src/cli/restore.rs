@@ -4,15 +4,15 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use holdfast_cli::output;
+use holdfast_cli::progress::BytesPassed;
 use holdfast_core::Revision;
+use holdfast_node::backup::{Request, Restoration, RestoreError, Stage, restore};
+use holdfast_node::config::check_name;
+use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_storage::data_dir::Occupant;
 
-use crate::backup::{Request, Restoration, RestoreError, Stage, restore};
-use crate::cli::output;
-use crate::cli::progress::BytesPassed;
-use crate::config::check_name;
-use crate::exit::{Ending, Fatal};
 use crate::node::data_refused;
-use crate::storage::data_dir::Occupant;
 
 /// The highest `--min-revision`: low enough that the new cluster can in turn be backed up and restored.
 const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;

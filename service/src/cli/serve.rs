@@ -1,8 +1,9 @@
 //! `holdfast serve`: one node until it is told to stop.
 
-use crate::cli::StopSignal;
-use crate::config::{NodeConfig, ServeArgs};
-use crate::exit::{Ending, Fatal};
+use holdfast_cli::signal::StopSignal;
+use holdfast_node::config::{NodeConfig, ServeArgs};
+use holdfast_runtime::exit::{Ending, Fatal};
+
 use crate::node::Node;
 use crate::telemetry;
 

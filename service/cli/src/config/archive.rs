@@ -1,0 +1,301 @@
+//! What an export is: a header and one item a line, each a JSON document, in the order of keys.
+//!
+//! ```text
+//!   {"format":"holdfast-config","version":1,"namespace":"default","revision":812,"prefix":"app/","items":2}
+//!   {"key":"app/color","value":"blue","content_type":"text/plain","create_revision":7,"mod_revision":7,"version":1}
+//!   {"key":"app/icon","value_base64":"iVBORw==","content_type":"image/png","create_revision":9, …}
+//! ```
+//!
+//! The header counts the items, so that a truncated file is not taken for a smaller one. People may add blank lines,
+//! `#` comments, and items with only a key and a value, in any order.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use holdfast_api::config::ConfigItem;
+use holdfast_api::text::{self, TextError};
+use holdfast_core::{ConfigKey, limits};
+use serde::{Deserialize, Serialize};
+
+use crate::config::value;
+
+/// What the header calls the format.
+const FORMAT: &str = "holdfast-config";
+/// The version that is written, and the only one that is read.
+pub const VERSION: u64 = 1;
+const NO_HEADER: &str = "missing or invalid export header: expected the output of `holdfast config export`, with \
+    one JSON document per line; to store another file as one value, use `holdfast config put KEY -f FILE`";
+
+/// The first line.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Header {
+    format: String,
+    version: u64,
+    /// Where the items come from.
+    pub(super) namespace: String,
+    /// The revision at which they were read.
+    pub(super) revision: u64,
+    /// What their keys begin with.
+    pub(super) prefix: String,
+    /// How many follow.
+    pub(super) items: u64,
+}
+
+impl Header {
+    pub(super) fn new(namespace: &str, revision: u64, prefix: &str, items: u64) -> Self {
+        Self {
+            format: FORMAT.to_owned(),
+            version: VERSION,
+            namespace: namespace.to_owned(),
+            revision,
+            prefix: prefix.to_owned(),
+            items,
+        }
+    }
+}
+
+/// A line of an export, with its line end.
+pub(super) fn line(document: &impl Serialize) -> String {
+    serde_json::to_string(document).expect("views hold only plain data") + "\n"
+}
+
+/// An export, checked whole.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Archive {
+    pub(super) header: Header,
+    pub(super) items: Vec<ConfigItem>,
+}
+
+/// Why a file is not an export, and where.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ArchiveError {
+    /// It cannot be read as text.
+    #[error(transparent)]
+    Text(#[from] TextError),
+    /// The line with this number is wrong.
+    #[error("line {0}: {1}")]
+    Line(usize, Fault),
+}
+
+/// Why a line is wrong.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Fault {
+    #[error("{NO_HEADER}")]
+    NoHeader,
+    #[error("unsupported export version {0}, expected version {VERSION}")]
+    Version(u64),
+    #[error("{}", .0.to_string().replace(" at line 1 column ", " at column "))]
+    Json(#[from] serde_json::Error),
+    #[error("the item has no value")]
+    NoValue,
+    #[error("{0}")]
+    Key(#[from] holdfast_core::InvalidName),
+    #[error("the key does not start with the header's prefix {0:?}")]
+    OutsidePrefix(String),
+    #[error("the key {0:?} occurs twice")]
+    Duplicate(String),
+    #[error("the value is larger than {} bytes", limits::VALUE_BYTES_MAX)]
+    ValueTooLarge,
+    #[error("the content type is longer than {} bytes", limits::CONTENT_TYPE_BYTES_MAX)]
+    ContentTypeTooLong,
+    #[error("managed_by is longer than {} bytes", limits::LABEL_BYTES_MAX)]
+    ManagerTooLong,
+    #[error(
+        "expected {expected} items but found {found}: the file is truncated; if you removed lines on purpose, \
+         set \"items\" in the header to {found}"
+    )]
+    Count { expected: u64, found: u64 },
+}
+
+/// What tells an export of any version from something else.
+#[derive(Deserialize)]
+struct Marker {
+    format: String,
+    version: u64,
+}
+
+/// An item that a person has added.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AddedItem {
+    key: String,
+    value: String,
+    content_type: Option<String>,
+    managed_by: Option<String>,
+}
+
+impl From<AddedItem> for ConfigItem {
+    fn from(AddedItem { key, value, content_type, managed_by }: AddedItem) -> Self {
+        let value = value.into_bytes();
+        let content_type =
+            content_type.unwrap_or_else(|| value::media_type([key.as_str()], &value).to_owned());
+        let (create_revision, mod_revision, version, session) = (0, 0, 0, None);
+        Self {
+            key,
+            value: Some(value),
+            content_type,
+            create_revision,
+            mod_revision,
+            version,
+            session,
+            managed_by,
+        }
+    }
+}
+
+impl Archive {
+    /// Reads and checks a whole export of at most `bytes_max` bytes. The items are sorted by key.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] names the first line that is wrong.
+    pub(super) fn read(source: impl Read, bytes_max: u64) -> Result<Self, ArchiveError> {
+        let mut lines = text::Lines::new(source, bytes_max)?
+            .filter(|line| !line.as_ref().is_ok_and(|(_, line)| text::is_ignored(line)));
+        let (mut end, first) = lines.next().ok_or(ArchiveError::Line(1, Fault::NoHeader))??;
+        let header = read_header(&first).map_err(|fault| ArchiveError::Line(end, fault))?;
+        let mut items = BTreeMap::new();
+        for line in lines {
+            let (number, text) = line?;
+            let item = read_item(&text, &header).map_err(|fault| ArchiveError::Line(number, fault))?;
+            if let Some(earlier) = items.insert(item.key.clone(), item) {
+                return Err(ArchiveError::Line(number, Fault::Duplicate(earlier.key)));
+            }
+            end = number;
+        }
+        let found = items.len() as u64;
+        if found < header.items {
+            return Err(ArchiveError::Line(end, Fault::Count { expected: header.items, found }));
+        }
+        Ok(Self { header, items: items.into_values().collect() })
+    }
+}
+
+fn read_header(text: &str) -> Result<Header, Fault> {
+    let is_meant = text.trim_start().starts_with('{') && text.contains(FORMAT);
+    let marker: Marker =
+        serde_json::from_str(text).map_err(|error| if is_meant { error.into() } else { Fault::NoHeader })?;
+    if marker.format != FORMAT {
+        return Err(Fault::NoHeader);
+    }
+    if marker.version != VERSION {
+        return Err(Fault::Version(marker.version));
+    }
+    Ok(serde_json::from_str(text)?)
+}
+
+fn read_item(text: &str, header: &Header) -> Result<ConfigItem, Fault> {
+    let item: ConfigItem = match serde_json::from_str(text) {
+        Err(_) if !text.contains("\"mod_revision\"") => serde_json::from_str::<AddedItem>(text)?.into(),
+        exported => exported?,
+    };
+    let key = ConfigKey::new(item.key.clone())?;
+    if !key.as_str().starts_with(&header.prefix) {
+        return Err(Fault::OutsidePrefix(header.prefix.clone()));
+    }
+    let value_bytes = item.value.as_ref().ok_or(Fault::NoValue)?.len();
+    if limits::VALUE_BYTES_MAX < value_bytes {
+        return Err(Fault::ValueTooLarge);
+    }
+    if limits::CONTENT_TYPE_BYTES_MAX < item.content_type.len() {
+        return Err(Fault::ContentTypeTooLong);
+    }
+    if item.managed_by.as_ref().is_some_and(|manager| limits::LABEL_BYTES_MAX < manager.len()) {
+        return Err(Fault::ManagerTooLong);
+    }
+    Ok(item)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn item(key: &str, value: &[u8]) -> ConfigItem {
+        ConfigItem {
+            key: key.to_owned(),
+            value: Some(value.to_vec()),
+            content_type: "text/plain".to_owned(),
+            create_revision: 1,
+            mod_revision: 2,
+            version: 2,
+            session: None,
+            managed_by: None,
+        }
+    }
+
+    fn text(header: &Header, items: &[ConfigItem]) -> String {
+        items.iter().fold(line(header), |text, item| text + &line(item))
+    }
+
+    fn refusal(text: &str) -> String {
+        Archive::read(text.as_bytes(), u64::MAX).unwrap_err().to_string()
+    }
+
+    fn header(items: u64) -> Header {
+        Header::new("default", 812, "app/", items)
+    }
+
+    #[test]
+    fn what_is_written_reads_back() {
+        let owned = ConfigItem {
+            session: Some("s".to_owned()),
+            managed_by: Some("git".to_owned()),
+            ..item("app/b", &[0xff, 0])
+        };
+        let items = vec![item("app/a", b"two\nlines"), owned];
+        let text = text(&header(2), &items);
+        assert_eq!(text.lines().count(), 3);
+        assert_eq!(Archive::read(text.as_bytes(), u64::MAX).unwrap(), Archive { header: header(2), items });
+    }
+
+    #[test]
+    fn an_export_that_was_edited_on_windows_is_read() {
+        let exported = text(&header(1), &[item("app/b", "größe".as_bytes())]);
+        let edited = format!("\u{feff}# staging\n{exported}\n{{\"key\":\"app/a.json\",\"value\":\"1\"}}\n\n");
+        let saved: Vec<u8> = edited.replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let items = Archive::read(saved.as_slice(), u64::MAX).unwrap().items;
+        let [added, kept] = items.as_slice() else { panic!("{items:?}") };
+        assert_eq!((added.key.as_str(), added.content_type.as_str()), ("app/a.json", "application/json"));
+        assert_eq!(added.value.as_deref(), Some(b"1".as_slice()));
+        assert_eq!(*kept, item("app/b", "größe".as_bytes()));
+    }
+
+    #[test]
+    fn only_an_export_of_this_version_is_read() {
+        for other in ["", "hello\n", "{}\n", "{\"format\":\"x\",\"version\":1}\n"] {
+            assert_eq!(refusal(other), format!("line 1: {NO_HEADER}"), "{other}");
+        }
+        let quoted = line(&header(0)).replace("\"version\":1", "\"version\":\"1\"");
+        assert!(refusal(&quoted).starts_with("line 1: invalid type: string \"1\", expected u64 at column "));
+        let newer = line(&Header { version: 2, ..header(0) });
+        assert_eq!(refusal(&newer), "line 1: unsupported export version 2, expected version 1");
+    }
+
+    #[test]
+    fn a_malformed_line_is_told_by_its_number() {
+        let good = text(&header(2), &[item("app/a", b"")]);
+        for bad in ["{", "{}", "[]", r#"{"key":"app/b"}"#, r#"{"key":"app/b","value":"","type":"a/b"}"#] {
+            let refusal = refusal(&format!("{good}{bad}\n"));
+            assert!(refusal.starts_with("line 3: "), "{bad}: {refusal}");
+        }
+        let after = |next: ConfigItem| refusal(&(good.clone() + &line(&next)));
+        assert!(after(item("app/a", b"")).contains("\"app/a\" occurs twice"));
+        assert!(after(item("other/a", b"")).contains("does not start with the header's prefix \"app/\""));
+        assert!(after(item("app//b", b"")).starts_with("line 3: "));
+        assert!(after(ConfigItem { value: None, ..item("app/b", b"") }).contains("no value"));
+        assert!(
+            after(item("app/b", &vec![0; limits::VALUE_BYTES_MAX + 1])).contains("larger than 1048576 bytes")
+        );
+        let long = "x".repeat(257);
+        let manager = ConfigItem { managed_by: Some(long.clone()), ..item("app/b", b"") };
+        assert!(after(manager).contains("managed_by is longer than 256 bytes"));
+        assert!(after(ConfigItem { content_type: long, ..item("app/b", b"") }).contains("the content type"));
+    }
+
+    #[test]
+    fn a_file_that_lost_its_end_is_not_taken_for_a_smaller_one() {
+        let whole = text(&header(2), &[item("app/a", b"1"), item("app/b", b"2")]);
+        for cut in 0..whole.len() - 1 {
+            assert!(Archive::read(&whole.as_bytes()[..cut], u64::MAX).is_err(), "cut at {cut}");
+        }
+    }
+}

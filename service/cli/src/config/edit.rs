@@ -1,0 +1,205 @@
+//! `holdfast config edit`: a value in the user's editor, written only if nobody else wrote it meanwhile.
+
+use std::io::Write;
+use std::path::Path;
+
+use clap::Args;
+use holdfast_api::client::{WriteCondition, WriteOptions};
+use holdfast_api::config::{ConfigItem, ETag};
+use holdfast_api::terminal::printable;
+use holdfast_runtime::exit::{Ending, Fatal};
+use tempfile::{NamedTempFile, TempPath};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::config::item::{find, place, tell_written};
+use crate::config::value;
+use crate::descendants::{Descendants, GRACE_DEFAULT};
+use crate::output;
+use crate::signal::StopSignal;
+use crate::target::Target;
+
+/// What opens a value when the environment names nothing.
+const EDITOR_DEFAULT: &str = "vi";
+
+/// The flags of `holdfast config edit`.
+#[derive(Debug, Args)]
+pub(super) struct EditArgs {
+    /// Key to edit
+    #[arg(value_name = "KEY", value_parser = crate::names::key)]
+    key: String,
+    /// Media type of the value
+    /// [default: the current type, or inferred from the extension of KEY]
+    #[arg(long, value_name = "TYPE")]
+    content_type: Option<String>,
+}
+
+/// `holdfast config edit`.
+pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
+    let EditArgs { key, content_type } = args;
+    let what = format!("edit {}", place(target, &key));
+    let item = find(target, &key, None).await.map_err(|error| target.failed(&what, &error))?;
+    let before = text_of(target, &what, item.as_ref())?;
+    let draft = Draft::new(&key, &before).map_err(|error| cannot_keep(&what, &error))?;
+    let is_finished = open_editor(&what, draft.path()).await?;
+    let after = draft.read().map_err(|error| cannot_keep(&what, &error))?;
+    let after = without_added_mark(&before, after);
+    if !is_finished {
+        let fatal = Fatal::new(Ending::Refused, format!("cannot {what}: terminated; nothing was changed"));
+        return Err(if after == before.as_bytes() { fatal } else { draft.kept(fatal, &key) });
+    }
+    let same_type = content_type
+        .as_deref()
+        .is_none_or(|wanted| item.as_ref().is_none_or(|item| item.content_type == wanted));
+    if after == before.as_bytes() && same_type {
+        return output::done(target.output, &format!("{} unchanged; nothing was written", printable(&key)));
+    }
+    let content_type = content_type
+        .or_else(|| item.as_ref().map(|item| item.content_type.clone()))
+        .unwrap_or_else(|| value::media_type([key.as_str()], &after).to_owned());
+    // What an edit does not change stays as it is.
+    let options = match &item {
+        None => WriteOptions { condition: WriteCondition::Absent, ..WriteOptions::default() },
+        Some(item) => WriteOptions {
+            condition: WriteCondition::Revision(ETag(item.mod_revision)),
+            managed_by: item.managed_by.clone(),
+            session: item.session.clone(),
+            ..WriteOptions::default()
+        },
+    };
+    match target.client().put_config(&target.namespace, &key, after, &content_type, &options).await {
+        Ok(answer) => tell_written(target, &key, answer.value.mod_revision, answer.value.created),
+        Err(error) => Err(draft.kept(target.failed(&what, &error), &key)),
+    }
+}
+
+/// The value as text; a key that does not exist begins empty.
+fn text_of(target: &Target, what: &str, item: Option<&ConfigItem>) -> Result<String, Fatal> {
+    let Some(item) = item else { return Ok(String::new()) };
+    String::from_utf8(item.value.clone().unwrap_or_default()).map_err(|_| {
+        let advice =
+            "save it to a file with `holdfast config get`, then write it back with `holdfast config put -f`";
+        target.refused(Ending::Refused, what, "the value is not UTF-8 text", advice)
+    })
+}
+
+/// Removes the UTF-8 byte order mark that some editors add to every file they save.
+fn without_added_mark(before: &str, after: Vec<u8>) -> Vec<u8> {
+    const MARK: &str = "\u{feff}";
+    match after.strip_prefix(MARK.as_bytes()) {
+        Some(text) if !before.starts_with(MARK) => text.to_vec(),
+        Some(_) | None => after,
+    }
+}
+
+/// A value on its way through the editor, in a file that only this user can read.
+struct Draft {
+    path: TempPath,
+}
+
+impl Draft {
+    /// The file has the extension of the key, by which editors choose their colors.
+    fn new(key: &str, text: &str) -> std::io::Result<Self> {
+        let suffix = value::extension(key).map(|extension| format!(".{extension}")).unwrap_or_default();
+        let mut file: NamedTempFile =
+            tempfile::Builder::new().prefix("holdfast-edit-").suffix(&suffix).tempfile()?;
+        file.write_all(text.as_bytes())?;
+        Ok(Self { path: file.into_temp_path() })
+    }
+
+    fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn read(&self) -> std::io::Result<Vec<u8>> {
+        // By its path: an editor may have put another file there.
+        std::fs::read(&self.path)
+    }
+
+    /// Keeps the user's text, and says where it is and what can be done with it.
+    fn kept(self, mut fatal: Fatal, key: &str) -> Fatal {
+        match self.path.keep() {
+            Ok(path) => fatal.reason.push_str(&kept_text(&path, key)),
+            Err(error) => {
+                fatal.reason.push_str(&format!("\n  cannot save your edit: {}", error.error));
+            }
+        }
+        fatal
+    }
+}
+
+fn kept_text(path: &Path, key: &str) -> String {
+    let path = path.display();
+    let key = printable(key);
+    format!(
+        "\n  your edit is saved in {path}; see the current value with `holdfast config get {key}`, or \
+         overwrite it with `holdfast config put {key} -f {path}`"
+    )
+}
+
+fn cannot_keep(what: &str, error: &std::io::Error) -> Fatal {
+    Fatal::new(Ending::Refused, format!("cannot {what}: temporary file error: {error}"))
+}
+
+/// Runs the editor until it exits; false if SIGTERM ended it first, together with all that it started.
+///
+/// An editor that exits by itself may leave a window or a server running.
+async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
+    let editor = ["VISUAL", "EDITOR"]
+        .into_iter()
+        .find_map(|name| std::env::var(name).ok().filter(|editor| !editor.trim().is_empty()));
+    let editor = editor.unwrap_or_else(|| EDITOR_DEFAULT.to_owned());
+    let mut words = editor.split_whitespace();
+    let program = words.next().unwrap_or(EDITOR_DEFAULT);
+    // Ctrl-C in the editor is the editor's: it must not end this program and leave the draft behind.
+    let _signals = StopSignal::catch()?;
+    let status = async {
+        let (descendants, mut terminate) = (Descendants::adopt()?, signal(SignalKind::terminate())?);
+        let mut child = tokio::process::Command::new(program).args(words).arg(path).spawn()?;
+        tokio::select! {
+            status = child.wait() => status.map(Some),
+            _ = terminate.recv() => {
+                descendants.terminate(GRACE_DEFAULT).await;
+                Ok(None)
+            }
+        }
+    };
+    match status.await {
+        Ok(None) => Ok(false),
+        Ok(Some(status)) if status.success() => Ok(true),
+        Ok(Some(status)) => {
+            let reason = format!("cannot {what}: the editor {editor} failed ({status}); nothing was changed");
+            Err(Fatal::new(Ending::Refused, reason))
+        }
+        Err(error) => {
+            let reason = format!(
+                "cannot {what}: cannot start the editor {editor}: {error}\n  \
+                 next:  set VISUAL or EDITOR to an editor command"
+            );
+            Err(Fatal::new(Ending::Usage, reason))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_draft_has_the_extension_of_its_key_and_goes_with_its_owner() {
+        let draft = Draft::new("app/settings.json", "{}").unwrap();
+        let path = draft.path().to_owned();
+        assert_eq!(path.extension().and_then(|extension| extension.to_str()), Some("json"));
+        assert_eq!(draft.read().unwrap(), b"{}");
+        drop(draft);
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_draft_is_what_lies_at_its_path() {
+        let draft = Draft::new("app/color", "blue").unwrap();
+        let other = NamedTempFile::new().unwrap();
+        std::fs::write(other.path(), "red").unwrap();
+        std::fs::rename(other.path(), draft.path()).unwrap();
+        assert_eq!(draft.read().unwrap(), b"red");
+    }
+}

@@ -1,0 +1,282 @@
+//! `holdfast config watch`: changes as they happen, on standard output or as input of a command.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_api::client::{ClientError, Watch, WatchError, WatchItem};
+use holdfast_api::duration;
+use holdfast_api::query::{Initial, WatchQuery};
+use holdfast_api::terminal::printable;
+use holdfast_api::watch::{Change, ChangeEvent, StateEvent};
+use holdfast_runtime::exit::{Ending, Fatal};
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+use crate::config::value::preview;
+use crate::descendants::{Descendants, GRACE_DEFAULT};
+use crate::output;
+use crate::signal::StopSignal;
+use crate::target::Target;
+
+/// How long the stream is gone before people are told.
+const TROUBLE_TOLD_AFTER: Duration = Duration::from_secs(3);
+
+/// The flags of `holdfast config watch`.
+#[derive(Debug, Args)]
+pub(super) struct WatchArgs {
+    /// Watch only keys that start with one of these prefixes
+    #[arg(value_name = "PREFIX")]
+    prefix: Vec<String>,
+    /// Start at this revision, inclusive [default: only new changes]
+    #[arg(long, value_name = "REV", conflicts_with = "initial")]
+    from: Option<u64>,
+    /// Report the existing keys first, then the changes
+    #[arg(long)]
+    initial: bool,
+    /// Run CMD, given after --, for each change instead of printing it
+    #[arg(long, requires = "command")]
+    exec: bool,
+    /// Exit as soon as CMD fails
+    #[arg(long, requires = "exec")]
+    exit_on_error: bool,
+    /// Grace period between SIGTERM and SIGKILL for CMD and its descendants when the watch ends
+    /// [default: 5s]
+    #[arg(long, value_name = "TIME", requires = "exec", value_parser = duration::parse)]
+    kill_after: Option<Duration>,
+    /// When the watch ends, leave the daemons running that CMD has started (processes in a
+    /// session of their own)
+    #[arg(long, requires = "exec")]
+    keep_daemons: bool,
+    /// Command to run, with its arguments
+    #[arg(last = true, requires = "exec", value_name = "CMD")]
+    command: Vec<String>,
+}
+
+/// `holdfast config watch`.
+pub(super) async fn watch(args: WatchArgs, target: &Target) -> Result<(), Fatal> {
+    let WatchArgs { prefix, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } = args;
+    prefix.iter().for_each(|prefix| crate::names::warn_about_prefix(prefix));
+    let initial = initial.then_some(Initial::State);
+    let query = WatchQuery { prefix, from_revision: from, initial, consistency: None };
+    let mut watch = target.client().watch_config(&target.namespace, &query);
+    let mut stop = StopSignal::catch()?;
+    if command.is_empty() {
+        while let Some(item) = next(&mut watch, &mut stop, target).await? {
+            print(target, item)?;
+        }
+        return Ok(());
+    }
+    let mut descendants = Descendants::adopt()
+        .map_err(|error| Fatal::new(Ending::Refused, format!("cannot track child processes: {error}")))?;
+    let handler = Handler { namespace: target.namespace.clone(), command, exit_on_error };
+    let outcome = async {
+        while let Some(item) = next(&mut watch, &mut stop, target).await?
+            && handler.handle(item, &mut stop).await? == Went::On
+        {
+            descendants.reap();
+        }
+        Ok(())
+    }
+    .await;
+    if keep_daemons {
+        descendants.keep_daemons();
+    }
+    let grace = kill_after.unwrap_or(GRACE_DEFAULT);
+    // Without a signal nobody is in a hurry, and the output of a failed command may still be on its way through `tee`.
+    if outcome.is_ok() || !descendants.wait(grace).await {
+        descendants.terminate(grace).await;
+    }
+    outcome
+}
+
+/// The next item, or none when the command is to stop. Says when the stream is gone for long.
+async fn next(
+    watch: &mut Watch<Change>,
+    stop: &mut StopSignal,
+    target: &Target,
+) -> Result<Option<WatchItem<Change>>, Fatal> {
+    let mut told = false;
+    loop {
+        tokio::select! {
+            biased;
+            () = stop.received() => return Ok(None),
+            item = Box::pin(watch.next()) => {
+                if told && item.is_ok() {
+                    output::complaint("reconnected; no changes were missed");
+                }
+                return item.map(Some).map_err(|error| failed(target, error));
+            }
+            () = tokio::time::sleep(TROUBLE_TOLD_AFTER), if !told => {
+                if let Some(trouble) = watch.trouble() {
+                    output::complaint(&format!("not connected, retrying: {trouble}"));
+                    told = true;
+                }
+            }
+        }
+    }
+}
+
+fn failed(target: &Target, error: WatchError) -> Fatal {
+    let what = format!("watch keys in namespace {}", target.namespace);
+    match error {
+        WatchError::Compacted(problem) => {
+            let oldest = problem
+                .revision
+                .map(|revision| format!("--from {revision} starts at the oldest retained change; "));
+            let mut fatal = target.failed(&what, &ClientError::Problem(problem));
+            let advice =
+                format!("\n  next:  {}--initial starts from the current state", oldest.unwrap_or_default());
+            fatal.reason.push_str(&advice);
+            fatal
+        }
+        WatchError::HistoryChanged(problem) | WatchError::Gone(problem) => {
+            target.failed(&what, &ClientError::Problem(problem))
+        }
+        WatchError::Ended => Fatal::new(Ending::Refused, format!("cannot {what}: {error}")),
+        WatchError::Failed(error) => target.failed(&what, &error),
+    }
+}
+
+fn print(target: &Target, item: WatchItem<Change>) -> Result<(), Fatal> {
+    match item {
+        WatchItem::State(state) if state.items.is_empty() && target.output == output::Format::Table => Ok(()),
+        WatchItem::State(state) => output::event(target.output, &state, |state: &StateEvent| {
+            let lines = state
+                .items
+                .iter()
+                .map(|item| line(item.mod_revision, "state", &item.key, item.value.as_deref()));
+            lines.collect::<Vec<_>>().join("\n")
+        }),
+        WatchItem::Change(event) => output::event(target.output, &event, |event: &ChangeEvent<Change>| {
+            let lines = event
+                .changes
+                .iter()
+                .map(|change| line(event.revision, change.op(), change.key(), value_of(change)));
+            lines.collect::<Vec<_>>().join("\n")
+        }),
+        WatchItem::Progress(_) => Ok(()),
+    }
+}
+
+fn value_of(change: &Change) -> Option<&[u8]> {
+    match change {
+        Change::Put(item) => item.value.as_deref(),
+        Change::Delete(_) | Change::Expire(_) => None,
+    }
+}
+
+fn line(revision: u64, op: &str, key: &str, value: Option<&[u8]>) -> String {
+    let value = value.map(preview).unwrap_or_default();
+    format!("{revision:>8}  {op:<6}  {}  {value}", printable(key)).trim_end().to_owned()
+}
+
+/// Whether to go on after a change was handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Went {
+    On,
+    Stopped,
+}
+
+/// The command that runs for each change.
+struct Handler {
+    namespace: String,
+    command: Vec<String>,
+    exit_on_error: bool,
+}
+
+/// What a command is told.
+struct Occasion<'a> {
+    key: &'a str,
+    op: &'a str,
+    revision: u64,
+    value: &'a [u8],
+}
+
+impl Handler {
+    /// Runs the command once for each change of an item, in their order; for each key of a state as if it was put.
+    async fn handle(&self, item: WatchItem<Change>, stop: &mut StopSignal) -> Result<Went, Fatal> {
+        match item {
+            WatchItem::State(state) => {
+                for item in &state.items {
+                    let value = item.value.as_deref().unwrap_or_default();
+                    let occasion = Occasion { key: &item.key, op: "put", revision: item.mod_revision, value };
+                    if self.run(&occasion, stop).await? == Went::Stopped {
+                        return Ok(Went::Stopped);
+                    }
+                }
+            }
+            WatchItem::Change(event) => {
+                for change in &event.changes {
+                    let value = value_of(change).unwrap_or_default();
+                    let occasion =
+                        Occasion { key: change.key(), op: change.op(), revision: event.revision, value };
+                    if self.run(&occasion, stop).await? == Went::Stopped {
+                        return Ok(Went::Stopped);
+                    }
+                }
+            }
+            WatchItem::Progress(_) => {}
+        }
+        Ok(Went::On)
+    }
+
+    async fn run(&self, occasion: &Occasion<'_>, stop: &mut StopSignal) -> Result<Went, Fatal> {
+        let Occasion { key, op, revision, value } = occasion;
+        let (program, arguments) = self.command.split_first().expect("a handler has a command");
+        let child = Command::new(program)
+            .args(arguments)
+            .env("HOLDFAST_KEY", key)
+            .env("HOLDFAST_OP", op)
+            .env("HOLDFAST_REVISION", revision.to_string())
+            .env("HOLDFAST_NAMESPACE", &self.namespace)
+            .stdin(Stdio::piped())
+            .spawn();
+        let outcome = match child {
+            Ok(mut child) => {
+                let stdin = child.stdin.take().expect("standard input is piped");
+                let feed = async {
+                    let mut stdin = stdin;
+                    // A command need not read what it is given.
+                    let _ = stdin.write_all(value).await;
+                    drop(stdin);
+                    std::future::pending::<std::convert::Infallible>().await
+                };
+                tokio::select! {
+                    biased;
+                    status = child.wait() => status,
+                    never = feed => match never {},
+                    () = stop.received() => return Ok(Went::Stopped),
+                }
+            }
+            Err(error) => Err(error),
+        };
+        let failure = match outcome {
+            Ok(status) if status.success() => return Ok(Went::On),
+            Ok(status) => format!("{status}"),
+            Err(error) => format!("cannot run the command: {error}"),
+        };
+        let told = format!(
+            "{} failed on {op} of {} at revision {revision}: {failure}",
+            printable(program),
+            printable(key)
+        );
+        if self.exit_on_error {
+            return Err(Fatal::new(Ending::Refused, told));
+        }
+        output::complaint(&told);
+        Ok(Went::On)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_is_one_line_that_cannot_drive_the_terminal() {
+        assert_eq!(line(812, "put", "a", Some(b"blue\n")), "     812  put     a  blue");
+        assert_eq!(line(812, "delete", "a", None), "     812  delete  a");
+        assert_eq!(line(812, "put", "a\u{1b}", Some(b"b\x1b")), "     812  put     a\\u{1b}  b\\u{1b}");
+    }
+}

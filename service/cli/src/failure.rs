@@ -1,0 +1,295 @@
+//! The one place that says what a failed call means: its exit code, and what to do about it.
+
+use std::error::Error;
+
+use holdfast_api::client::{AttemptError, ClientError, InvalidRequest};
+use holdfast_api::terminal::printable;
+use holdfast_api::{Applied, ErrorCode, Problem, duration};
+use holdfast_runtime::exit::Ending;
+
+/// The exit codes of client commands, for the help.
+pub fn exit_codes() -> String {
+    let mut text = "Exit codes:\n  0  success\n".to_owned();
+    for ending in Ending::OF_CLIENT_COMMANDS {
+        text.push_str(&format!("  {}  {}\n", ending.code(), meaning(ending)));
+    }
+    text.push_str(
+        "\n`lock run` and `elect run` exit with the code of the command they run, or with 120 to 127.\n\
+         `serve`, `dev` and `restore` also use the codes from 10 up that `holdfast serve --help` lists,\n\
+         and print the reason to standard error.",
+    );
+    text
+}
+
+/// What an exit code tells a script. Only client commands end in these ways.
+const fn meaning(ending: Ending) -> &'static str {
+    match ending {
+        Ending::Refused => "negative result (`config diff`, `cluster health`), or an error not listed below",
+        Ending::Usage => "invalid command line",
+        Ending::NotFound => "not found, or no longer exists",
+        Ending::Conflict => "conflict with the current state, or a precondition failed",
+        Ending::Unavailable => "cluster unavailable, timeout, or outcome unknown",
+        Ending::Denied => "permission denied",
+        Ending::Held => "the lock is held by another client",
+        Ending::ReaderGone
+        | Ending::DataInUse
+        | Ending::DataUnwritable
+        | Ending::DataForeign
+        | Ending::DataNewer
+        | Ending::DataOlder
+        | Ending::DataDamaged
+        | Ending::AddressInUse
+        | Ending::StorageFailed
+        | Ending::ConsensusStopped
+        | Ending::DiskFull => "",
+    }
+}
+
+/// How a client command ends after this.
+pub fn ending(error: &ClientError) -> Ending {
+    match error {
+        ClientError::Problem(problem) => ending_of(problem.code()),
+        // What answers is not this service, so the service was not reached.
+        ClientError::OutcomeUnknown { .. }
+        | ClientError::Unreachable { .. }
+        | ClientError::Protocol { .. } => Ending::Unavailable,
+        ClientError::InvalidRequest(_) => Ending::Usage,
+    }
+}
+
+/// How a client command ends that was refused with this code.
+const fn ending_of(code: ErrorCode) -> Ending {
+    match code {
+        ErrorCode::InvalidJson
+        | ErrorCode::InvalidField
+        | ErrorCode::InvalidName
+        | ErrorCode::InvalidHeader
+        | ErrorCode::OutOfRange => Ending::Usage,
+        ErrorCode::Unauthenticated | ErrorCode::Forbidden => Ending::Denied,
+        ErrorCode::NamespaceNotFound
+        | ErrorCode::SessionNotFound
+        | ErrorCode::ClaimNotFound
+        | ErrorCode::KeyNotFound
+        | ErrorCode::MemberNotFound
+        | ErrorCode::ClaimEnded
+        | ErrorCode::SessionExpired => Ending::NotFound,
+        ErrorCode::LockHeld => Ending::Held,
+        ErrorCode::SessionExists
+        | ErrorCode::ClaimConflict
+        | ErrorCode::LockModeConflict
+        | ErrorCode::WouldDeadlock
+        | ErrorCode::NamespaceNotEmpty
+        | ErrorCode::IdempotencyInFlight
+        | ErrorCode::IdempotencyKeyReused
+        | ErrorCode::AlreadyBootstrapped
+        | ErrorCode::ChangeInFlight
+        | ErrorCode::NotCaughtUp
+        | ErrorCode::WouldLoseQuorum
+        | ErrorCode::LastVoter
+        | ErrorCode::RevisionMismatch
+        | ErrorCode::StaleToken
+        | ErrorCode::TokenMismatch
+        | ErrorCode::MembershipChanged => Ending::Conflict,
+        ErrorCode::WaitTimeout
+        | ErrorCode::QueueFull
+        | ErrorCode::Overloaded
+        | ErrorCode::NoLeader
+        | ErrorCode::ShuttingDown
+        | ErrorCode::NotBootstrapped
+        | ErrorCode::RevisionNotReached
+        | ErrorCode::OutcomeUnknown
+        | ErrorCode::DiskReserve => Ending::Unavailable,
+        // A revision that cannot be read is not an absent key: a script must be able to tell the two apart.
+        ErrorCode::FutureRevision
+        | ErrorCode::RevisionCompacted
+        | ErrorCode::HistoryChanged
+        | ErrorCode::TooLarge
+        | ErrorCode::RouteNotFound
+        | ErrorCode::MethodNotAllowed
+        | ErrorCode::UnsupportedMediaType => Ending::Refused,
+    }
+}
+
+/// What happened, with what the service told beside its message.
+pub fn account(error: &ClientError) -> String {
+    let mut text = error.to_string();
+    match error {
+        ClientError::Problem(problem) => {
+            text.push_str(&holders(problem));
+            if problem.applied == Applied::Unknown {
+                text.push_str("\n  warning: an earlier attempt of this request may have been applied");
+            }
+        }
+        ClientError::OutcomeUnknown { last, .. } | ClientError::Unreachable { last, .. } => {
+            text.push_str(&root_cause(last).map(|cause| format!(": {cause}")).unwrap_or_default());
+        }
+        ClientError::Protocol { .. } | ClientError::InvalidRequest(_) => {}
+    }
+    text
+}
+
+/// Describes a failed attempt briefly, without the URL of the request.
+pub(crate) fn of_attempt(attempt: &AttemptError) -> String {
+    match (attempt, root_cause(attempt)) {
+        (AttemptError::Connect(_), Some(cause)) => format!("cannot connect: {cause}"),
+        (AttemptError::NoAnswer(_), Some(cause)) => format!("no response: {cause}"),
+        _ => attempt.to_string(),
+    }
+}
+
+/// What is at the bottom of a failed attempt, such as "Connection refused".
+fn root_cause(attempt: &AttemptError) -> Option<String> {
+    // The attempt's own source is part of its message.
+    let mut cause = attempt.source()?.source()?;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    Some(cause.to_string())
+}
+
+/// Who holds the lock that was asked for.
+fn holders(problem: &Problem) -> String {
+    let mut text = String::new();
+    for holder in problem.holders.iter().flatten() {
+        text.push_str(&format!(
+            "\n  held by {}, for {}, token {}",
+            printable(holder.known_as()),
+            duration::brief(holder.held_ms),
+            holder.fencing_token
+        ));
+    }
+    text
+}
+
+/// What to do about it, where there is more to say than the message does.
+pub fn advice(error: &ClientError) -> Option<&'static str> {
+    match error {
+        ClientError::Problem(problem) => advice_on(problem.code()),
+        ClientError::Unreachable { .. } => Some(
+            "check that the node is running and that --endpoint or HOLDFAST_ENDPOINT is its API address; \
+             --timeout sets how long to retry",
+        ),
+        ClientError::OutcomeUnknown { .. } => {
+            Some("the request may have been applied, or may still be; check before you retry")
+        }
+        ClientError::Protocol { .. } => Some("check that the endpoint is the API address of a Holdfast node"),
+        ClientError::InvalidRequest(InvalidRequest::Path) => {
+            Some("check the arguments, -n and HOLDFAST_NAMESPACE for an empty value or a stray '/'")
+        }
+        ClientError::InvalidRequest(_) => None,
+    }
+}
+
+const fn advice_on(code: ErrorCode) -> Option<&'static str> {
+    Some(match code {
+        ErrorCode::Unauthenticated => {
+            "pass a valid admin token with --token-file, HOLDFAST_TOKEN_FILE or HOLDFAST_TOKEN; the nodes \
+             accept the tokens in their --admin-token-file"
+        }
+        ErrorCode::NamespaceNotFound => {
+            "check -n or HOLDFAST_NAMESPACE against `holdfast namespace list`, or run `holdfast namespace \
+             create NAME`"
+        }
+        ErrorCode::SessionNotFound | ErrorCode::SessionExpired => {
+            "`holdfast session list` shows the active sessions"
+        }
+        ErrorCode::KeyNotFound => "`holdfast config list` shows the keys",
+        ErrorCode::MemberNotFound => "`holdfast cluster status` lists the members",
+        ErrorCode::NamespaceNotEmpty => {
+            "delete its keys and release its claims first; `default` is never deleted"
+        }
+        ErrorCode::LockHeld => "`holdfast lock get NAME` shows the holders and waiters",
+        ErrorCode::TokenMismatch => {
+            "`holdfast lock get NAME` shows the current holder's fencing token, if there is one"
+        }
+        ErrorCode::RevisionMismatch => "read the key again, then retry if the change still applies",
+        ErrorCode::AlreadyBootstrapped => {
+            "add other nodes to this cluster with `holdfast cluster add`; to bootstrap a new cluster, use a \
+             node with an empty data directory"
+        }
+        ErrorCode::ChangeInFlight => "retry shortly; only one membership change can run at a time",
+        ErrorCode::MembershipChanged => {
+            "check `holdfast cluster status`, then retry if the change is still needed"
+        }
+        ErrorCode::NotCaughtUp => {
+            "wait until `holdfast cluster status` shows the member as healthy with little lag, then retry"
+        }
+        ErrorCode::WouldLoseQuorum => {
+            "recover or remove the unreachable and lagging members first; `holdfast cluster status` shows \
+             them"
+        }
+        ErrorCode::LastVoter => "add and promote another node first",
+        ErrorCode::NoLeader => {
+            "a quorum of voters must be running and able to reach each other; `holdfast cluster status` \
+             shows one node's view"
+        }
+        ErrorCode::NotBootstrapped => {
+            "create a cluster with `holdfast cluster bootstrap`, or add the node to one with `holdfast \
+             cluster add`"
+        }
+        ErrorCode::OutcomeUnknown => {
+            "the request may have been applied, or may still be; check before you retry"
+        }
+        ErrorCode::RouteNotFound | ErrorCode::MethodNotAllowed => {
+            "if --endpoint has a path, the proxy must remove it; otherwise the node may be older than this \
+             client: compare `holdfast --version` with the node's version"
+        }
+        ErrorCode::FutureRevision => "`holdfast config history KEY` lists the revisions of a key",
+        ErrorCode::StaleToken => {
+            "the claim with this fencing token has ended; acquire the lock or campaign again"
+        }
+        ErrorCode::Overloaded | ErrorCode::ShuttingDown => "retry later, or list more nodes in --endpoint",
+        ErrorCode::DiskReserve => {
+            "free up disk space on the nodes or expand their volumes; `holdfast cluster gossip` shows the \
+             free space of each"
+        }
+        ErrorCode::InvalidJson
+        | ErrorCode::InvalidField
+        | ErrorCode::InvalidName
+        | ErrorCode::InvalidHeader
+        | ErrorCode::Forbidden
+        | ErrorCode::ClaimNotFound
+        | ErrorCode::WaitTimeout
+        | ErrorCode::SessionExists
+        | ErrorCode::ClaimConflict
+        | ErrorCode::LockModeConflict
+        | ErrorCode::WouldDeadlock
+        | ErrorCode::IdempotencyInFlight
+        | ErrorCode::ClaimEnded
+        | ErrorCode::RevisionCompacted
+        | ErrorCode::HistoryChanged
+        | ErrorCode::TooLarge
+        | ErrorCode::UnsupportedMediaType
+        | ErrorCode::OutOfRange
+        | ErrorCode::IdempotencyKeyReused
+        | ErrorCode::QueueFull
+        | ErrorCode::RevisionNotReached => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_refusal_ends_with_a_documented_exit_code() {
+        let text = exit_codes();
+        for code in ErrorCode::ALL {
+            let exit_code = ending(&Problem::new(code, "x").into()).code();
+            assert!((1..=7).contains(&exit_code), "{code}: {exit_code}");
+            assert!(text.contains(&format!("\n  {exit_code}  ")), "{code}: {text}");
+        }
+        assert!(!text.contains("  \n"), "an exit code without a meaning: {text}");
+    }
+
+    #[test]
+    fn a_held_lock_is_told_apart_from_an_absent_thing_and_a_broken_condition() {
+        let exit_code = |code| ending(&Problem::new(code, "x").into()).code();
+        assert_eq!(exit_code(ErrorCode::LockHeld), 7);
+        assert_eq!(exit_code(ErrorCode::KeyNotFound), 3);
+        assert_eq!(exit_code(ErrorCode::RevisionMismatch), 4);
+        assert_eq!(exit_code(ErrorCode::NoLeader), 5);
+        assert_eq!(exit_code(ErrorCode::Forbidden), 6);
+        assert_eq!(exit_code(ErrorCode::InvalidName), 2);
+    }
+}

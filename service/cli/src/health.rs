@@ -1,0 +1,166 @@
+//! `holdfast cluster health`, and the quorum check that `holdfast cluster status` shares with it.
+
+use holdfast_api::cluster::{ClusterView, DiskRoom, Health, MemberRole, MemberView, Phase};
+use holdfast_api::gossip::{GossipNode, NodeStatus};
+use holdfast_api::query::ReadQuery;
+use holdfast_api::terminal::printable;
+use holdfast_core::NamespaceName;
+use holdfast_runtime::exit::{Ending, Fatal};
+use serde::Serialize;
+
+use crate::membership::Cluster;
+use crate::output::{self, Format};
+
+/// The output of `cluster health`.
+#[derive(Debug, Serialize)]
+struct Report {
+    /// `healthy`, `degraded` or `unavailable`.
+    status: &'static str,
+    problems: Vec<String>,
+}
+
+/// Runs `holdfast cluster health`.
+///
+/// # Errors
+/// [`Fatal`] unless the cluster is healthy.
+pub(crate) async fn run(cluster: &Cluster, format: Format) -> Result<(), Fatal> {
+    let (report, outcome) = match problems(cluster).await {
+        Ok(problems) if problems.is_empty() => (Report { status: "healthy", problems }, Ok(())),
+        Ok(problems) => {
+            let reason = "the cluster has a quorum but is degraded\n  \
+                          next:  `holdfast cluster status` and `holdfast cluster gossip` show each member";
+            (Report { status: "degraded", problems }, Err(Fatal::new(Ending::Refused, reason)))
+        }
+        Err(fatal) => {
+            let problems = fatal.reason.lines().take(1).map(str::to_owned).collect();
+            (Report { status: "unavailable", problems }, Err(fatal))
+        }
+    };
+    let printed = output::answer(format, &report, |report| {
+        output::line(report.status)?;
+        report.problems.iter().try_for_each(|problem| output::line(&format!("  {}", printable(problem))))
+    });
+    // A closed standard output ends a command with 0, which must not hide an unhealthy cluster.
+    outcome.and(printed)
+}
+
+/// Lists what is wrong with a cluster that has a quorum.
+async fn problems(cluster: &Cluster) -> Result<Vec<String>, Fatal> {
+    // A node's status can be seconds out of date, but a linearizable read needs a quorum now.
+    let (client, namespace) = (cluster.status_client(), NamespaceName::default_namespace());
+    let read = client.get_namespace(namespace.as_str(), &ReadQuery::default()).await;
+    read.map_err(|error| cluster.failed("confirm a quorum", &error))?;
+    let view = cluster.view_with_health().await?;
+    // Behind a proxy or a load balancer, the leader's own address may be out of reach.
+    let gossip = if view.members.iter().any(|member| member.health.is_none()) {
+        client.gossip().await.map_err(|error| cluster.failed("get the gossip view", &error))?.value.nodes
+    } else {
+        Vec::new()
+    };
+    let mut problems: Vec<String> =
+        view.members.iter().filter_map(|member| member_problem(member, &gossip)).collect();
+    if view.disk.is_some_and(|disk| disk.room != DiskRoom::Ample) {
+        problems.push(format!("the disk of {} is nearly full", view.name));
+    }
+    Ok(problems)
+}
+
+fn member_problem(member: &MemberView, gossip: &[GossipNode]) -> Option<String> {
+    let gossiped = gossip.iter().find(|node| node.id == member.id).map(|node| node.status);
+    let problem = match (member.health, gossiped) {
+        (Some(Health::Ok), _) | (None, Some(NodeStatus::Alive)) => return None,
+        (Some(Health::Lagging), _) => "lags behind the leader",
+        (Some(Health::Unreachable), _) => "does not respond to the leader",
+        (Some(Health::StateDiffers), _) => "has diverged state; run `holdfast cluster rebuild`",
+        (None, Some(NodeStatus::Suspect | NodeStatus::Dead) | None) => "does not respond to gossip",
+    };
+    Some(format!("{} ({}) {problem}", member.name, member.id))
+}
+
+/// Returns the headline of a status in which the reporting node cannot serve for lack of a quorum.
+pub(crate) fn outage(view: &ClusterView) -> Option<String> {
+    let name = printable(&view.name);
+    let voters = || view.members.iter().filter(|member| member.role == MemberRole::Voter);
+    let (count, quorum) = (voters().count(), voters().count() / 2 + 1);
+    // The leader marks members as unreachable before its own phase changes, and before its followers notice.
+    let reachable = voters().filter(|voter| voter.health != Some(Health::Unreachable)).count();
+    let cause = match view.phase {
+        Phase::Waiting => return None,
+        Phase::Removed => {
+            return Some(format!(
+                "REMOVED: {name} is not a member, and its view is out of date. Point --endpoint at a member."
+            ));
+        }
+        Phase::Electing => format!("{name} has no leader"),
+        Phase::Serving | Phase::Synchronizing if count == 0 || quorum <= reachable => return None,
+        Phase::NoQuorum | Phase::Serving | Phase::Synchronizing => {
+            "the leader has lost its quorum".to_owned()
+        }
+    };
+    Some(format!(
+        "NO QUORUM: {cause}, so reads and writes through it fail.\n\
+         {quorum} of {count} voters must be running and connected; `holdfast cluster gossip` shows which are."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_api::cluster::NodeId;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn view(phase: &str, health: [Option<&str>; 3]) -> ClusterView {
+        let members = (1..).zip(health).map(|(id, health)| {
+            json!({
+                "id": NodeId(id), "name": format!("n{id}"), "role": "voter", "health": health,
+                "api": "a:1", "peer": "a:2", "gossip": "a:3",
+            })
+        });
+        serde_json::from_value(json!({
+            "cluster_id": "7f3a", "node_id": NodeId(1), "name": "n1", "leader": null, "term": 3, "phase": phase,
+            "revision": 8, "applied_index": 9, "membership_log_id": "3-1-7", "members": members.collect::<Value>(),
+            "self": {"id": NodeId(1), "name": "n1", "api": "a:1", "peer": "a:2", "gossip": "a:3", "ops": "a:4"},
+            "policy": "open", "joint": null, "removed": [], "quorum_ack_ms": null, "snapshot_progress": null,
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn an_outage_is_recognized_by_the_phase_or_by_the_voters_that_the_leader_reaches() {
+        let (ok, down) = (Some("ok"), Some("unreachable"));
+        assert_eq!(outage(&view("serving", [ok, ok, down])), None);
+        assert_eq!(outage(&view("serving", [None; 3])), None);
+        for (view, start) in [
+            (view("serving", [ok, down, down]), "NO QUORUM: the leader has lost its quorum"),
+            (view("no-quorum", [ok; 3]), "NO QUORUM: the leader has lost its quorum"),
+            (view("electing", [None; 3]), "NO QUORUM: n1 has no leader"),
+            (view("removed", [None; 3]), "REMOVED: n1"),
+        ] {
+            assert!(outage(&view).unwrap().starts_with(start), "{view:?}");
+        }
+    }
+
+    #[test]
+    fn gossip_decides_only_when_the_leader_reports_no_health() {
+        let members = view("serving", [Some("ok"), Some("lagging"), None]).members;
+        let problems = |status: &str| {
+            let node = |id| {
+                let record = json!({
+                    "api": "a:1", "peer": "a:2", "gossip": "a:3", "role": "follower", "term": 3,
+                    "applied_index": 9, "lag": 0, "version": "1", "leaving": false,
+                });
+                let node = json!({
+                    "id": NodeId(id), "name": "n", "status": status, "phi": 0.0, "dead_by": 0, "alive_by": 0,
+                    "since_ms": 0, "record": record,
+                });
+                serde_json::from_value(node).unwrap()
+            };
+            let gossip: [GossipNode; 3] = [1, 2, 3].map(node);
+            members.iter().filter_map(|member| member_problem(member, &gossip)).collect::<Vec<_>>()
+        };
+        let lagging = "n2 (0000000000000002) lags behind the leader";
+        assert_eq!(problems("alive"), [lagging]);
+        assert_eq!(problems("dead"), [lagging, "n3 (0000000000000003) does not respond to gossip"]);
+    }
+}

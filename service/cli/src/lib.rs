@@ -1,0 +1,22 @@
+//! The commands of `holdfast` that are clients of a cluster, and the output and error handling that all commands share.
+
+pub mod cluster;
+pub mod config;
+mod descendants;
+pub mod elect;
+pub mod failure;
+pub mod gossip_sim;
+mod health;
+pub mod lock;
+pub mod lock_run;
+pub mod membership;
+mod names;
+pub mod namespace;
+pub mod output;
+mod pages;
+pub mod progress;
+mod retries;
+pub mod run;
+pub mod session;
+pub mod signal;
+pub mod target;

@@ -1,0 +1,249 @@
+//! `holdfast lock`: run a command under a lock, see who holds one and who waits, and take one away from its holder.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use holdfast_api::claims::{ClaimMode, ContestKind};
+use holdfast_api::duration;
+use holdfast_api::locks::{
+    ForceReleaseRequest, HolderView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MAX, QueuedView,
+};
+use holdfast_api::query::ReadQuery;
+use holdfast_runtime::exit::Fatal;
+
+use crate::lock_run::{self, RunArgs, ShareArgs};
+use crate::target::Target;
+use crate::{names, output, pages};
+
+/// The flags of `holdfast lock`.
+#[derive(Debug, Args)]
+pub struct LockArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a command while holding a lock
+    ///
+    /// Acquires the lock, runs CMD, and releases the lock when CMD exits. The lock is exclusive
+    /// unless --shared or --of is given. If the lease cannot be renewed in time, CMD gets
+    /// SIGTERM and then SIGKILL before the cluster can grant the lock to another client. This
+    /// also applies when holdfast itself is stopped or killed. If the lock is force-released or
+    /// its session is ended, CMD is killed as soon as holdfast notices.
+    ///
+    /// CMD runs without a shell, in its own process group, and inherits standard input, output
+    /// and error. The signals TERM, INT, HUP, QUIT, USR1, USR2, WINCH and TSTP are forwarded to
+    /// that group, and TERM to all descendants of CMD. The lock is held until they have all
+    /// exited: those that outlive CMD get --kill-after to finish, then SIGTERM, then SIGKILL.
+    /// holdfast cannot kill a program that switches to another user, such as sudo: use
+    /// `sudo holdfast lock run …` instead.
+    ///
+    /// CMD gets these environment variables:
+    ///   HOLDFAST_LOCK           the lock name
+    ///   HOLDFAST_NAMESPACE      the namespace
+    ///   HOLDFAST_FENCING_TOKEN  the fencing token of this grant
+    ///   HOLDFAST_SESSION        the session ID
+    ///   HOLDFAST_CLAIM          the claim ID
+    ///   HOLDFAST_ENDPOINT       the cluster endpoints
+    ///
+    /// The fencing token increases with every grant. Any process can be paused between checking
+    /// its lock and writing, so each resource that CMD writes to should reject a token lower
+    /// than the highest it has seen.
+    #[command(
+        verbatim_doc_comment,
+        after_long_help = lock_run::notes(
+            "  holdfast lock run nightly -- ./backup.sh
+  holdfast lock run db/migrate --wait 10m --label \"$HOSTNAME\" -- ./migrate --all
+  holdfast lock run reports --shared -- ./read-all
+  holdfast lock run downloads --of 4 -- ./fetch
+  holdfast lock run nightly --wait 0 -- sh -c './push --token \"$HOLDFAST_FENCING_TOKEN\"'"
+        )
+    )]
+    Run {
+        #[command(flatten)]
+        args: RunArgs,
+        #[command(flatten)]
+        share: ShareArgs,
+    },
+    /// List locks that are in use or were used recently
+    ///
+    /// HOLDER is the label of the claim, or else the name or ID of its session. QUEUE is the
+    /// number of waiters, counted up to ten.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast lock list
+  holdfast lock list jobs/ -n payments
+  holdfast lock list -o json | jq -r '.items[].name'"
+    )]
+    List {
+        /// List only locks whose name starts with this prefix
+        #[arg(value_name = "PREFIX")]
+        prefix: Option<String>,
+    },
+    /// Show a lock with its holders and waiters
+    ///
+    /// A lock that has never been used is shown as free; this is not an error.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast lock get jobs/nightly
+  holdfast lock get jobs/nightly -o json | jq .holders[0].fencing_token"
+    )]
+    Get {
+        /// Lock name
+        #[arg(value_name = "NAME", value_parser = names::lock)]
+        name: String,
+    },
+    /// Release a lock without its holder's consent
+    ///
+    /// The holder may believe that it still holds the lock until its next request. Only
+    /// resources that check the fencing token are protected from it.
+    ///
+    /// Requires an admin token if the nodes are configured with one.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast lock get jobs/nightly
+  holdfast lock force-release jobs/nightly --token 42 --reason 'worker 7 was decommissioned'"
+    )]
+    ForceRelease {
+        /// Lock name
+        #[arg(value_name = "NAME", value_parser = names::lock)]
+        name: String,
+        /// Fencing token of the holder, as shown by `holdfast lock get`. It ensures that a later
+        /// holder is never released by mistake
+        #[arg(long, value_name = "N")]
+        token: u64,
+        /// Reason to record with the release
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
+    },
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// [`Fatal`] says what failed, where, and what to do.
+pub async fn run(args: LockArgs, target: &Target) -> Result<ExitCode, Fatal> {
+    match args.command {
+        Command::Run { args, share } => return lock_run::run(args, share, ContestKind::Lock, target).await,
+        Command::List { prefix } => list(target, prefix).await?,
+        Command::Get { name } => get(target, &name).await?,
+        Command::ForceRelease { name, token, reason } => force_release(target, &name, token, reason).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn list(target: &Target, prefix: Option<String>) -> Result<(), Fatal> {
+    let namespace = &target.namespace;
+    let list = pages::all(prefix, async |query| {
+        let page = target.client().list_locks(namespace, &query).await;
+        let what = format!("list locks in namespace {namespace}");
+        Ok(page.map_err(|error| target.failed(&what, &error))?.value)
+    });
+    output::answer(target.output, &list.await?, |list: &LockList| {
+        let rows: Vec<Vec<String>> = list.items.iter().map(row).collect();
+        output::table(&["NAME", "MODE", "HOLDER", "TOKEN", "HELD", "QUEUE"], &rows)
+    })
+}
+
+fn row(lock: &LockView) -> Vec<String> {
+    let none = || "-".to_owned();
+    let first = lock.holders.first();
+    let holder = match lock.holders.as_slice() {
+        [] => none(),
+        [only] => only.known_as().to_owned(),
+        [first, more @ ..] => format!("{} and {} more", first.known_as(), more.len()),
+    };
+    vec![
+        lock.name.clone(),
+        lock.mode.map_or_else(none, |mode| mode.to_string()),
+        holder,
+        first.map_or_else(none, |holder| holder.fencing_token.to_string()),
+        first.map_or_else(none, |holder| duration::brief(holder.held_ms)),
+        queue_length(lock),
+    ]
+}
+
+/// How many wait, as far as the list tells.
+fn queue_length(lock: &LockView) -> String {
+    let more = if lock.queue.len() < QUEUE_SHOWN_IN_LIST_MAX { "" } else { "+" };
+    format!("{}{more}", lock.queue.len())
+}
+
+async fn get(target: &Target, name: &str) -> Result<(), Fatal> {
+    let namespace = &target.namespace;
+    let view = target.client().get_lock(namespace, name, &ReadQuery::default()).await;
+    let what = format!("get lock {name} in namespace {namespace}");
+    let view = view.map_err(|error| target.failed(&what, &error))?.value;
+    output::answer(target.output, &view, show)
+}
+
+/// How a claim shares its lock.
+fn mode(mode: ClaimMode, permits: Option<u32>) -> String {
+    match permits {
+        Some(permits) => format!("{permits} {mode}"),
+        None => mode.to_string(),
+    }
+}
+
+fn show(lock: &LockView) -> Result<(), Fatal> {
+    let state = match (lock.holders.is_empty(), lock.mode, lock.delay_remaining_ms) {
+        (false, Some(ClaimMode::Permits), _) => {
+            let count = |permits: Option<u32>| permits.map_or_else(|| "?".to_owned(), |n| n.to_string());
+            format!("held, {} of {} permits", count(lock.permits), count(lock.of))
+        }
+        (false, Some(mode), _) => format!("held, {mode}"),
+        (false, None, _) => "held".to_owned(),
+        (true, _, Some(delay)) => format!("free, lock delay ends in {}", duration::brief(delay)),
+        (true, _, None) => "free".to_owned(),
+    };
+    output::line(&format!("lock        {}\nnamespace   {}", lock.name, lock.namespace))?;
+    output::line(&format!("state       {state}\nlast token  {}", lock.last_token))?;
+    if !lock.holders.is_empty() {
+        output::line("")?;
+        let row = |holder: &HolderView| {
+            vec![
+                holder.known_as().to_owned(),
+                mode(holder.mode, holder.permits),
+                holder.fencing_token.to_string(),
+                duration::brief(holder.held_ms),
+                holder.session.clone(),
+                holder.claim.clone(),
+            ]
+        };
+        let rows: Vec<Vec<String>> = lock.holders.iter().map(row).collect();
+        output::table(&["HOLDER", "MODE", "TOKEN", "HELD", "SESSION", "CLAIM"], &rows)?;
+    }
+    if !lock.queue.is_empty() {
+        output::line("")?;
+        let row = |waiter: &QueuedView| {
+            vec![
+                waiter.position.to_string(),
+                waiter.label.as_ref().unwrap_or(&waiter.session).clone(),
+                mode(waiter.mode, waiter.permits),
+                duration::brief(waiter.waiting_ms),
+                waiter.session.clone(),
+                waiter.claim.clone(),
+            ]
+        };
+        let rows: Vec<Vec<String>> = lock.queue.iter().map(row).collect();
+        output::table(&["QUEUE", "WAITER", "MODE", "WAITING", "SESSION", "CLAIM"], &rows)?;
+    }
+    Ok(())
+}
+
+async fn force_release(target: &Target, name: &str, token: u64, reason: String) -> Result<(), Fatal> {
+    let request = ForceReleaseRequest { fencing_token: token, reason };
+    let released = target.client().force_release(&target.namespace, name, &request).await;
+    let what = format!("force-release lock {name} (token {token}) in namespace {}", target.namespace);
+    let released = released.map_err(|error| target.failed(&what, &error))?.value;
+    output::answer(target.output, &released, |released| {
+        output::line(&format!(
+            "session {} no longer holds {name}: token {} released at revision {}",
+            released.session, released.fencing_token, released.revision
+        ))
+    })
+}

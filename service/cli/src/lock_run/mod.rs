@@ -1,0 +1,353 @@
+//! `holdfast lock run` and `holdfast elect run`: a command that runs only while this process holds a lock or leads.
+//!
+//! ```text
+//!   take ── waits in the queue ──▶ hold ── starts the guard, renews, passes signals on ──▶ let go, exit code
+//!                                    │ socket: link
+//!                                  guard ── timing: when to end the command
+//!                                    │ gate
+//!                                  step ── becomes the command, in a process group of its own
+//! ```
+//!
+//! What must never happen is that the command runs on after the service could have given the lock to somebody else. Main
+//! alone cannot see to that, because it may be stopped or killed: see [`guard`].
+
+mod guard;
+mod hold;
+mod link;
+mod signals;
+mod step;
+mod take;
+mod terminal;
+mod timing;
+mod waiting;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_api::claims::{ClaimMode, ContestKind};
+use holdfast_api::client::{Lost, Session};
+use holdfast_api::duration;
+use holdfast_runtime::exit::{Ending, Fatal};
+pub use step::run_hidden;
+
+use crate::lock_run::hold::{Held, HeldEnd};
+use crate::lock_run::signals::{Relayed, Signals};
+use crate::lock_run::timing::Timing;
+use crate::output;
+use crate::target::Target;
+
+/// How long letting go may take, while somebody waits for the exit code.
+const RELEASE_PATIENCE: Duration = Duration::from_secs(5);
+/// The same after the lock was lost, when there is probably nobody to answer.
+const LOST_RELEASE_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The exit codes, for the help.
+const EXIT_CODES: &str = "\
+Exit codes:
+  the exit code of CMD, or 128 + N if signal N terminated it; otherwise:
+  2    invalid command line
+  120  not acquired within --wait
+  121  the lock or leadership was lost, and CMD was terminated
+  122  the cluster is unreachable or has no quorum
+  123  permission denied
+  125  any other error; CMD did not run or was terminated
+  126  CMD cannot be executed
+  127  CMD was not found
+  128 + N  interrupted by signal N while waiting";
+
+/// What the help says after the flags.
+pub fn notes(examples: &str) -> String {
+    format!("Examples:\n{examples}\n\n{EXIT_CODES}")
+}
+
+/// The flags of `lock run` and `elect run`.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    /// Name of the lock or election
+    #[arg(value_name = "NAME", value_parser = crate::names::lock)]
+    name: String,
+    /// Session TTL, from 1s to 1h. If this process dies, the next holder waits up to this long
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse)]
+    ttl: Duration,
+    /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
+    /// `forever`
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = wait)]
+    wait: Wait,
+    /// Grace period between SIGTERM and SIGKILL. Processes that outlive CMD get the same time
+    /// to finish before SIGTERM
+    /// [default: 5s, or a third of --ttl if that is less]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    kill_after: Option<Duration>,
+    /// If CMD exits by itself, leave the daemons running that it has started (processes in a
+    /// session of their own). They then run without the lock
+    #[arg(long)]
+    keep_daemons: bool,
+    /// Label that identifies this process in the list of holders and waiters
+    #[arg(long, value_name = "TEXT")]
+    label: Option<String>,
+    /// Command to run, with its arguments; not interpreted by a shell
+    #[arg(value_name = "CMD", last = true, required = true, num_args = 1..)]
+    command: Vec<OsString>,
+}
+
+/// How `lock run` shares its lock.
+#[derive(Debug, Default, Args)]
+pub struct ShareArgs {
+    /// Acquire in shared mode: alongside other shared holders, never alongside an exclusive one
+    #[arg(long)]
+    shared: bool,
+    /// Number of semaphore permits to acquire [default: 1]
+    #[arg(long, value_name = "N", requires = "of", conflicts_with = "shared")]
+    permits: Option<u32>,
+    /// Use the lock as a semaphore with N permits in total. All clients must give the same N
+    #[arg(long, value_name = "N", conflicts_with = "shared")]
+    of: Option<u32>,
+}
+
+impl ShareArgs {
+    const fn mode(&self) -> Option<ClaimMode> {
+        match (self.shared, self.of) {
+            (true, _) => Some(ClaimMode::Shared),
+            (false, Some(_)) => Some(ClaimMode::Permits),
+            (false, None) => None,
+        }
+    }
+}
+
+/// How long to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    /// Not longer than this; not at all when it is zero.
+    For(Duration),
+    /// As long as it takes.
+    Forever,
+}
+
+fn wait(text: &str) -> Result<Wait, duration::DurationError> {
+    match text {
+        "0" => Ok(Wait::For(Duration::ZERO)),
+        "forever" => Ok(Wait::Forever),
+        time => duration::parse(time).map(Wait::For),
+    }
+}
+
+/// The environment variable in which the command finds the name of what is held.
+const fn name_variable(contest: ContestKind) -> &'static str {
+    match contest {
+        ContestKind::Lock => "HOLDFAST_LOCK",
+        ContestKind::Election => "HOLDFAST_ELECTION",
+    }
+}
+
+/// The command that shows who has it.
+const fn look_command(contest: ContestKind) -> &'static str {
+    match contest {
+        ContestKind::Lock => "holdfast lock get",
+        ContestKind::Election => "holdfast elect leader",
+    }
+}
+
+/// How a run ends, if not with the exit code of the command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Exit {
+    /// Somebody else has it.
+    NotAcquired,
+    /// It was lost and the command was ended.
+    Lost,
+    /// The cluster did not answer, or could not.
+    Unreachable,
+    /// This caller may not.
+    Denied,
+    /// Anything else.
+    Failed,
+    /// The command exists and cannot be executed.
+    NotExecutable,
+    /// The command does not exist.
+    NotFound,
+    /// A signal came before there was a command to pass it on to.
+    Signalled(Relayed),
+}
+
+impl Exit {
+    fn code(self) -> u8 {
+        match self {
+            Self::NotAcquired => 120,
+            Self::Lost => 121,
+            Self::Unreachable => 122,
+            Self::Denied => 123,
+            Self::Failed => 125,
+            Self::NotExecutable => 126,
+            Self::NotFound => 127,
+            Self::Signalled(relayed) => {
+                128_u8.saturating_add(u8::try_from(relayed.raw().as_raw()).unwrap_or(u8::MAX))
+            }
+        }
+    }
+}
+
+/// A run that ends without the command's exit code, and why.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+struct Failure {
+    exit: Exit,
+    /// What happened and what to do.
+    reason: String,
+}
+
+impl Failure {
+    fn new(exit: Exit, reason: impl Into<String>) -> Self {
+        Self { exit, reason: reason.into() }
+    }
+}
+
+/// One run.
+#[derive(Debug)]
+struct Run<'a> {
+    target: &'a Target,
+    contest: ContestKind,
+    name: String,
+    timing: Timing,
+    wait: Wait,
+    keep_daemons: bool,
+    label: Option<String>,
+    share: ShareArgs,
+    command: Vec<OsString>,
+}
+
+impl Run<'_> {
+    /// How to see who has it.
+    fn look_advice(&self) -> String {
+        format!("`{} {}` shows the current holder", look_command(self.contest), self.name)
+    }
+
+    /// What is taken, for messages.
+    fn what(&self) -> String {
+        format!("{} {}", self.contest, self.name)
+    }
+}
+
+/// Runs the command while this process has the lock or leads.
+///
+/// # Errors
+/// [`Fatal`] when the flags do not go together. Everything else is told here and by the exit code.
+pub async fn run(
+    args: RunArgs,
+    share: ShareArgs,
+    contest: ContestKind,
+    target: &Target,
+) -> Result<ExitCode, Fatal> {
+    let RunArgs { name, ttl, wait, kill_after, keep_daemons, label, command } = args;
+    let timing =
+        Timing::new(ttl, kill_after).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+    let run = Run { target, contest, name, timing, wait, keep_daemons, label, share, command };
+    let code = match Box::pin(carry_out(&run)).await {
+        Ok(code) => code,
+        Err(failure) => {
+            say(&failure.reason);
+            failure.exit.code()
+        }
+    };
+    Ok(ExitCode::from(code))
+}
+
+/// Tells the person at the terminal, between the lines of the command.
+fn say(text: &str) {
+    output::complaint(&format!("holdfast: {text}"));
+}
+
+async fn carry_out(run: &Run<'_>) -> Result<u8, Failure> {
+    let mut signals = Signals::catch()
+        .map_err(|error| Failure::new(Exit::Failed, format!("cannot install signal handlers: {error}")))?;
+    let (session, guard) = Box::pin(take::take(run, &mut signals)).await?;
+    let held = Held { run, guard: &guard, session: session.id() };
+    let end = Box::pin(held.run_command(&mut signals)).await;
+    let outcome = conclude(run, &end);
+    if end.nothing_runs() {
+        let_go(run, session, outcome.is_ok()).await;
+    } else {
+        say(&format!(
+            "a process that the command started survived SIGKILL, so {} was not released; it expires within {}",
+            run.what(),
+            brief(run.timing.ttl())
+        ));
+    }
+    outcome
+}
+
+/// What the end of the command means.
+fn conclude(run: &Run<'_>, end: &HeldEnd) -> Result<u8, Failure> {
+    let what = run.what();
+    match end {
+        HeldEnd::Command { code, .. } => Ok(*code),
+        HeldEnd::Forced { lost, .. } => {
+            let (why, advice) = match lost {
+                Some(Lost::SessionEnded) => ("its session was ended", run.look_advice()),
+                Some(Lost::ClaimEnded) => ("it was released by another client", run.look_advice()),
+                Some(Lost::LeaseRanOut | Lost::GivenUp) | None => (
+                    "no keepalive was acknowledged in time, or this process was suspended for too long",
+                    "`holdfast cluster status` shows whether the cluster has a quorum".to_owned(),
+                ),
+            };
+            let reason = format!("lost {what}: {why}; the command was terminated\n  next:  {advice}");
+            Err(Failure::new(Exit::Lost, reason))
+        }
+        HeldEnd::GuardDied { .. } => Err(Failure::new(
+            Exit::Failed,
+            format!("the guard process for {what} exited unexpectedly, so the command was killed"),
+        )),
+        HeldEnd::NotStarted { reason } => {
+            Err(Failure::new(Exit::Failed, format!("cannot start the command: {reason}")))
+        }
+    }
+}
+
+/// Ends the session, and by that the claim: nobody has to wait for the TTL.
+async fn let_go(run: &Run<'_>, session: Session, held_to_the_end: bool) {
+    let patience = if held_to_the_end { RELEASE_PATIENCE } else { LOST_RELEASE_PATIENCE };
+    let released = tokio::time::timeout(patience, Box::pin(session.end())).await;
+    if held_to_the_end && !matches!(released, Ok(Ok(()))) {
+        say(&format!(
+            "the release of {} was not confirmed; it expires within {}",
+            run.what(),
+            brief(run.timing.ttl())
+        ));
+    }
+}
+
+fn brief(time: Duration) -> String {
+    duration::brief(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_is_a_time_or_zero_or_forever() {
+        assert_eq!(wait("0"), Ok(Wait::For(Duration::ZERO)));
+        assert_eq!(wait("0s"), Ok(Wait::For(Duration::ZERO)));
+        assert_eq!(wait("30s"), Ok(Wait::For(Duration::from_secs(30))));
+        assert_eq!(wait("forever"), Ok(Wait::Forever));
+        assert_eq!(wait("30"), Err(duration::DurationError::UnitMissing("30".to_owned())));
+        assert_eq!(wait("ever"), Err(duration::DurationError::Malformed));
+    }
+
+    #[test]
+    fn every_exit_code_is_in_the_help() {
+        let exits = [
+            Exit::NotAcquired,
+            Exit::Lost,
+            Exit::Unreachable,
+            Exit::Denied,
+            Exit::Failed,
+            Exit::NotExecutable,
+            Exit::NotFound,
+        ];
+        for exit in exits {
+            assert!(EXIT_CODES.contains(&format!("\n  {}  ", exit.code())), "{exit:?}");
+        }
+        assert_eq!(Exit::Signalled(Relayed::Term).code(), 143);
+    }
+}

@@ -1,0 +1,326 @@
+//! A cluster as the command line works with it: over the client alone, with errors that a person can act on.
+
+mod address;
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use holdfast_api::ErrorCode;
+use holdfast_api::client::{Client, ClientError};
+use holdfast_api::cluster::{
+    AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, MembershipView, NodeId, NodeView,
+    PromoteRequest, SnapshotProgress,
+};
+use holdfast_runtime::exit::{Ending, Fatal};
+
+use crate::target::Endpoints;
+
+/// How long a look may take before it is given up.
+const LOOK_DEADLINE: Duration = Duration::from_secs(5);
+/// How long the leader itself is asked; without its view there is still that of the node that answered.
+const LEADER_DEADLINE: Duration = Duration::from_secs(2);
+/// How long the joining node is asked how far it is; it may just restart.
+const PROGRESS_DEADLINE: Duration = Duration::from_secs(1);
+/// Pause between two looks at a node that is catching up.
+const JOIN_LOOK_PERIOD: Duration = Duration::from_millis(50);
+/// How long nothing may change while a node joins.
+const JOIN_PATIENCE: Duration = Duration::from_secs(60);
+
+/// What a joining node is to become.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Goal {
+    /// A member that copies the log.
+    Learner,
+    /// A member that votes.
+    Voter,
+    /// A member that copies the log and never votes.
+    Observer,
+}
+
+/// How far a node is that joins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Joining {
+    name: String,
+    is_member: bool,
+    /// The snapshot that it receives or installs.
+    pub snapshot: Option<SnapshotProgress>,
+    /// How many entries of the log it has still to copy, if the leader said.
+    pub lag: Option<u64>,
+}
+
+impl Joining {
+    fn of(node: &NodeView, member: Option<&MemberView>, snapshot: Option<SnapshotProgress>) -> Self {
+        let (name, lag) = (node.name.clone(), member.and_then(|member| member.lag));
+        Self { name, is_member: member.is_some(), snapshot, lag }
+    }
+}
+
+impl fmt::Display for Joining {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, is_member, snapshot, lag } = self;
+        match (snapshot, lag) {
+            _ if !is_member => write!(f, "{name}: added"),
+            (Some(SnapshotProgress { bytes_done, bytes_total }), _) => {
+                let mb = bytes_total.div_ceil(1_000_000);
+                if bytes_total <= bytes_done {
+                    return write!(f, "{name}: learner, installing a snapshot of {mb} MB");
+                }
+                // Where each text is a line of its own, ten are enough.
+                let tens = 10 * bytes_done / bytes_total;
+                write!(f, "{name}: learner, received {} % of a snapshot of {mb} MB", 10 * tens)
+            }
+            (None, Some(lag)) => write!(f, "{name}: learner, {lag} entries behind"),
+            (None, None) => write!(f, "{name}: learner"),
+        }
+    }
+}
+
+/// A cluster behind some endpoints.
+#[derive(Debug)]
+pub struct Cluster {
+    endpoints: Endpoints,
+}
+
+impl Cluster {
+    /// The cluster behind these endpoints; nothing is sent yet.
+    ///
+    /// # Errors
+    /// As [`Endpoints::at`].
+    pub fn at(endpoints: &[String]) -> Result<Self, Fatal> {
+        Endpoints::at(endpoints).map(Self::behind)
+    }
+
+    /// The cluster behind these endpoints.
+    pub(crate) const fn behind(endpoints: Endpoints) -> Self {
+        Self { endpoints }
+    }
+
+    /// The client, for calls of which there is no more to say.
+    pub const fn client(&self) -> &Client {
+        self.endpoints.client()
+    }
+
+    /// Returns the client for status requests, whose default timeout is shorter.
+    pub(crate) fn status_client(&self) -> Client {
+        self.endpoints.client_with_default_timeout(LOOK_DEADLINE)
+    }
+
+    /// As [`Endpoints::failed`].
+    pub fn failed(&self, what: &str, error: &ClientError) -> Fatal {
+        self.endpoints.failed(what, error)
+    }
+
+    /// As [`Endpoints::refused`].
+    pub fn refused(&self, ending: Ending, what: &str, why: &str, advice: &str) -> Fatal {
+        self.endpoints.refused(ending, what, why, advice)
+    }
+
+    /// The cluster as the endpoint that answers sees it.
+    ///
+    /// # Errors
+    /// [`Fatal`] when none answers.
+    pub async fn view(&self) -> Result<ClusterView, Fatal> {
+        let answer = self.status_client().cluster().await;
+        Ok(answer.map_err(|error| self.failed("get the cluster status", &error))?.value)
+    }
+
+    /// The same, with the members as the leader sees them if it can be asked: only it knows how they do.
+    ///
+    /// # Errors
+    /// As [`Cluster::view`].
+    pub(crate) async fn view_with_health(&self) -> Result<ClusterView, Fatal> {
+        let mut view = self.view().await?;
+        if let Some(led) = leader_view(&view).await {
+            view.members = led.members;
+            view.membership_log_id = led.membership_log_id;
+            view.joint = led.joint;
+            view.removed = led.removed;
+        }
+        Ok(view)
+    }
+
+    /// The membership that a change starts from, as the server compares it.
+    ///
+    /// # Errors
+    /// [`Fatal`] when there is no cluster yet.
+    pub async fn membership(&self, what: &str) -> Result<(ClusterView, String), Fatal> {
+        let view = self.view_with_health().await?;
+        match view.membership_log_id.clone() {
+            Some(expected) => Ok((view, expected)),
+            None => Err(self.refused(
+                Ending::Unavailable,
+                what,
+                &format!("node {} ({}) is not in a cluster yet", view.name, view.node_id),
+                "create a cluster with `holdfast cluster bootstrap`, or point --endpoint at a member of an \
+                 existing one",
+            )),
+        }
+    }
+
+    /// The member that a person names, by id or by a name that only one member has.
+    ///
+    /// # Errors
+    /// [`Fatal`] lists the members when none or several fit.
+    pub fn member<'a>(
+        &self,
+        view: &'a ClusterView,
+        what: &str,
+        named: &str,
+    ) -> Result<&'a MemberView, Fatal> {
+        let by_id =
+            named.parse::<NodeId>().ok().and_then(|id| view.members.iter().find(|member| member.id == id));
+        let mut by_name = view.members.iter().filter(|member| member.name == named);
+        let members = || {
+            let each = view.members.iter().map(|member| format!("{} ({})", member.name, member.id));
+            each.collect::<Vec<_>>().join(", ")
+        };
+        match (by_id, by_name.next(), by_name.next()) {
+            (Some(member), _, _) | (None, Some(member), None) => Ok(member),
+            (None, None, _) => Err(self.refused(
+                Ending::NotFound,
+                what,
+                &format!("no member has the ID or name {named}"),
+                &format!("specify one of the members: {}", members()),
+            )),
+            (None, Some(_), Some(_)) => Err(self.refused(
+                Ending::Usage,
+                what,
+                &format!("several members are named {named}"),
+                &format!("specify the member by ID: {}", members()),
+            )),
+        }
+    }
+
+    /// The snapshot that the node behind these endpoints receives, if it says so.
+    async fn arriving_snapshot(&self) -> Option<SnapshotProgress> {
+        let view = self.client().with_deadline(PROGRESS_DEADLINE).cluster().await;
+        view.ok()?.value.snapshot_progress
+    }
+
+    /// Makes a node a member, step by step, and tells how far it is. A node that is one already stays one. `joining` is that
+    /// node alone, as it can be reached from here.
+    ///
+    /// # Errors
+    /// [`Fatal`] when a step is refused for good, or when nothing changes for long.
+    pub async fn join(
+        &self,
+        joining: &Self,
+        node: &NodeView,
+        goal: Goal,
+        mut tell: impl FnMut(&Joining),
+    ) -> Result<MembershipView, Fatal> {
+        let what = format!("add {} ({}, {})", node.name, node.id, node.api);
+        let mut seen = None;
+        let mut seen_at = Instant::now();
+        loop {
+            let (view, expected) = self.membership(&what).await?;
+            if view.removed.contains(&node.id) {
+                return Err(self.refused(
+                    Ending::Conflict,
+                    &what,
+                    "the node was permanently removed from this cluster",
+                    "restart it on an empty data directory, then add it as a new node",
+                ));
+            }
+            let member = view.members.iter().find(|member| member.id == node.id);
+            let settled = view.joint.is_none();
+            let step = match member {
+                Some(member) if goal == Goal::Observer && member.role != MemberRole::Observer => {
+                    return Err(self.refused(
+                        Ending::Conflict,
+                        &what,
+                        "the node is already a voter or learner",
+                        "remove it, then add a node with an empty data directory as the observer",
+                    ));
+                }
+                Some(MemberView { role: MemberRole::Voter | MemberRole::Observer, .. }) if settled => None,
+                Some(_) if goal == Goal::Learner => None,
+                Some(member) if member.role == MemberRole::Learner => {
+                    let request = PromoteRequest { expected_membership_log_id: expected.clone() };
+                    Some(self.client().promote_member(node.id, &request).await)
+                }
+                // A change that is half done finishes by itself.
+                Some(_) => Some(Err(change_in_flight())),
+                None => Some(self.client().add_member(&join_request(node, goal, expected.clone())).await),
+            };
+            match step {
+                None => return Ok(MembershipView { membership_log_id: expected, members: view.members }),
+                Some(Ok(_)) => {}
+                Some(Err(error)) if goal == Goal::Voter && passes(&error) => {}
+                Some(Err(error)) => return Err(self.failed(&what, &error)),
+            }
+            let snapshot = if member.is_some() { joining.arriving_snapshot().await } else { None };
+            let now = Joining::of(node, member, snapshot);
+            if seen.as_ref() != Some(&now) {
+                tell(&now);
+                (seen, seen_at) = (Some(now), Instant::now());
+            } else if JOIN_PATIENCE <= seen_at.elapsed() {
+                let why = format!("no progress for {} s: {now}", JOIN_PATIENCE.as_secs());
+                let advice = "check the node's log: it and the leader must be able to reach each other's \
+                              peer address; run this command again to resume";
+                return Err(self.refused(Ending::Unavailable, &what, &why, advice));
+            }
+            tokio::time::sleep(JOIN_LOOK_PERIOD).await;
+        }
+    }
+}
+
+/// The leader's own view, if it is another node than the one that answered and can be reached from here.
+async fn leader_view(view: &ClusterView) -> Option<ClusterView> {
+    let leader = view.leader.filter(|leader| *leader != view.node_id)?;
+    let member = view.members.iter().find(|member| member.id == leader)?;
+    let client = Client::builder([&member.api]).deadline(LEADER_DEADLINE).build().ok()?;
+    let led = client.cluster().await.ok()?.value;
+    (led.cluster_id == view.cluster_id && led.leader == Some(led.node_id)).then_some(led)
+}
+
+fn join_request(node: &NodeView, goal: Goal, expected_membership_log_id: String) -> AddMemberRequest {
+    AddMemberRequest {
+        id: node.id,
+        name: node.name.clone(),
+        api: node.api.clone(),
+        peer: node.peer.clone(),
+        gossip: node.gossip.clone(),
+        role: match goal {
+            Goal::Learner | Goal::Voter => JoinRole::Voter,
+            Goal::Observer => JoinRole::Observer,
+        },
+        expected_membership_log_id,
+    }
+}
+
+/// Whether another look may find the step done or possible.
+fn passes(error: &ClientError) -> bool {
+    let passing = [ErrorCode::ChangeInFlight, ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged];
+    error.code().is_some_and(|code| passing.contains(&code))
+}
+
+fn change_in_flight() -> ClientError {
+    holdfast_api::Problem::new(ErrorCode::ChangeInFlight, "another membership change is in progress").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Joining, SnapshotProgress};
+
+    #[test]
+    fn a_joining_node_tells_of_its_snapshot_in_ten_steps_and_then_of_the_log() {
+        let joining = |snapshot: Option<(u64, u64)>, lag| Joining {
+            name: "n3".to_owned(),
+            is_member: true,
+            snapshot: snapshot.map(|(bytes_done, bytes_total)| SnapshotProgress { bytes_done, bytes_total }),
+            lag,
+        };
+        let whole = 12_000_001;
+        for (bytes_done, text) in [
+            (0, "n3: learner, received 0 % of a snapshot of 13 MB"),
+            (2_399_999, "n3: learner, received 10 % of a snapshot of 13 MB"),
+            (12_000_000, "n3: learner, received 90 % of a snapshot of 13 MB"),
+            (whole, "n3: learner, installing a snapshot of 13 MB"),
+        ] {
+            assert_eq!(joining(Some((bytes_done, whole)), Some(9)).to_string(), text);
+        }
+        assert_eq!(joining(Some((0, 0)), None).to_string(), "n3: learner, installing a snapshot of 0 MB");
+        assert_eq!(joining(None, Some(9)).to_string(), "n3: learner, 9 entries behind");
+    }
+}

@@ -1,0 +1,121 @@
+//! What commands print: the only place that writes to standard output and standard error.
+//!
+//! Data goes to standard output, everything else to standard error. Standard output that cannot take the data is an
+//! error, such as a full disk; a reader that has gone away (`holdfast … | head`) ends the command without a complaint.
+
+use std::io::{ErrorKind, IsTerminal, Stdin, Write};
+
+use clap::ValueEnum;
+use holdfast_api::terminal;
+use holdfast_runtime::exit::{Ending, Fatal};
+use serde::Serialize;
+
+/// The form of a command's output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// A human-readable table.
+    Table,
+    /// JSON, with the field names of the REST API.
+    Json,
+    /// YAML, with the same field names.
+    Yaml,
+}
+
+/// Prints bytes as they are.
+///
+/// # Errors
+/// [`Fatal`] when standard output does not take them.
+pub fn bytes(bytes: &[u8]) -> Result<(), Fatal> {
+    let mut out = std::io::stdout().lock();
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| {
+        if error.kind() == ErrorKind::BrokenPipe {
+            Fatal::new(Ending::ReaderGone, "standard output was closed")
+        } else {
+            Fatal::new(Ending::Refused, format!("cannot write the output: {error}"))
+        }
+    })
+}
+
+/// Prints a line.
+///
+/// # Errors
+/// As [`bytes()`].
+pub fn line(text: &str) -> Result<(), Fatal> {
+    bytes(format!("{text}\n").as_bytes())
+}
+
+/// Prints a command's one answer: for people as `table` does it, or as a document.
+///
+/// # Errors
+/// As [`bytes()`].
+pub fn answer<T: Serialize>(
+    format: Format,
+    value: &T,
+    table: impl FnOnce(&T) -> Result<(), Fatal>,
+) -> Result<(), Fatal> {
+    match format {
+        Format::Table => table(value),
+        Format::Json => line(&pretty_json(value)),
+        Format::Yaml => bytes(yaml(value).as_bytes()),
+    }
+}
+
+/// Tells people that something is done which the API answers with nothing.
+///
+/// # Errors
+/// As [`bytes()`].
+pub fn done(format: Format, text: &str) -> Result<(), Fatal> {
+    match format {
+        Format::Table => line(text),
+        Format::Json | Format::Yaml => Ok(()),
+    }
+}
+
+/// Prints one of many answers that come one after the other: a line for people, a line of JSON, or a YAML document that
+/// its `---` separates from the one before.
+///
+/// # Errors
+/// As [`bytes()`].
+pub fn event<T: Serialize>(format: Format, value: &T, text: impl FnOnce(&T) -> String) -> Result<(), Fatal> {
+    match format {
+        Format::Table => line(&text(value)),
+        Format::Json => line(&serde_json::to_string(value).expect("views hold only plain data")),
+        Format::Yaml => bytes(format!("---\n{}", yaml(value)).as_bytes()),
+    }
+}
+
+fn pretty_json(value: &impl Serialize) -> String {
+    serde_json::to_string_pretty(value).expect("views hold only plain data")
+}
+
+fn yaml(value: &impl Serialize) -> String {
+    serde_yaml::to_string(value).expect("views hold only plain data")
+}
+
+/// Prints rows under their headings, each column as wide as its widest cell.
+///
+/// # Errors
+/// As [`bytes()`].
+pub fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Fatal> {
+    bytes(terminal::table(headings, rows).as_bytes())
+}
+
+/// Returns standard input. On a terminal, first says that the command waits for input.
+pub fn stdin() -> Stdin {
+    let stdin = std::io::stdin();
+    if stdin.is_terminal() {
+        complaint("reading from standard input; end with Ctrl-D");
+    }
+    stdin
+}
+
+/// Prints a warning to standard error.
+pub(crate) fn warning(text: &str) {
+    complaint(&format!("warning: {text}"));
+}
+
+/// Prints to standard error.
+pub fn complaint(text: &str) {
+    // There is nobody left to tell when standard error is closed.
+    let _ = writeln!(std::io::stderr().lock(), "{text}");
+}

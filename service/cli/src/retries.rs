@@ -1,0 +1,60 @@
+//! Reports failed attempts on standard error while the client keeps retrying.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_api::client::AttemptError;
+use holdfast_api::terminal::printable;
+
+use crate::{failure, output};
+
+/// The minimum time between two warnings about one endpoint.
+const REPEAT_AFTER: Duration = Duration::from_secs(30);
+
+/// Warns about the first failure of each endpoint, and again from time to time while it keeps failing.
+#[derive(Debug, Default)]
+pub(crate) struct RetryWarnings {
+    warned_at: Mutex<HashMap<String, Instant>>,
+    is_muted: AtomicBool,
+}
+
+impl RetryWarnings {
+    /// Reports a failed attempt.
+    pub(crate) fn report(&self, endpoint: &str, error: &AttemptError) {
+        if self.is_due(endpoint, Instant::now()) {
+            output::warning(&format!("{endpoint}: {}; retrying", printable(&failure::of_attempt(error))));
+        }
+    }
+
+    /// Suppresses all further warnings.
+    pub(crate) fn mute(&self) {
+        self.is_muted.store(true, Ordering::Relaxed);
+    }
+
+    fn is_due(&self, endpoint: &str, now: Instant) -> bool {
+        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = !self.is_muted.load(Ordering::Relaxed)
+            && warned_at.get(endpoint).is_none_or(|at| *at + REPEAT_AFTER <= now);
+        if is_due {
+            warned_at.insert(endpoint.to_owned(), now);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_endpoint_is_reported_at_once_and_then_rarely() {
+        let (warnings, start) = (RetryWarnings::default(), Instant::now());
+        assert!(warnings.is_due("a", start) && warnings.is_due("b", start));
+        assert!(!warnings.is_due("a", start + REPEAT_AFTER / 2));
+        assert!(warnings.is_due("a", start + REPEAT_AFTER));
+        warnings.mute();
+        assert!(!warnings.is_due("c", start));
+    }
+}

@@ -1,0 +1,191 @@
+//! The form of a backup, byte by byte.
+//!
+//! ```text
+//!   "holdfast backup\n"
+//!   manifest  what it is a backup of, as JSON
+//!   rows      keys and values in the order of their keys, in as many parts as they fill
+//!   end       how much that was and the SHA-256 of everything before this part, as JSON
+//!
+//!   a part:   kind (1 byte) · length of its body (4) · CRC-32C of its body (4) · CRC-32C of its place in the file and of
+//!             these nine bytes (4) · body
+//!   a row:    length of its key (4) · length of its value (4) · key · value
+//! ```
+//!
+//! Numbers are little-endian. A key is that of the state: its first byte is the number of its table. The place of a part is
+//! in its checksum, so that none can stand for another. What a later version adds to the JSON, this one leaves out.
+
+use holdfast_core::NodeId;
+use holdfast_core::domain::LEVEL;
+use holdfast_raft::Export;
+use holdfast_storage::data_dir::{IDENTITY_RECORD, LAYOUT_OLDEST};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::backup::unpack::Fault;
+
+/// The format that this build writes, and the newest that it reads.
+pub const FORMAT: u32 = 1;
+/// What every backup begins with, of whatever format.
+pub(super) const FIRST_LINE: &[u8] = b"holdfast backup\n";
+/// The bytes of a part before its body.
+pub(super) const HEAD_BYTES: usize = 13;
+/// The largest body that is read: a part of rows with one more row than it should have is far smaller.
+pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
+
+/// What a part holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Manifest,
+    Rows,
+    End,
+}
+
+impl Kind {
+    const ALL: [Self; 3] = [Self::Manifest, Self::Rows, Self::End];
+
+    const fn byte(self) -> u8 {
+        match self {
+            Self::Manifest => b'm',
+            Self::Rows => b'r',
+            Self::End => b'e',
+        }
+    }
+
+    /// What messages call it.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Manifest => "manifest",
+            Self::Rows => "rows",
+            Self::End => "end",
+        }
+    }
+}
+
+/// What stands before a body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Head {
+    pub(super) kind: Kind,
+    /// The length of the body.
+    pub(super) length: u32,
+    /// The checksum of the body.
+    pub(super) checksum: u32,
+}
+
+impl Head {
+    /// The head of this body.
+    pub(super) fn of(kind: Kind, body: &[u8]) -> Self {
+        let length = u32::try_from(body.len()).expect("a part is far smaller than 4 GiB");
+        Self { kind, length, checksum: crc32c::crc32c(body) }
+    }
+
+    /// Its bytes where the part begins at byte `at` of the file.
+    pub(super) fn to_bytes(self, at: u64) -> [u8; HEAD_BYTES] {
+        let mut bytes = [0; HEAD_BYTES];
+        bytes[0] = self.kind.byte();
+        bytes[1..5].copy_from_slice(&self.length.to_le_bytes());
+        bytes[5..9].copy_from_slice(&self.checksum.to_le_bytes());
+        let checksum = checksum_at(at, &bytes[..9]);
+        bytes[9..].copy_from_slice(&checksum.to_le_bytes());
+        bytes
+    }
+
+    /// The head that these bytes are; none when they are no head of a part at this place.
+    pub(super) fn read(at: u64, bytes: &[u8; HEAD_BYTES]) -> Option<Self> {
+        let [kind, l0, l1, l2, l3, b0, b1, b2, b3, own @ ..] = *bytes;
+        let kind = Kind::ALL.into_iter().find(|known| known.byte() == kind)?;
+        let head = Self {
+            kind,
+            length: u32::from_le_bytes([l0, l1, l2, l3]),
+            checksum: u32::from_le_bytes([b0, b1, b2, b3]),
+        };
+        (u32::from_le_bytes(own) == checksum_at(at, &bytes[..9])).then_some(head)
+    }
+}
+
+fn checksum_at(at: u64, bytes: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&at.to_le_bytes()), bytes)
+}
+
+/// What a backup is of.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The format of the file.
+    pub format: u32,
+    /// The version of the node that made it.
+    pub version: String,
+    /// When, by that node's clock.
+    pub made_at: String,
+    /// That node.
+    pub node_id: u64,
+    /// Its cluster.
+    pub cluster_id: String,
+    /// The line of history of that.
+    pub history_id: u64,
+    /// The store's revision.
+    pub revision: u64,
+    /// The last entry of the log that is in it.
+    pub applied_index: u64,
+    /// The term of that entry.
+    pub term: u64,
+    /// Whether it may lack what the cluster had acknowledged.
+    pub stale: bool,
+    /// The layout of its rows: that of a data directory.
+    pub(crate) layout: u8,
+    /// The highest level that an entry of the log needed.
+    pub level: u32,
+    /// About how many rows it has, to tell how far one is. The end has the number.
+    pub rows_about: u64,
+}
+
+impl Manifest {
+    /// The manifest of a backup that is begun now; none before there is a cluster.
+    pub fn of(export: &Export<'_>, node: NodeId, stale: bool) -> Option<Self> {
+        let meta = &export.meta;
+        Some(Self {
+            format: FORMAT,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            made_at: format!("{:.0}", Timestamp::now()),
+            node_id: node.as_u64(),
+            cluster_id: meta.cluster_id.clone()?,
+            history_id: meta.history_id,
+            revision: meta.revision.as_u64(),
+            applied_index: export.applied_index,
+            term: export.term,
+            stale,
+            layout: IDENTITY_RECORD.version,
+            level: meta.level.0,
+            rows_about: export.rows_about(),
+        })
+    }
+
+    /// Whether this version can go on with the rows.
+    ///
+    /// # Errors
+    /// [`Fault::Newer`] and [`Fault::Older`].
+    pub fn check_readable(&self) -> Result<(), Fault> {
+        let version = || self.version.clone();
+        if IDENTITY_RECORD.version < self.layout || LEVEL.0 < self.level {
+            return Err(Fault::Newer { version: version() });
+        }
+        if self.layout < LAYOUT_OLDEST {
+            return Err(Fault::Older { version: version() });
+        }
+        Ok(())
+    }
+}
+
+/// How much a backup holds, and the checksum of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct End {
+    /// Its rows.
+    pub(super) rows: u64,
+    /// The bytes of their keys and values.
+    pub(super) bytes: u64,
+    /// The SHA-256 of everything before the part that says so.
+    pub(super) sha256: String,
+}
+
+/// Bytes as people compare them.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -1,0 +1,81 @@
+//! Writes a backup: rows go in one by one, and parts come out. Holds one part at a time.
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+use crate::backup::format::{End, FIRST_LINE, HEAD_BYTES, Head, Kind, Manifest, hex};
+
+/// A part of rows ends with the row that makes it as long as this.
+const ROWS_BYTES: usize = 256 << 10;
+
+/// A backup that is being written.
+pub struct Packer {
+    /// The rows that are not out yet, after room for the head of their part.
+    part: Vec<u8>,
+    /// How many bytes are out.
+    at: u64,
+    /// The checksum of those.
+    hash: Sha256,
+    rows: u64,
+    bytes: u64,
+}
+
+impl Packer {
+    /// Begins a backup, and returns what it begins with.
+    pub fn begin(manifest: &Manifest) -> (Self, Bytes) {
+        let at = FIRST_LINE.len() as u64;
+        let hash = Sha256::new_with_prefix(FIRST_LINE);
+        let mut packer = Self { part: empty_part(), at, hash, rows: 0, bytes: 0 };
+        let manifest = packer.close(Kind::Manifest, json_part(manifest));
+        (packer, [FIRST_LINE, &manifest[..]].concat().into())
+    }
+
+    /// Adds a row, whose key is above that of the row before. Returns a part when it is full.
+    pub fn row(&mut self, key: &[u8], value: &[u8]) -> Option<Bytes> {
+        for piece in [key, value] {
+            let length = u32::try_from(piece.len()).expect("a row is far smaller than 4 GiB");
+            self.part.extend_from_slice(&length.to_le_bytes());
+            self.bytes += u64::from(length);
+        }
+        self.part.extend_from_slice(key);
+        self.part.extend_from_slice(value);
+        self.rows += 1;
+        (HEAD_BYTES + ROWS_BYTES <= self.part.len()).then(|| self.close_rows())
+    }
+
+    /// Ends the backup, and returns what is left of it.
+    pub fn finish(mut self) -> Bytes {
+        let mut last = Vec::new();
+        if HEAD_BYTES < self.part.len() {
+            last.extend_from_slice(&self.close_rows());
+        }
+        let end = End { rows: self.rows, bytes: self.bytes, sha256: hex(&self.hash.clone().finalize()) };
+        last.extend_from_slice(&self.close(Kind::End, json_part(&end)));
+        last.into()
+    }
+
+    fn close_rows(&mut self) -> Bytes {
+        let part = std::mem::replace(&mut self.part, empty_part());
+        self.close(Kind::Rows, part)
+    }
+
+    /// Gives a part its head: then it is out.
+    fn close(&mut self, kind: Kind, mut part: Vec<u8>) -> Bytes {
+        let head = Head::of(kind, &part[HEAD_BYTES..]).to_bytes(self.at);
+        part[..HEAD_BYTES].copy_from_slice(&head);
+        self.at += part.len() as u64;
+        self.hash.update(&part);
+        part.into()
+    }
+}
+
+/// Room for a head.
+fn empty_part() -> Vec<u8> {
+    vec![0; HEAD_BYTES]
+}
+
+fn json_part(body: &impl serde::Serialize) -> Vec<u8> {
+    let mut part = empty_part();
+    serde_json::to_writer(&mut part, body).expect("it is texts and numbers, and memory takes them");
+    part
+}

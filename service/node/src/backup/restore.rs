@@ -1,0 +1,171 @@
+//! Makes the data directory of a new cluster from a backup.
+//!
+//! The whole backup is checked before anything is changed, and read again to be copied. The directory is in its place only when
+//! it is complete and durable; until then there is nothing, or what was there before.
+
+use std::fs::File;
+use std::io::{self, Seek};
+use std::path::{Path, PathBuf};
+
+use holdfast_core::domain::Lineage;
+use holdfast_core::{NodeId, Revision};
+use holdfast_raft as raft;
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_storage::data_dir::{Identity, NewDirectory, Occupant, OpenError, Place, Restored};
+use holdfast_storage::latch::StorageError;
+use holdfast_storage::state_db::StateDb;
+use jiff::Timestamp;
+
+use crate::backup::unpack::{Fault, Piece, Summary, read};
+
+/// The beginning of 2025, in milliseconds of the calendar.
+const YEAR_2025_MS: i64 = 1_735_689_600_000;
+
+/// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
+const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
+
+/// What to restore, and where.
+pub struct Request<'a> {
+    /// The backup.
+    pub file: &'a Path,
+    /// The data directory that is to be.
+    pub data_dir: &'a Path,
+    /// Whether it may take the place of data.
+    pub replace: bool,
+    /// Where its history begins at least.
+    pub revision_min: Revision,
+    /// The name of its node; without one, that of its first start.
+    pub name: Option<String>,
+}
+
+/// What a restore is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// It reads the backup to see whether it is right.
+    Checking,
+    /// It reads it again and writes what it holds.
+    Copying,
+}
+
+/// A directory that was made of a backup.
+#[derive(Debug)]
+pub struct Restoration {
+    /// The backup.
+    pub backup: Summary,
+    /// The node of the directory.
+    pub node_id: NodeId,
+    /// Its cluster.
+    pub cluster_id: String,
+    /// Where its history begins.
+    pub revision: u64,
+    /// Where the data is that was there before.
+    pub kept: Option<PathBuf>,
+    /// Whether an earlier restore of the same backup made it, and this one changed nothing.
+    pub earlier: bool,
+}
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup cannot be read.
+    #[error("{0}")]
+    Read(#[from] io::Error),
+    /// It is not what was backed up, or not for this version.
+    #[error(transparent)]
+    Backup(#[from] Fault),
+    /// It is another one than a moment ago.
+    #[error("the backup file changed while it was being read")]
+    Changed,
+    /// Too few revisions are left above this one.
+    #[error(
+        "revision space exhausted: the new cluster would start at revision {0}, and the limit is \
+         {FIRST_REVISION_MAX}; check the clock of this host"
+    )]
+    Exhausted(Revision),
+    /// There is data in the directory.
+    #[error("the data directory already contains data")]
+    Taken(Occupant),
+    /// The directory cannot be made.
+    #[error(transparent)]
+    Directory(#[from] OpenError),
+    /// Its state cannot be written.
+    #[error(transparent)]
+    State(#[from] StorageError),
+    /// What the backup holds is not a store.
+    #[error("cannot load the rows of the backup: {0}")]
+    Rows(io::Error),
+}
+
+/// Restores a backup. `tell` hears what is being done and how many bytes of the backup it has passed. Blocks.
+///
+/// # Errors
+/// [`RestoreError`]; then the directory is as it was.
+pub fn restore(request: &Request<'_>, mut tell: impl FnMut(Stage, u64)) -> Result<Restoration, RestoreError> {
+    let mut file = File::open(request.file)?;
+    let backup = read::<RestoreError>(&file, |bytes| tell(Stage::Checking, bytes), |_| Ok(()))?;
+    backup.manifest.check_readable()?;
+    let new = match NewDirectory::begin(request.data_dir, request.replace)? {
+        Place::Free(new) => new,
+        Place::Taken(Occupant::Restored(node, restored)) if request.is_met_by(&backup, &node, &restored) => {
+            return Ok(Restoration {
+                backup,
+                node_id: node.node_id,
+                cluster_id: node.cluster_id.unwrap_or_default(),
+                revision: restored.revision,
+                kept: None,
+                earlier: true,
+            });
+        }
+        Place::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
+    };
+    let state = StateDb::open(&new.state_dir())?;
+    file.rewind()?;
+    let copied = read::<RestoreError>(
+        &file,
+        |bytes| tell(Stage::Copying, bytes),
+        |piece| match piece {
+            Piece::Manifest(_) => Ok(()),
+            Piece::Rows(rows) => Ok(state.write(rows.iter().map(|(key, value)| (key, Some(value))))?),
+        },
+    )?;
+    if copied != backup {
+        return Err(RestoreError::Changed);
+    }
+    let cluster_id = format!("{:032x}", rand::random::<u128>());
+    let identity = Identity::new_founder(request.name.clone(), &cluster_id);
+    let revision = request.first_revision(raft::revision_of(&state).map_err(RestoreError::Rows)?)?;
+    let lineage = Lineage {
+        cluster_id: cluster_id.clone(),
+        // 53 bits, so that a client that reads it as a number reads it exactly.
+        history_id: rand::random::<u64>() >> 11,
+        revision,
+        member: identity.node_id,
+    };
+    raft::begin_lineage(&state, &lineage).map_err(RestoreError::Rows)?;
+    state.flush()?;
+    drop(state);
+    let revision = revision.as_u64();
+    let kept = new.complete(&identity, &Restored { backup: backup.sha256, revision })?;
+    Ok(Restoration { backup, node_id: identity.node_id, cluster_id, revision, kept, earlier: false })
+}
+
+impl Request<'_> {
+    /// Whether a directory is what this would make of the backup: then somebody has done it before, and may not know.
+    fn is_met_by(&self, backup: &Summary, node: &Identity, restored: &Restored) -> bool {
+        restored.backup == backup.sha256
+            && self.revision_min.as_u64() <= restored.revision
+            && self.name.as_ref().is_none_or(|name| *name == node.name)
+    }
+
+    /// Where a history begins that goes on from a backup at this revision.
+    fn first_revision(&self, backup: Revision) -> Result<Revision, RestoreError> {
+        if seeded_bugs::active(SeededBug::RestoreKeepsRevision) {
+            return Ok(backup);
+        }
+        let since_2025_ms = Timestamp::now().as_millisecond() - YEAR_2025_MS;
+        // A clock from before then decides nothing.
+        let since_2025_ms = u64::try_from(since_2025_ms).unwrap_or(0);
+        let first = Revision::of_restore(backup, since_2025_ms, self.revision_min).unwrap_or(Revision::MAX);
+        if FIRST_REVISION_MAX < first.as_u64() { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
+    }
+}

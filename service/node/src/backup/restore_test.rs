@@ -1,0 +1,206 @@
+//! A restored directory holds what the core makes of the rows; whatever is refused changes nothing.
+
+use std::fs;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+
+use holdfast_core::Revision;
+use holdfast_core::domain::{Lineage, Machine, MemoryTables, Table};
+use holdfast_core::testing::history;
+use holdfast_storage::data_dir::{DataDir, Expected, IDENTITY_RECORD, Occupant};
+use holdfast_storage::state_db::StateDb;
+use tempfile::TempDir;
+
+use crate::backup::{Manifest, Packer, Request, Restoration, RestoreError, Stage, restore};
+
+/// A store with a past.
+fn store(seed: u64) -> MemoryTables {
+    let mut tables = MemoryTables::default();
+    let mut machine = Machine::load(&tables).unwrap();
+    for (leader, proposal) in history(seed, 200) {
+        let mut batch = machine.batch(&tables);
+        let _ = batch.apply(leader, &proposal).unwrap();
+        let changes = batch.finish();
+        tables.write(changes);
+    }
+    tables
+}
+
+fn rows(tables: &MemoryTables) -> Vec<(Vec<u8>, Vec<u8>)> {
+    tables.rows().map(|(table, key, value)| ([&[table.number()], key].concat(), value.to_vec())).collect()
+}
+
+fn back_up(tables: &MemoryTables, file: &Path) {
+    let meta = Machine::load(tables).unwrap().meta().clone();
+    let (mut packer, first) = Packer::begin(&Manifest {
+        format: 1,
+        version: "0.1.0".to_owned(),
+        made_at: "2026-01-02T03:04:05Z".to_owned(),
+        node_id: 1,
+        cluster_id: meta.cluster_id.unwrap_or_default(),
+        history_id: meta.history_id,
+        revision: meta.revision.as_u64(),
+        applied_index: 200,
+        term: 3,
+        stale: false,
+        layout: IDENTITY_RECORD.version,
+        level: meta.level.0,
+        rows_about: 0,
+    });
+    let mut backup = first.to_vec();
+    for (key, value) in rows(tables) {
+        backup.extend(packer.row(&key, &value).into_iter().flatten());
+    }
+    backup.extend(packer.finish());
+    fs::write(file, backup).unwrap();
+}
+
+struct Places {
+    _dir: TempDir,
+    file: PathBuf,
+    data_dir: PathBuf,
+}
+
+impl Places {
+    fn with_backup_of(tables: &MemoryTables) -> Self {
+        let dir = TempDir::new().unwrap();
+        let (file, data_dir) = (dir.path().join("backup"), dir.path().join("data"));
+        back_up(tables, &file);
+        Self { _dir: dir, file, data_dir }
+    }
+
+    fn request(&self) -> Request<'_> {
+        let (file, data_dir) = (self.file.as_path(), self.data_dir.as_path());
+        Request { file, data_dir, replace: false, revision_min: Revision::ZERO, name: None }
+    }
+
+    fn restore(&self) -> Result<Restoration, RestoreError> {
+        restore(&self.request(), |_, _| ())
+    }
+}
+
+/// The tables of a directory's store.
+fn tables_in(data_dir: &Path) -> MemoryTables {
+    let data = DataDir::open(data_dir, "node", &Expected::default()).unwrap();
+    let state = StateDb::open(&data.current_state_dir().unwrap()).unwrap();
+    let mut changes = Vec::new();
+    let visit = |key: &[u8], value: &[u8]| {
+        // The consensus has a row that is of no table.
+        if let Some(table) = Table::ALL.into_iter().find(|table| table.number() == key[0]) {
+            changes.push(((table, key[1..].to_vec()), Some(value.to_vec())));
+        }
+        ControlFlow::Continue(())
+    };
+    state.scan(&[], &[u8::MAX], visit).unwrap();
+    let mut tables = MemoryTables::default();
+    tables.write(changes);
+    tables
+}
+
+/// Makes a store in memory what a lineage begins with.
+fn begin(tables: &mut MemoryTables, lineage: &Lineage) {
+    let mut more = true;
+    while more {
+        let mut machine = Machine::load(tables).unwrap();
+        let mut batch = machine.batch(tables);
+        more = batch.restore(lineage).unwrap();
+        let changes = batch.finish();
+        tables.write(changes);
+    }
+}
+
+#[test]
+fn a_restored_directory_holds_what_the_core_makes_of_the_rows() {
+    for seed in 0..6 {
+        let mut tables = store(seed);
+        let places = Places::with_backup_of(&tables);
+        let restoration = places.restore().unwrap();
+        let found = tables_in(&places.data_dir);
+        let lineage = Lineage {
+            cluster_id: restoration.cluster_id,
+            history_id: Machine::load(&found).unwrap().meta().history_id,
+            revision: Revision::new(restoration.revision),
+            member: restoration.node_id,
+        };
+        begin(&mut tables, &lineage);
+        assert_eq!(found, tables, "seed {seed}");
+        assert!(restoration.backup.manifest.revision + 1_000_000_000 <= restoration.revision);
+    }
+}
+
+#[test]
+fn two_restores_of_one_backup_share_no_revision_and_no_identity() {
+    let places = Places::with_backup_of(&store(1));
+    let first = places.restore().unwrap();
+    let request = Request { replace: true, ..places.request() };
+    let second = restore(&request, |_, _| ()).unwrap();
+    assert!(first.revision < second.revision, "{} {}", first.revision, second.revision);
+    assert!(first.cluster_id != second.cluster_id && first.node_id != second.node_id);
+    assert!(second.kept.is_some_and(|kept| kept.is_dir()));
+}
+
+#[test]
+fn the_same_restore_again_changes_nothing_and_another_one_is_refused() {
+    let places = Places::with_backup_of(&store(2));
+    let first = places.restore().unwrap();
+    let again = places.restore().unwrap();
+    assert!(again.earlier && !first.earlier);
+    assert_eq!(
+        (again.revision, again.node_id, &again.cluster_id),
+        (first.revision, first.node_id, &first.cluster_id)
+    );
+    let above = Request { revision_min: Revision::new(first.revision + 1), ..places.request() };
+    let named = Request { name: Some("other".to_owned()), ..places.request() };
+    for other in [above, named] {
+        let refused = restore(&other, |_, _| ());
+        assert!(matches!(refused, Err(RestoreError::Taken(Occupant::Restored(..)))), "{refused:?}");
+    }
+    back_up(&store(3), &places.file);
+    assert!(matches!(places.restore(), Err(RestoreError::Taken(_))));
+}
+
+#[test]
+fn a_revision_that_is_asked_for_is_the_first() {
+    let places = Places::with_backup_of(&store(1));
+    let revision_min = Revision::new(1 << 52);
+    let request = Request { revision_min, ..places.request() };
+    assert_eq!(restore(&request, |_, _| ()).unwrap().revision, 1 << 52);
+    for revision_min in [Revision::MAX, Revision::new(Revision::MAX.as_u64() - (1 << 40))] {
+        let request = Request { revision_min, replace: true, ..places.request() };
+        let restored = restore(&request, |_, _| ());
+        assert!(matches!(restored, Err(RestoreError::Exhausted(_))), "{restored:?}");
+    }
+}
+
+#[test]
+fn a_damaged_backup_is_refused_before_anything_is_made() {
+    let places = Places::with_backup_of(&store(4));
+    let whole = fs::read(&places.file).unwrap();
+    let mut altered = whole.clone();
+    altered[whole.len() / 2] ^= 1;
+    for damaged in [&whole[..whole.len() - 1], &altered[..], &b"something else"[..]] {
+        fs::write(&places.file, damaged).unwrap();
+        assert!(matches!(places.restore(), Err(RestoreError::Backup(_))));
+        assert!(!places.data_dir.exists());
+    }
+}
+
+#[test]
+fn a_backup_that_changes_meanwhile_is_refused_and_nothing_is_left() {
+    let places = Places::with_backup_of(&store(5));
+    let other = Places::with_backup_of(&store(6));
+    let bytes = fs::read(&other.file).unwrap();
+    // In place, as somebody does who writes a new backup over the old one.
+    let changed = restore(&places.request(), |stage, _| {
+        if stage == Stage::Checking {
+            fs::write(&places.file, &bytes).unwrap();
+        }
+    });
+    assert!(matches!(changed, Err(RestoreError::Changed | RestoreError::Backup(_))), "{changed:?}");
+    let left: Vec<_> = fs::read_dir(&places.data_dir)
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().file_name())
+        .collect();
+    assert!(left.iter().all(|name| name == "LOCK"), "{left:?}");
+}

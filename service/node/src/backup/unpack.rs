@@ -1,0 +1,329 @@
+//! Reads a backup and checks every byte of it: what is wrong is named with its place.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, ErrorKind, Read};
+
+use bytes::BytesMut;
+use holdfast_core::domain::{Recount, Table};
+use serde::Deserialize;
+use sha2::{Digest, Sha256};
+
+use crate::backup::format::{BODY_BYTES_MAX, End, FIRST_LINE, FORMAT, HEAD_BYTES, Head, Kind, Manifest, hex};
+
+/// What is read from a file at once.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// What is wrong with a backup.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Fault {
+    /// Its first line is another one.
+    #[error("not a Holdfast backup: the first line is not \"holdfast backup\"")]
+    Foreign,
+    /// It ends too early.
+    #[error("backup is truncated after {at} bytes, in {place}")]
+    CutOff {
+        /// Its length.
+        at: u64,
+        /// What it ends in.
+        place: Place,
+    },
+    /// It is not what was written.
+    #[error("backup is damaged at byte {at}, in {place}: {what}")]
+    Damaged {
+        /// Where what is wrong begins.
+        at: u64,
+        /// What that is a part of.
+        place: Place,
+        /// What is wrong there.
+        what: &'static str,
+    },
+    /// It goes on after its end.
+    #[error("unexpected data after the end of the backup at byte {at}")]
+    Trailing {
+        /// Where the backup ends.
+        at: u64,
+    },
+    /// A newer version made it.
+    #[error(
+        "backup was created by holdfast {version} and this version ({}) cannot read it; use holdfast \
+         {version}",
+        env!("CARGO_PKG_VERSION")
+    )]
+    Newer {
+        /// The version that made it.
+        version: String,
+    },
+    /// A version made it that is too old.
+    #[error(
+        "backup was created by holdfast {version}, a pre-release build whose format is no longer supported"
+    )]
+    Older {
+        /// The version that made it.
+        version: String,
+    },
+}
+
+/// A part of a backup, counted from the manifest, which is the first; its first line is none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Place {
+    number: u64,
+    /// None while it is not known.
+    kind: Option<Kind>,
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.number, self.kind) {
+            (0, _) => f.write_str("the first line"),
+            (number, None) => write!(f, "the header of part {number}"),
+            (number, Some(kind)) => write!(f, "part {number} ({})", kind.name()),
+        }
+    }
+}
+
+/// What a backup holds, in its order.
+#[derive(Debug)]
+pub enum Piece<'a> {
+    /// What it is of.
+    Manifest(&'a Manifest),
+    /// The next keys and values.
+    Rows(&'a [(&'a [u8], &'a [u8])]),
+}
+
+/// What a whole backup is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Summary {
+    /// What it is of.
+    pub manifest: Manifest,
+    /// Its size in bytes.
+    pub size: u64,
+    /// Its checksum, as `sha256sum` prints it for the file.
+    pub sha256: [u8; 32],
+    /// How many rows each table has, by its number.
+    rows: BTreeMap<u8, u64>,
+}
+
+impl Summary {
+    /// How many rows a table has in it.
+    pub fn rows_of(&self, table: Table) -> u64 {
+        self.rows.get(&table.number()).copied().unwrap_or(0)
+    }
+
+    /// How many rows it has.
+    pub fn rows(&self) -> u64 {
+        self.rows.values().sum()
+    }
+}
+
+/// A backup that is being read. Holds one part at a time.
+#[derive(Default)]
+pub struct Unpacker {
+    /// What came and is not read yet.
+    ahead: BytesMut,
+    /// Where that begins.
+    at: u64,
+    /// What it begins with.
+    place: Place,
+    /// The checksum of all before it.
+    hash: Sha256,
+    manifest: Option<Manifest>,
+    ended: bool,
+    last_key: Vec<u8>,
+    rows: BTreeMap<u8, u64>,
+    bytes: u64,
+}
+
+impl Unpacker {
+    /// Takes the next bytes of a backup, and gives `take` whatever is complete with them.
+    ///
+    /// # Errors
+    /// [`Fault`] says what is wrong; what was taken before is right all the same. Also what `take` refuses with.
+    pub fn push<E: From<Fault>>(
+        &mut self,
+        bytes: &[u8],
+        mut take: impl FnMut(Piece<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.ahead.extend_from_slice(bytes);
+        while let Some(head) = self.next_head()? {
+            let whole = HEAD_BYTES + head.length as usize;
+            if self.ahead.len() < whole {
+                break;
+            }
+            let part = self.ahead.split_to(whole);
+            self.read(head, &part[HEAD_BYTES..], &mut take)?;
+            self.pass(&part);
+        }
+        Ok(())
+    }
+
+    /// The backup, when it was all there.
+    ///
+    /// # Errors
+    /// [`Fault::CutOff`].
+    pub fn finish(self) -> Result<Summary, Fault> {
+        match self.manifest {
+            Some(manifest) if self.ended => {
+                Ok(Summary { manifest, size: self.at, sha256: self.hash.finalize().into(), rows: self.rows })
+            }
+            Some(_) | None => Err(Fault::CutOff { at: self.at + self.ahead.len() as u64, place: self.place }),
+        }
+    }
+
+    /// The head of the part that comes next, once it is there.
+    fn next_head(&mut self) -> Result<Option<Head>, Fault> {
+        if self.place.number == 0 && !self.pass_first_line()? {
+            return Ok(None);
+        }
+        if self.ended && !self.ahead.is_empty() {
+            return Err(Fault::Trailing { at: self.at });
+        }
+        let Some(head) = self.ahead.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
+        let Some(head) = Head::read(self.at, head) else {
+            return Err(self.damaged(0, "checksum mismatch"));
+        };
+        self.place.kind = Some(head.kind);
+        if (head.kind == Kind::Manifest) != self.manifest.is_none() {
+            return Err(self.damaged(0, "unexpected part type"));
+        }
+        if BODY_BYTES_MAX < head.length as usize {
+            return Err(self.damaged(0, "part exceeds the size limit"));
+        }
+        Ok(Some(head))
+    }
+
+    /// Checks what there is of the first line. Returns whether that is all of it.
+    fn pass_first_line(&mut self) -> Result<bool, Fault> {
+        let there = self.ahead.len().min(FIRST_LINE.len());
+        if self.ahead[..there] != FIRST_LINE[..there] {
+            return Err(Fault::Foreign);
+        }
+        let all = there == FIRST_LINE.len();
+        if all {
+            let line = self.ahead.split_to(there);
+            self.pass(&line);
+        }
+        Ok(all)
+    }
+
+    /// Leaves what was read behind.
+    fn pass(&mut self, read: &[u8]) {
+        self.hash.update(read);
+        self.at += read.len() as u64;
+        self.place = Place { number: self.place.number + 1, kind: None };
+    }
+
+    fn read<E: From<Fault>>(
+        &mut self,
+        head: Head,
+        body: &[u8],
+        take: &mut impl FnMut(Piece<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if crc32c::crc32c(body) != head.checksum {
+            return Err(self.damaged(HEAD_BYTES, "checksum mismatch").into());
+        }
+        match head.kind {
+            Kind::Manifest => {
+                let manifest = self.read_manifest(body)?;
+                take(Piece::Manifest(&manifest))?;
+                self.manifest = Some(manifest);
+            }
+            Kind::Rows => {
+                let rows = rows_of(body).ok_or_else(|| self.damaged(HEAD_BYTES, "incomplete row"))?;
+                self.note(&rows)?;
+                take(Piece::Rows(&rows))?;
+            }
+            Kind::End => self.read_end(body)?,
+        }
+        Ok(())
+    }
+
+    fn read_manifest(&self, body: &[u8]) -> Result<Manifest, Fault> {
+        /// What every format has.
+        #[derive(Deserialize)]
+        struct Origin {
+            format: u32,
+            version: String,
+        }
+        let malformed = |_| self.damaged(HEAD_BYTES, "invalid manifest");
+        let Origin { format, version } = serde_json::from_slice(body).map_err(malformed)?;
+        if FORMAT < format {
+            return Err(Fault::Newer { version });
+        }
+        serde_json::from_slice(body).map_err(malformed)
+    }
+
+    /// Counts rows, which must go on in order and be what they were when they were written.
+    fn note(&mut self, rows: &[(&[u8], &[u8])]) -> Result<(), Fault> {
+        let mut recount = Recount::default();
+        for (key, value) in rows {
+            let Some((table, place)) = key.split_first().filter(|_| self.last_key.as_slice() < *key) else {
+                return Err(self.damaged(HEAD_BYTES, "rows are out of order"));
+            };
+            recount.add(*table, place, value);
+            *self.rows.entry(*table).or_default() += 1;
+            self.bytes += (key.len() + value.len()) as u64;
+            self.last_key.clear();
+            self.last_key.extend_from_slice(key);
+        }
+        // Of what this version does not read it cannot tell.
+        let is_readable = self.manifest.as_ref().is_some_and(|manifest| manifest.check_readable().is_ok());
+        if is_readable && recount.is_damaged() {
+            return Err(self.damaged(HEAD_BYTES, "a row was already damaged when the backup was created"));
+        }
+        Ok(())
+    }
+
+    fn read_end(&mut self, body: &[u8]) -> Result<(), Fault> {
+        let end: End =
+            serde_json::from_slice(body).map_err(|_| self.damaged(HEAD_BYTES, "invalid end record"))?;
+        let sha256 = hex(&self.hash.clone().finalize());
+        if end != (End { rows: self.rows.values().sum(), bytes: self.bytes, sha256 }) {
+            return Err(self.damaged(HEAD_BYTES, "end record does not match the contents of the backup"));
+        }
+        self.ended = true;
+        Ok(())
+    }
+
+    /// Something is wrong so many bytes after the beginning of the part that comes next.
+    fn damaged(&self, after: usize, what: &'static str) -> Fault {
+        Fault::Damaged { at: self.at + after as u64, place: self.place, what }
+    }
+}
+
+/// The rows of a body; none when it ends within one.
+fn rows_of(body: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
+    let (mut rows, mut rest) = (Vec::new(), body);
+    while !rest.is_empty() {
+        let (key_bytes, after) = rest.split_first_chunk::<4>()?;
+        let (value_bytes, after) = after.split_first_chunk::<4>()?;
+        let (key, after) = after.split_at_checked(u32::from_le_bytes(*key_bytes) as usize)?;
+        let (value, after) = after.split_at_checked(u32::from_le_bytes(*value_bytes) as usize)?;
+        rows.push((key, value));
+        rest = after;
+    }
+    Some(rows)
+}
+
+/// Reads a whole backup: `take` gets what it holds, and `tell` how many bytes are read.
+///
+/// # Errors
+/// [`Fault`] says what is wrong with it; also what `from` fails and `take` refuses with.
+pub fn read<E: From<Fault> + From<io::Error>>(
+    mut from: impl Read,
+    mut tell: impl FnMut(u64),
+    mut take: impl FnMut(Piece<'_>) -> Result<(), E>,
+) -> Result<Summary, E> {
+    let (mut unpacker, mut chunk, mut total) = (Unpacker::default(), vec![0; CHUNK_BYTES], 0);
+    loop {
+        let count = match from.read(&mut chunk) {
+            Ok(0) => return Ok(unpacker.finish()?),
+            Ok(count) => count,
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            Err(error) => return Err(error.into()),
+        };
+        unpacker.push(&chunk[..count], &mut take)?;
+        total += count as u64;
+        tell(total);
+    }
+}

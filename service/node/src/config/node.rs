@@ -1,0 +1,404 @@
+//! One node's settings.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use holdfast_core::domain::Settings;
+use holdfast_core::{Member, Suffrage};
+use holdfast_raft::RaftConfig;
+
+use crate::config::{LogFormat, ServeArgs, file, founding};
+
+/// Why a configuration is refused; the process exits with 2.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The file cannot be read, or is not a configuration.
+    #[error("--config {path}: {error}", path = path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// Where and why.
+        error: String,
+    },
+    /// A value is not usable.
+    #[error("--{field} {value}: {why}")]
+    Invalid {
+        /// The flag's name.
+        field: &'static str,
+        /// Its value.
+        value: String,
+        /// What is wrong.
+        why: String,
+    },
+}
+
+impl ConfigError {
+    /// A value that is not usable.
+    pub(super) fn invalid(field: &'static str, value: impl ToString, why: impl Into<String>) -> Self {
+        Self::Invalid { field, value: value.to_string(), why: why.into() }
+    }
+}
+
+/// The validated settings of one node.
+#[derive(Debug, Clone)]
+pub struct NodeConfig {
+    /// A label for people.
+    pub name: String,
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// The cluster that the data directory must belong to, if it belongs to one.
+    pub cluster_id: Option<String>,
+    /// Where the API listens.
+    pub api_addr: SocketAddr,
+    /// Where peers connect.
+    pub peer_addr: SocketAddr,
+    /// Where other nodes tell how they do, if the node takes part in that.
+    pub gossip_addr: SocketAddr,
+    /// Where health checks and metrics listen.
+    pub ops_addr: SocketAddr,
+    /// The `Host` headers that the API and the ops port accept.
+    pub hosts: Hosts,
+    /// The API's address as others reach it.
+    pub api_advertised: String,
+    /// The peer port's address as others reach it.
+    pub peer_advertised: String,
+    /// The gossip address as others reach it.
+    pub gossip_advertised: String,
+    /// The ops port's address as others reach it.
+    pub ops_advertised: String,
+    /// Addresses where gossip may begin, `host:port`.
+    pub gossip_seeds: Vec<String>,
+    /// The file of the keys that seal gossip.
+    pub gossip_key_file: Option<PathBuf>,
+    /// The file of the keys that nodes prove to each other.
+    pub peer_key_file: Option<PathBuf>,
+    /// The file of the tokens without which nobody administers.
+    pub admin_token_file: Option<PathBuf>,
+    /// Timing of the consensus.
+    pub raft: RaftConfig,
+    /// The settings of a cluster that this node founds.
+    pub founding: Settings,
+    /// How often the leader looks for what is to be compacted.
+    pub compaction_period: Duration,
+    /// Streams of events at a time.
+    pub streams_max: usize,
+    /// How fast snapshots go to other nodes.
+    pub snapshot_bytes_per_second: NonZeroU64,
+    /// What is kept back of the disk, when its size does not decide.
+    pub disk_reserve_bytes: Option<u64>,
+    /// What to log.
+    pub log_level: String,
+    /// How.
+    pub log_format: LogFormat,
+}
+
+/// The longest name and host: a DNS name (RFC 1035).
+const HOST_BYTES_MAX: usize = 253;
+/// Streams of events that a node serves at a time; each costs a connection and a little memory.
+const STREAMS_MAX_DEFAULT: usize = 10_000;
+/// A tenth of a fast network, and less than most disks read beside their other work.
+const SNAPSHOT_MB_PER_S_DEFAULT: u64 = 100;
+/// Faster than any disk.
+const SNAPSHOT_MB_PER_S_MAX: u64 = 100_000;
+/// Less would be used up before the next look at the disk.
+const DISK_RESERVE_BYTES_MIN: u64 = 1 << 20;
+/// More than any disk has: 1 PiB.
+const DISK_RESERVE_BYTES_MAX: u64 = 1 << 50;
+/// A look costs two reads; more often than this nothing would be gained.
+const COMPACTION_PERIOD_MS_MIN: u64 = 100;
+const COMPACTION_PERIOD_MS_DEFAULT: u64 = 60_000;
+/// A day: bounds by size must not wait longer.
+const COMPACTION_PERIOD_MS_MAX: u64 = 86_400_000;
+
+impl NodeConfig {
+    /// The settings of flags, environment and file together.
+    ///
+    /// # Errors
+    /// [`ConfigError`] names the field.
+    pub fn resolve(args: ServeArgs) -> Result<Self, ConfigError> {
+        let file = file::read(args.config.as_deref())?;
+        let host = args.advertise_host.or(file.advertise_host);
+        if let Some(host) = &host {
+            check_host("advertise-host", host)?;
+        }
+        let address = |field, flag: Option<String>, file: Option<String>, default: &str| {
+            let text = flag.or(file).unwrap_or_else(|| default.to_owned());
+            listen_address(field, &text)
+        };
+        let api_addr = address("api-addr", args.api_addr, file.api_addr, "127.0.0.1:7700")?;
+        let peer_addr = address("peer-addr", args.peer_addr, file.peer_addr, "127.0.0.1:7701")?;
+        let gossip_addr = address("gossip-addr", args.gossip_addr, file.gossip_addr, "127.0.0.1:7702")?;
+        let ops_addr = address("ops-addr", args.ops_addr, file.ops_addr, "127.0.0.1:7703")?;
+        let advertised = |field: &'static str, addr: SocketAddr| advertise(field, host.as_deref(), addr);
+        let name = args.name.or(file.name).unwrap_or_else(host_name);
+        check_name(&name)?;
+        Ok(Self {
+            api_advertised: advertised("api-addr", api_addr)?,
+            peer_advertised: advertised("peer-addr", peer_addr)?,
+            gossip_advertised: advertised("gossip-addr", gossip_addr)?,
+            ops_advertised: advertised("ops-addr", ops_addr)?,
+            hosts: Hosts::Any,
+            name,
+            data_dir: args.data_dir.or(file.data_dir).unwrap_or_else(|| PathBuf::from("holdfast-data")),
+            cluster_id: args.cluster_id.or(file.cluster_id),
+            api_addr,
+            peer_addr,
+            gossip_addr,
+            ops_addr,
+            gossip_seeds: gossip_seeds(args.gossip_seeds.or(file.gossip_seeds).unwrap_or_default())?,
+            gossip_key_file: args.gossip_key_file.or(file.gossip_key_file),
+            peer_key_file: args.peer_key_file.or(file.peer_key_file),
+            admin_token_file: args.admin_token_file.or(file.admin_token_file),
+            raft: args.raft.resolve(file.raft)?,
+            founding: founding::resolve(args.founding, file.founding)?,
+            compaction_period: compaction_period(args.compaction_period_ms.or(file.compaction_period_ms))?,
+            streams_max: args.streams_max.or(file.streams_max).unwrap_or(STREAMS_MAX_DEFAULT),
+            snapshot_bytes_per_second: snapshot_rate(args.snapshot_mb_per_s.or(file.snapshot_mb_per_s))?,
+            disk_reserve_bytes: disk_reserve(args.disk_reserve_bytes.or(file.disk_reserve_bytes))?,
+            log_level: log_level(args.log_level.or(file.log_level))?,
+            log_format: args.log_format.or(file.log_format).unwrap_or(LogFormat::Text),
+        })
+    }
+
+    /// The node as the membership names it.
+    pub fn member(&self) -> Member {
+        Member {
+            name: self.name.clone(),
+            api: self.api_advertised.clone(),
+            peer: self.peer_advertised.clone(),
+            gossip: self.gossip_advertised.clone(),
+            suffrage: Suffrage::Voter,
+        }
+    }
+}
+
+/// Whether a node may have this name.
+///
+/// # Errors
+/// [`ConfigError::Invalid`].
+pub fn check_name(name: &str) -> Result<(), ConfigError> {
+    check_host("name", name)
+}
+
+fn invalid(field: &'static str, value: &str, why: impl Into<String>) -> ConfigError {
+    ConfigError::invalid(field, value, why)
+}
+
+fn listen_address(field: &'static str, text: &str) -> Result<SocketAddr, ConfigError> {
+    let mut addresses = text.to_socket_addrs().map_err(|error| {
+        invalid(field, text, format!("invalid listen address, expected host:port: {error}"))
+    })?;
+    addresses.next().ok_or_else(|| invalid(field, text, "the host does not resolve to an address"))
+}
+
+/// The address that others use: the advertised host, else the one to listen on, which must then be a reachable one.
+fn advertise(field: &'static str, host: Option<&str>, addr: SocketAddr) -> Result<String, ConfigError> {
+    match host {
+        Some(host) if host.contains(':') => Ok(format!("[{host}]:{}", addr.port())),
+        Some(host) => Ok(format!("{host}:{}", addr.port())),
+        None if addr.ip().is_unspecified() => Err(invalid(
+            field,
+            &addr.to_string(),
+            "a wildcard address cannot be advertised to other nodes; set --advertise-host",
+        )),
+        None => Ok(addr.to_string()),
+    }
+}
+
+fn check_host(field: &'static str, text: &str) -> Result<(), ConfigError> {
+    let fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':');
+    if text.is_empty() || HOST_BYTES_MAX < text.len() || !text.chars().all(fine) {
+        return Err(invalid(
+            field,
+            text,
+            format!("it must consist of 1 to {HOST_BYTES_MAX} letters, digits, '.', '-', '_' or ':'"),
+        ));
+    }
+    Ok(())
+}
+
+fn gossip_seeds(seeds: Vec<String>) -> Result<Vec<String>, ConfigError> {
+    for seed in &seeds {
+        let (host, port) = seed.rsplit_once(':').unwrap_or((seed.as_str(), ""));
+        let is_port = port.parse::<u16>().is_ok_and(|port| 0 < port);
+        if !is_port {
+            return Err(invalid("gossip-seeds", seed, "it must be host:port"));
+        }
+        check_host("gossip-seeds", host.trim_matches(['[', ']']))?;
+    }
+    Ok(seeds)
+}
+
+fn compaction_period(ms: Option<u64>) -> Result<Duration, ConfigError> {
+    let ms = ms.unwrap_or(COMPACTION_PERIOD_MS_DEFAULT);
+    if (COMPACTION_PERIOD_MS_MIN..=COMPACTION_PERIOD_MS_MAX).contains(&ms) {
+        return Ok(Duration::from_millis(ms));
+    }
+    let why = format!("it must be from {COMPACTION_PERIOD_MS_MIN} to {COMPACTION_PERIOD_MS_MAX}");
+    Err(ConfigError::invalid("compaction-period-ms", ms, why))
+}
+
+fn snapshot_rate(mb_per_s: Option<u64>) -> Result<NonZeroU64, ConfigError> {
+    let mb_per_s = mb_per_s.unwrap_or(SNAPSHOT_MB_PER_S_DEFAULT);
+    let within = Some(mb_per_s).filter(|mb_per_s| *mb_per_s <= SNAPSHOT_MB_PER_S_MAX);
+    within.and_then(|mb_per_s| NonZeroU64::new(mb_per_s * 1_000_000)).ok_or_else(|| {
+        let why = format!("it must be from 1 to {SNAPSHOT_MB_PER_S_MAX}");
+        ConfigError::invalid("snapshot-mb-per-s", mb_per_s, why)
+    })
+}
+
+fn disk_reserve(bytes: Option<u64>) -> Result<Option<u64>, ConfigError> {
+    match bytes {
+        Some(bytes) if !(DISK_RESERVE_BYTES_MIN..=DISK_RESERVE_BYTES_MAX).contains(&bytes) => {
+            let why = format!("it must be from {DISK_RESERVE_BYTES_MIN} to {DISK_RESERVE_BYTES_MAX}");
+            Err(ConfigError::invalid("disk-reserve-bytes", bytes, why))
+        }
+        Some(_) | None => Ok(bytes),
+    }
+}
+
+fn log_level(text: Option<String>) -> Result<String, ConfigError> {
+    let text = text.unwrap_or_default();
+    let refused = |why: String| invalid("log-level", &text, why);
+    let filter = holdfast_api::log_level::parse(&text).map_err(|error| refused(error.to_string()))?;
+    filter.parse::<tracing_subscriber::EnvFilter>().map_err(|error| refused(error.to_string()))?;
+    Ok(filter)
+}
+
+/// The host's name, as a default label.
+fn host_name() -> String {
+    let uname = rustix::system::uname();
+    let name = uname.nodename().to_string_lossy().into_owned();
+    if name.is_empty() { "holdfast".to_owned() } else { name }
+}
+
+/// The `Host` headers that a node accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hosts {
+    /// All: the node does not know the names under which clients reach it.
+    Any,
+    /// Only names of the local host.
+    Loopback,
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::{ConfigError, Duration, NodeConfig, ServeArgs, Settings};
+
+    #[derive(Parser)]
+    struct Flags {
+        #[command(flatten)]
+        serve: ServeArgs,
+    }
+
+    fn resolve(flags: &[&str]) -> Result<NodeConfig, ConfigError> {
+        let args = std::iter::once(&"holdfast").chain(flags);
+        NodeConfig::resolve(Flags::try_parse_from(args).expect("the flags parse").serve)
+    }
+
+    #[test]
+    fn defaults_are_the_documented_ports_on_loopback() {
+        let config = resolve(&["--name", "n1"]).unwrap();
+        assert_eq!(config.api_advertised, "127.0.0.1:7700");
+        assert_eq!(config.peer_advertised, "127.0.0.1:7701");
+        assert_eq!(config.gossip_advertised, "127.0.0.1:7702");
+        assert_eq!(config.ops_addr.port(), 7703);
+    }
+
+    #[test]
+    fn a_wildcard_address_needs_an_advertised_host() {
+        let error = resolve(&["--name", "n1", "--api-addr", "0.0.0.0:7700"]).unwrap_err().to_string();
+        assert!(
+            error.starts_with("--api-addr 0.0.0.0:7700: ") && error.contains("--advertise-host"),
+            "{error}"
+        );
+        let config =
+            resolve(&["--name", "n1", "--api-addr", "0.0.0.0:7700", "--advertise-host", "db-0.db"]).unwrap();
+        assert_eq!(config.api_advertised, "db-0.db:7700");
+    }
+
+    #[test]
+    fn a_bad_value_names_its_field() {
+        for (flags, field) in [
+            (["--peer-addr", "nonsense"], "--peer-addr nonsense"),
+            (["--name", "a b"], "--name a b"),
+            (["--log-level", "info,=="], "--log-level info,=="),
+            (["--gossip-seeds", "db-0:7702,db-1"], "--gossip-seeds db-1"),
+            (["--log-level", "verbose"], "--log-level verbose: unknown level \"verbose\": expected error, "),
+            (["--gossip-seeds", "db-0:0"], "--gossip-seeds db-0:0"),
+            (["--gossip-seeds", "a b:7702"], "--gossip-seeds a b"),
+        ] {
+            let error = resolve(&flags).unwrap_err().to_string();
+            assert!(error.starts_with(field), "{error}");
+        }
+    }
+
+    #[test]
+    fn what_a_founded_cluster_keeps_comes_from_flags_and_file_within_its_ranges() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("holdfast.yaml");
+        let text = "found:\n  history-versions: 3\n  events: 7\n  events-ms: 8\ncompaction-period-ms: 1000\n\
+            streams-max: 4\nsnapshot-mb-per-s: 20\ndisk-reserve-bytes: 1048576\n";
+        std::fs::write(&path, text).unwrap();
+        let file = path.to_str().unwrap();
+        let flags =
+            ["--name", "n1", "--config", file, "--found-history-versions", "2", "--found-history-ms", "5"];
+        let more = ["--found-history-bytes", "6", "--found-queue", "9"];
+        let config = resolve(&[&flags[..], &more].concat()).unwrap();
+        assert_eq!((config.compaction_period, config.streams_max), (Duration::from_secs(1), 4));
+        assert_eq!(config.snapshot_bytes_per_second.get(), 20_000_000);
+        assert_eq!(config.disk_reserve_bytes, Some(1_048_576));
+        let kept = Settings {
+            history_versions: 2,
+            history_ms: 5,
+            history_bytes_max: 6,
+            events_max: 7,
+            events_ms: 8,
+            queue_max: 9,
+            ..Settings::default()
+        };
+        assert_eq!(config.founding, kept);
+        assert_eq!(resolve(&["--name", "n1"]).unwrap().founding, Settings::default());
+        for (flag, value) in [
+            ("--found-history-versions", "0"),
+            ("--found-history-versions", "10001"),
+            ("--found-history-ms", "0"),
+            ("--found-history-bytes", "0"),
+            ("--found-events", "10000001"),
+            ("--found-events-ms", "0"),
+            ("--found-queue", "0"),
+            ("--compaction-period-ms", "99"),
+            ("--compaction-period-ms", "86400001"),
+            ("--snapshot-mb-per-s", "0"),
+            ("--snapshot-mb-per-s", "100001"),
+            ("--disk-reserve-bytes", "1048575"),
+        ] {
+            let error = resolve(&["--name", "n1", flag, value]).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("{flag} {value}: it must be from ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_file_is_below_the_flags_and_refuses_unknown_fields() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("holdfast.yaml");
+        let text = "name: from-file\napi-addr: 127.0.0.1:9\npeer-key-file: a.key\nadmin-token-file: a.token\n\
+            gossip-key-file: g.key\ngossip-seeds: [\"db:7702\", \"[::1]:7702\"]\n";
+        std::fs::write(&path, text).unwrap();
+        let file = path.to_str().unwrap();
+        let flags = ["--config", file, "--api-addr", "127.0.0.1:10", "--admin-token-file", "b.token"];
+        let config = resolve(&flags).unwrap();
+        assert_eq!((config.name.as_str(), config.api_addr.port()), ("from-file", 10));
+        assert_eq!(config.peer_key_file.as_deref(), Some(std::path::Path::new("a.key")));
+        assert_eq!(config.admin_token_file.as_deref(), Some(std::path::Path::new("b.token")));
+        assert_eq!(config.gossip_key_file.as_deref(), Some(std::path::Path::new("g.key")));
+        assert_eq!(config.gossip_seeds, ["db:7702", "[::1]:7702"]);
+        std::fs::write(&path, "nmae: x\n").unwrap();
+        let error = resolve(&["--config", file]).unwrap_err().to_string();
+        assert!(error.contains("nmae") && error.contains(file), "{error}");
+    }
+}

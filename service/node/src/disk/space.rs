@@ -1,0 +1,342 @@
+//! The room on the disk: looked at as often as it could run out, kept back in time, and told to everybody on the node.
+//!
+//! ```text
+//!   0     what the databases may write before the next look       the reserve                          the disk's size
+//!   ├─────────────────────────┼────────────────────────────────────────┼───────────────────────────────────┤
+//!   ends  spent               the reserve gives way: no more data      ample
+//! ```
+//!
+//! The scale is the room that nobody has taken, the reserve included. The reserve is a file, so that other programs on the disk
+//! cannot take it. It shrinks as much as the databases need, and is made anew when there is room for all of it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_raft::Handle;
+use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::log_db::LogDb;
+use holdfast_storage::reserve::ReserveFile;
+use holdfast_storage::space::{DiskSize, Fullness, Space};
+use holdfast_storage::state_db::StateDb;
+use holdfast_storage::upkeep::{Appetite, Compactions, RECLAIM_BYTES_MIN};
+
+/// The reserve is this part of the disk, ...
+const RESERVE_SHARE: u64 = 20;
+/// ... and no less than this, ...
+const RESERVE_BYTES_MIN: u64 = 32 << 20;
+/// ... and no more.
+const RESERVE_BYTES_MAX: u64 = 1 << 30;
+
+/// What the databases may write between two looks, besides what they have in memory: logs, lists of files, a snapshot.
+const SLACK_BYTES: u64 = 16 << 20;
+/// With less than this a follower takes nothing more of the log.
+const SPENT_BYTES: u64 = 8 << 20;
+/// With less than this the node ends.
+const END_BYTES: u64 = 4 << 20;
+/// So much more must be free before data is taken again, or a node at the edge would change its mind with every file.
+const RETURN_BYTES: u64 = 16 << 20;
+
+/// No disk of a node is filled quicker: a gigabyte a second.
+const FILLED_PER_MS: u64 = 1 << 20;
+/// The longest pause between two looks.
+const LOOK_PERIOD_MAX: Duration = Duration::from_secs(1);
+/// The shortest.
+const LOOK_PERIOD_MIN: Duration = Duration::from_millis(50);
+
+/// Merging files of the state takes hardly ever more than this at a time: a file, and those of the next level that it overlaps.
+const MERGE_BYTES_MAX: u64 = 768 << 20;
+/// The log keeps no larger part of what is free in memory.
+const MEMORY_SHARE: u64 = 16;
+
+/// The room at one look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Room {
+    /// Bytes that nobody has taken, the reserve included.
+    total: u64,
+    /// Bytes that the databases have in memory and write out sooner or later.
+    owed: u64,
+    /// The size that the reserve is to have.
+    wanted: u64,
+}
+
+impl Room {
+    /// What must be free for the databases.
+    const fn need(self) -> u64 {
+        self.owed + SLACK_BYTES
+    }
+
+    fn fullness(self, before: Fullness) -> Fullness {
+        let ample = self.wanted + self.need();
+        let edge = if before == Fullness::Ample { 0 } else { RETURN_BYTES };
+        if self.total < END_BYTES {
+            Fullness::Exhausted
+        } else if self.total < self.owed + SPENT_BYTES {
+            Fullness::Spent
+        } else if self.total < ample + edge {
+            Fullness::Reserve
+        } else {
+            Fullness::Ample
+        }
+    }
+
+    /// The size that the reserve, which has `held` bytes, may have beside the databases. It never takes what little is left.
+    fn reserve(self, held: u64) -> u64 {
+        let spare = self.total.saturating_sub(self.need());
+        if self.wanted <= spare { self.wanted } else { spare.min(held) }
+    }
+
+    /// Whether so little is free that the node should let go of what it can do without.
+    const fn is_low(self) -> bool {
+        self.total < 2 * self.wanted + self.need()
+    }
+
+    /// When to look again: before it can be full.
+    fn pause(self) -> Duration {
+        let spare = self.total.saturating_sub(self.wanted + self.need());
+        Duration::from_millis(spare / FILLED_PER_MS).clamp(LOOK_PERIOD_MIN, LOOK_PERIOD_MAX)
+    }
+}
+
+/// How a database may merge its files when `free` bytes are there for that alone.
+fn compactions(Appetite { files, live, .. }: Appetite, before: Compactions, free: u64) -> Compactions {
+    let fits = |bytes: u64, beside: u64| {
+        let bytes = bytes.min(MERGE_BYTES_MAX);
+        // Files are laid out a little larger than they become.
+        bytes + bytes / 8 + beside <= free
+    };
+    let edge = match before {
+        Compactions::Undecided | Compactions::Usual | Compactions::Reclaiming => 0,
+        Compactions::Eager | Compactions::Paused => files.min(MERGE_BYTES_MAX) / 4,
+    };
+    if fits(files, SLACK_BYTES + edge) {
+        let is_wasteful = live + live.max(RECLAIM_BYTES_MIN) <= files;
+        if is_wasteful { Compactions::Reclaiming } else { Compactions::Usual }
+    } else if 2 * live <= files && fits(live, SPENT_BYTES) {
+        Compactions::Eager
+    } else {
+        Compactions::Paused
+    }
+}
+
+/// The size of the reserve on a disk, unless somebody says another.
+fn usual_reserve(disk_bytes: u64) -> u64 {
+    (disk_bytes / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
+}
+
+/// Keeps the reserve, and an eye on the room.
+#[derive(Debug)]
+pub struct SpaceKeeper {
+    data: Arc<DataDir>,
+    /// None where no such file can be made: then only what is free counts.
+    reserve: Option<ReserveFile>,
+    wanted: u64,
+}
+
+impl SpaceKeeper {
+    /// Looks at the disk before the databases are opened, and leaves them the room for that. `reserve_bytes` is the size of the
+    /// reserve, when it is not to follow from that of the disk.
+    ///
+    /// # Errors
+    /// [`Fatal`] when there is no room to open them; nothing was changed then.
+    pub async fn open(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
+        let opened = tokio::task::spawn_blocking(move || Self::open_now(data, reserve_bytes)).await;
+        opened.unwrap_or_else(|error| Err(Fatal::new(Ending::DataUnwritable, error.to_string())))
+    }
+
+    fn open_now(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
+        let place = data.root().display().to_string();
+        let disk = DiskSize::of(data.root()).map_err(|error| {
+            Fatal::new(Ending::DataUnwritable, format!("cannot read the free disk space of {place}: {error}"))
+        })?;
+        let mut reserve = match ReserveFile::open(data.root()) {
+            Ok(reserve) => Some(reserve),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    place,
+                    "cannot open the disk reserve file; running without a disk reserve"
+                );
+                None
+            }
+        };
+        let held = reserve.as_ref().map_or(0, ReserveFile::bytes);
+        let wanted = reserve_bytes.unwrap_or_else(|| usual_reserve(disk.bytes));
+        let room =
+            Room { total: disk.free_bytes + held, owed: LogDb::bytes_to_open(&data.log_dir()), wanted };
+        if room.total < room.owed + END_BYTES {
+            let (free, needed) = (room.total >> 20, (room.owed + END_BYTES) >> 20);
+            return Err(Fatal::new(
+                Ending::DiskFull,
+                format!(
+                    "the disk of {place} is full: {free} MiB free, at least {needed} MiB needed to start; \
+                     nothing was changed; free up space or expand the volume"
+                ),
+            ));
+        }
+        if let Some(reserve) = &mut reserve
+            && room.reserve(held) < held
+            && let Err(error) = reserve.resize(room.reserve(held))
+        {
+            tracing::warn!(%error, place, "failed to release space from the disk reserve");
+        }
+        let keeper = Self { data, reserve, wanted };
+        keeper.tell(room);
+        Ok(keeper)
+    }
+
+    /// Looks for the life of the node.
+    pub async fn run(mut self, handle: Handle) {
+        loop {
+            let (log, state) = handle.databases();
+            let looked = tokio::task::spawn_blocking(move || {
+                let pause = self.look(&log, &state);
+                (self, pause)
+            });
+            // It only fails while the node ends.
+            let Ok((keeper, pause)) = looked.await else { return };
+            self = keeper;
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// One look, and what follows from it. Blocks for some microseconds, and for longer when something changes.
+    fn look(&mut self, log: &LogDb, state: &StateDb) -> Duration {
+        let disk = match DiskSize::of(self.data.root()) {
+            Ok(disk) => disk,
+            Err(error) => {
+                tracing::warn!(%error, "failed to read free disk space");
+                return LOOK_PERIOD_MAX;
+            }
+        };
+        let (log_upkeep, state_upkeep) = (log.upkeep(), state.upkeep());
+        let (log_needs, state_needs) = (log_upkeep.appetite(), state_upkeep.appetite());
+        let held = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
+        let owed = log_needs.owed + state_needs.owed;
+        let room = Room { total: disk.free_bytes + held, owed, wanted: self.wanted };
+        self.hold_back(room.reserve(held));
+        let Space { fullness, free_bytes, .. } = self.tell(room);
+        log.keep_in_memory(free_bytes / MEMORY_SHARE);
+        // What is on the disk needs no room there any more, whoever takes what is free.
+        if fullness != Fullness::Ample && SPENT_BYTES <= owed && owed + END_BYTES <= free_bytes {
+            log.write_out();
+            // A failure is latched, and the node ends.
+            let _ = state.flush();
+        }
+        let free = free_bytes.saturating_sub(owed);
+        for (upkeep, needs) in [(log_upkeep, log_needs), (state_upkeep, state_needs)] {
+            let (before, wanted) = (upkeep.compactions(), compactions(needs, upkeep.compactions(), free));
+            // What was purged may be known to the memory only. A merge would copy all of it, for which there is no room.
+            if wanted == Compactions::Eager && before != wanted {
+                log.write_out();
+            }
+            upkeep.set_compactions(wanted);
+            upkeep.check_background();
+        }
+        room.pause()
+    }
+
+    /// Gives the reserve another size, if it can have it.
+    fn hold_back(&mut self, bytes: u64) {
+        let Some(reserve) = &mut self.reserve else { return };
+        if reserve.bytes() == bytes {
+            return;
+        }
+        if let Err(error) = reserve.resize(bytes) {
+            // Somebody else was quicker, or the file system keeps nothing back. The next look sees how much there is.
+            tracing::debug!(%error, bytes, "failed to resize the disk reserve");
+        }
+    }
+
+    /// Tells everybody what there is, and people when that changes what goes on.
+    fn tell(&self, room: Room) -> Space {
+        let before = self.data.space().fullness;
+        let fullness = room.fullness(before);
+        let reserve_bytes = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
+        let free_bytes = room.total.saturating_sub(reserve_bytes);
+        let space = Space { fullness, free_bytes, reserve_bytes, is_low: room.is_low() };
+        self.data.tell_space(space);
+        if fullness == before {
+            return space;
+        }
+        let (state, free_mib) = (fullness.name(), room.total >> 20);
+        match fullness {
+            Fullness::Ample => {
+                tracing::info!(free_mib, "disk has enough free space again; accepting writes that add data")
+            }
+            Fullness::Reserve | Fullness::Spent => tracing::warn!(
+                free_mib,
+                state,
+                "disk is nearly full: rejecting writes that add data, still serving reads, releases and \
+                 deletes; free up space or expand the volume"
+            ),
+            Fullness::Exhausted => tracing::error!(free_mib, "disk is full"),
+        }
+        space
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Appetite, Compactions, Duration, Fullness, Room, compactions, usual_reserve};
+
+    const MIB: u64 = 1 << 20;
+
+    fn room(total: u64, owed: u64) -> Room {
+        Room { total: total * MIB, owed: owed * MIB, wanted: 32 * MIB }
+    }
+
+    #[test]
+    fn the_reserve_follows_the_size_of_the_disk_within_its_bounds() {
+        let reserves = [512, 10_240, 1_048_576].map(|mib| usual_reserve(mib * MIB) / MIB);
+        assert_eq!(reserves, [32, 512, 1_024]);
+    }
+
+    #[test]
+    fn the_reserve_gives_way_to_what_the_databases_need() {
+        let shown = |total, owed| {
+            let room = room(total, owed);
+            (room.fullness(Fullness::Ample), room.reserve(32 * MIB) / MIB)
+        };
+        assert_eq!(shown(400, 20), (Fullness::Ample, 32));
+        assert_eq!(shown(68, 20), (Fullness::Ample, 32));
+        assert_eq!(shown(67, 20), (Fullness::Reserve, 31));
+        assert_eq!(shown(40, 20), (Fullness::Reserve, 4));
+        assert_eq!(shown(28, 20), (Fullness::Reserve, 0));
+        assert_eq!(shown(27, 20), (Fullness::Spent, 0));
+        assert_eq!(shown(4, 0), (Fullness::Spent, 0));
+        assert_eq!(shown(3, 0), (Fullness::Exhausted, 0));
+        assert_eq!(room(47, 0).reserve(5 * MIB), 5 * MIB, "it grows only to its full size");
+        assert_eq!(room(48, 0).reserve(5 * MIB), 32 * MIB);
+    }
+
+    #[test]
+    fn data_is_taken_again_only_with_some_room_to_spare() {
+        for before in [Fullness::Reserve, Fullness::Spent] {
+            assert_eq!(room(63, 0).fullness(before), Fullness::Reserve);
+            assert_eq!(room(64, 0).fullness(before), Fullness::Ample);
+        }
+    }
+
+    #[test]
+    fn the_less_room_the_sooner_the_next_look() {
+        let pauses = [10_000, 48 + 300, 48 + 10].map(|total| room(total, 0).pause());
+        assert_eq!(pauses, [1_000, 300, 50].map(Duration::from_millis));
+        assert!(room(79, 0).is_low() && !room(80, 0).is_low());
+    }
+
+    #[test]
+    fn files_are_merged_only_where_there_is_room_for_new_ones() {
+        let needs = |files, live| Appetite { owed: 0, files: files * MIB, live: live * MIB };
+        let chosen = |files, live, free| compactions(needs(files, live), Compactions::Undecided, free * MIB);
+        assert_eq!(chosen(80, 80, 106), Compactions::Usual);
+        assert_eq!(chosen(80, 40, 106), Compactions::Reclaiming);
+        assert_eq!([chosen(80, 41, 106), chosen(15, 0, 106)], [Compactions::Usual; 2]);
+        assert_eq!(chosen(80, 80, 105), Compactions::Paused);
+        assert_eq!(chosen(80, 8, 17), Compactions::Eager, "what is left of them is small");
+        assert_eq!(chosen(80, 8, 16), Compactions::Paused);
+        assert_eq!(chosen(100_000, 100_000, 1_000), Compactions::Usual, "not all are merged at once");
+        assert_eq!(compactions(needs(80, 80), Compactions::Paused, 106 * MIB), Compactions::Paused);
+        assert_eq!(compactions(needs(80, 80), Compactions::Paused, 126 * MIB), Compactions::Usual);
+    }
+}

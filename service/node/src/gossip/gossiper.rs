@@ -1,0 +1,199 @@
+//! The task that owns the protocol: it keeps its time, tells it what the node knows, and does what it asks for.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_core::gossip::{Address, Gossip, Message, Output, ROUND_MS, Settings, Status};
+use holdfast_core::{NodeId, Random};
+use holdfast_peer::address_book::{Source, Whereabouts};
+use holdfast_raft::Handle;
+use holdfast_runtime::drain::Drain;
+use holdfast_runtime::keys::{Keys, Secret};
+use holdfast_storage::data_dir::DataDir;
+use jiff::Timestamp;
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+use crate::config::NodeConfig;
+use crate::gossip::hearsay::{self, Hearsay};
+use crate::gossip::line::{Heard, Line};
+use crate::gossip::own_record::OwnRecord;
+use crate::gossip::sockets::Sockets;
+use crate::metrics::Metrics;
+
+/// What gossip needs of its node.
+pub struct Parts {
+    /// Its port; without one it hears nobody.
+    pub sockets: Option<Sockets>,
+    /// By what messages are sealed.
+    pub keys: Option<Secret<Keys>>,
+    /// The consensus, for who belongs to the cluster and how the node does.
+    pub raft: Handle,
+    /// The data directory, for the node's identity and its disk.
+    pub data: Arc<DataDir>,
+    /// The way out, to say so.
+    pub drain: Drain,
+    /// What is counted.
+    pub metrics: Arc<Metrics>,
+    /// The addresses at which the other nodes were last seen; gossip reads them and adds its own.
+    pub whereabouts: watch::Sender<Whereabouts>,
+}
+
+/// A node that gossips.
+pub struct Gossiper {
+    gossip: Gossip,
+    line: Option<Line>,
+    own: OwnRecord,
+    raft: Handle,
+    data: Arc<DataDir>,
+    seeds: Vec<String>,
+    started: Instant,
+    hearsay: watch::Sender<Arc<Hearsay>>,
+    whereabouts: watch::Sender<Whereabouts>,
+}
+
+impl Gossiper {
+    /// A node that is to gossip, and what it hears. Without a port it only knows itself.
+    pub fn new(config: &NodeConfig, parts: Parts) -> (Self, watch::Receiver<Arc<Hearsay>>) {
+        let Parts { sockets, keys, raft, data, drain, metrics, whereabouts } = parts;
+        let node = data.identity().node_id;
+        // Higher than that of every process of this node before; if the clock went back, the others say so.
+        let generation = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default().max(1);
+        if sockets.is_none() {
+            tracing::warn!(
+                address = %config.gossip_addr,
+                "gossip is disabled: a non-loopback gossip address requires a key; set the same \
+                 --gossip-key-file on all nodes to enable health monitoring by gossip"
+            );
+        }
+        let line = sockets.map(|sockets| Line::new(node, generation, sockets, keys, metrics));
+        let mut own = OwnRecord::new(config, raft.clone(), Arc::clone(&data), drain);
+        let random = Random::new(rand::random());
+        let gossip = Gossip::new(node, generation, own.now(), Settings::default(), random, 0);
+        let (hearsay, heard) = watch::channel(Arc::new(Hearsay::of(&gossip, 0)));
+        let seeds = config.gossip_seeds.clone();
+        let started = Instant::now();
+        (Self { gossip, line, own, raft, data, seeds, started, hearsay, whereabouts }, heard)
+    }
+
+    /// Gossips for the life of the node.
+    pub async fn run(mut self) {
+        let mut rounds = tokio::time::interval(Duration::from_millis(ROUND_MS));
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = rounds.tick() => self.round(),
+                (message, from) = heard(&mut self.line) => {
+                    let now_ms = self.now_ms();
+                    let outputs = match from {
+                        Some(from) => self.gossip.handle(message, from, now_ms),
+                        None => self.gossip.handle_stream(message, now_ms),
+                    };
+                    self.carry_out(outputs);
+                }
+            }
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn round(&mut self) {
+        let now_ms = self.now_ms();
+        self.follow_cluster(now_ms);
+        let record = self.own.now();
+        // What is new goes out at once. Told before the tick, it would go out a second time in the same moment, and be lost with
+        // the first.
+        let mut outputs = self.gossip.tick(now_ms);
+        outputs.extend(self.gossip.publish(record));
+        self.carry_out(outputs);
+        self.hearsay.send_replace(Arc::new(Hearsay::of(&self.gossip, now_ms)));
+        for (node, at) in self.gossip.heard_at() {
+            self.whereabouts.send_if_modified(|known| known.note(node, Source::Gossip, at));
+        }
+    }
+
+    /// Takes over who belongs to the cluster. Members are where to begin, also when all that was heard is forgotten; whoever
+    /// was removed is not heard of again.
+    fn follow_cluster(&mut self, now_ms: u64) {
+        let is_removed = self.raft.is_removed();
+        if is_removed {
+            self.line = None;
+        }
+        if let Some(line) = self.line.as_mut().filter(|line| line.is_outside())
+            && let Some(cluster_id) = self.data.cluster_id()
+        {
+            line.enter(cluster_id);
+        }
+        let status = self.raft.status();
+        let members = &status.membership.members;
+        let others = members.iter().filter(|(node, _)| **node != status.node);
+        let addresses = others.map(|(node, member)| self.locate(*node, &member.gossip));
+        let addresses: Vec<String> = addresses.collect();
+        self.gossip.set_seeds(self.seeds.iter().cloned().chain(addresses));
+
+        let is_gone = |node: &NodeId| {
+            let was_removed = || self.raft.look(|view| view.is_removed(*node)).unwrap_or(false);
+            is_removed || (!members.contains_key(node) && was_removed())
+        };
+        let gone: Vec<NodeId> =
+            self.gossip.view(now_ms).iter().map(|seen| seen.node).filter(is_gone).collect();
+        for node in gone {
+            self.gossip.remove(node);
+        }
+    }
+
+    fn carry_out(&mut self, outputs: Vec<Output>) {
+        if let Some(line) = &mut self.line {
+            line.enter_generation(self.gossip.generation());
+        }
+        for output in outputs {
+            match output {
+                Output::Datagram { to, message } => {
+                    let to = self.route(to, &message);
+                    if let Some(line) = &mut self.line {
+                        line.send_datagram(&to, &message);
+                    }
+                }
+                Output::Stream { to, message } => {
+                    let to = self.route(to, &message);
+                    if let Some(line) = &mut self.line {
+                        line.send_stream(&to, &message);
+                    }
+                }
+                Output::Status { node, status } => self.tell(node, status),
+            }
+        }
+    }
+
+    /// Replaces the DNS name of a message's recipient by the address at which that node was last seen.
+    fn route(&self, to: Address, message: &Message) -> Address {
+        match (&to, message.to) {
+            (Address::Name(name), Some(node)) => Address::Name(self.locate(node, name)),
+            (Address::Name(_), None) | (Address::Socket(_), _) => to,
+        }
+    }
+
+    fn locate(&self, node: NodeId, address: &str) -> String {
+        self.whereabouts.borrow().find(node, address).map_or_else(|| address.to_owned(), |at| at.to_string())
+    }
+
+    fn tell(&self, node: NodeId, status: Status) {
+        let name = self.gossip.record(node).map_or("?", |record| &record.name);
+        tracing::info!(
+            %node,
+            %name,
+            status = hearsay::status(status).as_str(),
+            "gossip status of a node changed"
+        );
+    }
+}
+
+/// The next message from another node; none ever without a line.
+async fn heard(line: &mut Option<Line>) -> Heard {
+    match line {
+        Some(line) => line.receive().await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,33 @@
+//! Gossip between nodes: sockets, keys, names and a clock around the protocol, which has none of them
+//! (`holdfast_core::gossip`).
+//!
+//! ```text
+//!   own_record ─publish─►┐                ┌─► line: seals, sends ──► datagrams, streams
+//!   membership ──seeds──►│    Gossiper    │     ▲ names
+//!   each 200 ms ──tick──►├─ owns Gossip ──┤
+//!   line: opens ─handle─►│                ├─► Hearsay ──► GET /v1/cluster/gossip, metrics, who leads
+//!                        │                └─► Whereabouts ──► whoever wants to reach another node
+//! ```
+//!
+//! What is known here is shown to people and to the operator, names the leader to a node that hears none, and says where a node
+//! is whose name leads elsewhere. It never ends a session, frees a lock or changes the membership.
+
+mod gossiper;
+mod hearsay;
+
+mod own_record;
+mod sync_pace;
+
+mod dropped;
+mod line;
+#[cfg(test)]
+mod line_test;
+mod names;
+mod replays;
+mod seal;
+mod sockets;
+
+pub use dropped::Dropped;
+pub use gossiper::{Gossiper, Parts};
+pub use hearsay::Hearsay;
+pub use sockets::{Sockets, listens_at};

@@ -1,0 +1,74 @@
+//! What this node tells of itself.
+
+use std::sync::Arc;
+
+use holdfast_core::Term;
+use holdfast_core::gossip::{Record, Role};
+use holdfast_raft::{self as raft, Handle};
+use holdfast_runtime::drain::Drain;
+use holdfast_storage::data_dir::DataDir;
+
+use crate::config::NodeConfig;
+use crate::gossip::sync_pace::SyncPace;
+
+/// A node as it knows itself.
+pub(super) struct OwnRecord {
+    raft: Handle,
+    data: Arc<DataDir>,
+    drain: Drain,
+    syncs: SyncPace,
+    name: String,
+    api: String,
+    peer: String,
+    gossip: String,
+}
+
+impl OwnRecord {
+    /// The record of a node with this configuration.
+    pub(super) fn new(config: &NodeConfig, raft: Handle, data: Arc<DataDir>, drain: Drain) -> Self {
+        Self {
+            syncs: SyncPace::new(raft.syncs()),
+            raft,
+            data,
+            drain,
+            name: config.name.clone(),
+            api: config.api_advertised.clone(),
+            peer: config.peer_advertised.clone(),
+            gossip: config.gossip_advertised.clone(),
+        }
+    }
+
+    /// The node as it is at this moment.
+    pub(super) fn now(&mut self) -> Record {
+        let status = self.raft.status();
+        let known_index = status.committed_index.max(status.last_log_index).unwrap_or(0);
+        let applied_index = status.applied_index.unwrap_or(0);
+        // The largest number: nobody has looked yet.
+        let disk_free_bytes = Some(self.data.space().free_bytes).filter(|bytes| *bytes != u64::MAX);
+        Record {
+            name: self.name.clone(),
+            api: self.api.clone(),
+            peer: self.peer.clone(),
+            gossip: self.gossip.clone(),
+            role: role(status.role),
+            term: Term(status.term),
+            applied_index,
+            lag: known_index.saturating_sub(applied_index),
+            fsync_p99_us: self.syncs.p99_us(),
+            disk_free_bytes,
+            quorum_ack_ms: status.quorum_ack_ms(),
+            software: env!("CARGO_PKG_VERSION").to_owned(),
+            leaving: self.drain.is_leaving(),
+        }
+    }
+}
+
+const fn role(role: raft::Role) -> Role {
+    match role {
+        raft::Role::Leader => Role::Leader,
+        raft::Role::Follower => Role::Follower,
+        raft::Role::Candidate => Role::Candidate,
+        raft::Role::Learner => Role::Learner,
+        raft::Role::Idle => Role::Idle,
+    }
+}

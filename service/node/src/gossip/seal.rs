@@ -1,0 +1,113 @@
+//! Seals messages, so that only who has a key of the cluster reads them, and is believed.
+//!
+//! ```text
+//!  0        1          25            33       41
+//!  ├────────┼──────────┼─────────────┼────────┼─────────┼──────────┤
+//!  │ u8     │ 24 bytes │ u64         │ u64    │         │ 16 bytes │
+//!  │ format │ nonce    │ generation  │ number │ message │ tag      │
+//!  └─ in the clear ────┴─ encrypted by XChaCha20-Poly1305 ─────────┘
+//! ```
+//!
+//! Integers are little-endian. The message names its sender; the cluster's id is authenticated without being sent, so that
+//! clusters that share a key still do not hear each other. Nonces are random: 24 bytes are enough of them for ever.
+
+use chacha20poly1305::aead::{Aead, Payload};
+use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
+use holdfast_core::gossip::limits::SEAL_BYTES_MAX;
+use holdfast_runtime::keys::{Key, Keys};
+
+/// How sealed messages begin. Messages that are not sealed begin with their version, a small number.
+const FORMAT: u8 = 0x81;
+const NONCE_BYTES: usize = 24;
+const TAG_BYTES: usize = 16;
+const NUMBER_BYTES: usize = 8;
+
+const _: () = assert!(1 + NONCE_BYTES + 2 * NUMBER_BYTES + TAG_BYTES <= SEAL_BYTES_MAX);
+
+/// Which of its sender's messages one is. A message is newer than another one if this is larger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    /// The process that said it: a later one has a higher generation.
+    pub(super) generation: u64,
+    /// Counts the messages of that process.
+    pub(super) number: u64,
+}
+
+/// Whether these bytes are a sealed message, as far as they tell.
+pub(super) fn is_sealed(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&FORMAT)
+}
+
+/// Seals a message by the first key.
+pub(super) fn seal(keys: &Keys, cluster_id: &str, place: Place, message: &[u8]) -> Vec<u8> {
+    let nonce: [u8; NONCE_BYTES] = rand::random();
+    let Place { generation, number } = place;
+    let text = [&generation.to_le_bytes()[..], &number.to_le_bytes(), message].concat();
+    let sealed = cipher(keys.first())
+        .encrypt(&XNonce::from(nonce), Payload { msg: &text, aad: cluster_id.as_bytes() })
+        .expect("a message is far shorter than what the cipher can take");
+    [&[FORMAT][..], &nonce, &sealed].concat()
+}
+
+/// Opens a message by any of the keys; nothing if none fits, or if a bit of it was changed.
+pub(super) fn open(keys: &Keys, cluster_id: &str, bytes: &[u8]) -> Option<(Place, Vec<u8>)> {
+    let (nonce, sealed) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk::<NONCE_BYTES>()?;
+    let nonce = XNonce::from(*nonce);
+    let payload = || Payload { msg: sealed, aad: cluster_id.as_bytes() };
+    let text = keys.all().iter().find_map(|key| cipher(key).decrypt(&nonce, payload()).ok())?;
+    let (generation, rest) = text.split_first_chunk::<NUMBER_BYTES>()?;
+    let (number, message) = rest.split_first_chunk::<NUMBER_BYTES>()?;
+    let place = Place { generation: u64::from_le_bytes(*generation), number: u64::from_le_bytes(*number) };
+    Some((place, message.to_vec()))
+}
+
+fn cipher(key: &Key) -> XChaCha20Poly1305 {
+    XChaCha20Poly1305::new(key.bytes().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_runtime::keys::Keys;
+
+    use super::{Place, is_sealed, open, seal};
+
+    const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
+    const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
+    const PLACE: Place = Place { generation: 7, number: 1 };
+
+    fn keys(lines: &[&str]) -> Keys {
+        lines.join("\n").parse().unwrap()
+    }
+
+    #[test]
+    fn any_key_of_a_node_opens_what_another_one_sealed_by_its_first() {
+        let [old, both, new] = [&[ONES][..], &[ONES, TWOS], &[TWOS]].map(keys);
+        let by_old = seal(&old, "c", PLACE, b"alive");
+        assert!(is_sealed(&by_old) && !by_old.windows(5).any(|part| part == b"alive"));
+        assert_eq!(open(&old, "c", &by_old), Some((PLACE, b"alive".to_vec())));
+        assert_eq!(open(&both, "c", &seal(&new, "c", PLACE, b"")), Some((PLACE, Vec::new())));
+        assert!(open(&old, "c", &seal(&both, "c", PLACE, b"alive")).is_some(), "the first one seals");
+        assert_eq!(open(&new, "c", &by_old), None);
+        assert_eq!(open(&old, "another cluster", &by_old), None);
+    }
+
+    #[test]
+    fn no_bit_can_be_changed_and_no_byte_left_out() {
+        let keys = keys(&[ONES]);
+        let sealed = seal(&keys, "c", PLACE, b"alive");
+        for at in 0..8 * sealed.len() {
+            let mut changed = sealed.clone();
+            changed[at / 8] ^= 1 << (at % 8);
+            assert_eq!(open(&keys, "c", &changed), None, "bit {at}");
+        }
+        for length in 0..sealed.len() {
+            assert_eq!(open(&keys, "c", &sealed[..length]), None, "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn the_same_message_looks_different_each_time() {
+        let keys = keys(&[ONES]);
+        assert_ne!(seal(&keys, "c", PLACE, b"alive"), seal(&keys, "c", PLACE, b"alive"));
+    }
+}

@@ -1,0 +1,51 @@
+//! What a node tells of its disk.
+
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use crate::metrics::CopiedCounter;
+use crate::service::Service;
+
+#[derive(Default)]
+pub(super) struct DiskGauges {
+    free_bytes: CopiedCounter,
+    reserve_bytes: CopiedCounter,
+    log_bytes: CopiedCounter,
+    is_full: Gauge,
+}
+
+impl DiskGauges {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let registry = registry.sub_registry_with_prefix("disk");
+        registry.register(
+            "log_bytes",
+            "Size in bytes of the entries in this node's Raft log",
+            self.log_bytes.clone(),
+        );
+        registry.register(
+            "free_bytes",
+            "Free bytes on the file system of the data directory, excluding the disk reserve",
+            self.free_bytes.clone(),
+        );
+        registry.register(
+            "reserve_bytes",
+            "Size in bytes of the disk reserve: space set aside so that releases, deletes and expiry \
+             continue when the disk is full",
+            self.reserve_bytes.clone(),
+        );
+        registry.register(
+            "is_full",
+            "1 if this node rejects writes that add data, or would as the leader, because its own disk or \
+             the disks of too many voters are full; otherwise 0",
+            self.is_full.clone(),
+        );
+    }
+
+    pub(super) fn observe(&self, service: &Service) {
+        let space = service.data.space();
+        self.free_bytes.set(space.free_bytes);
+        self.reserve_bytes.set(space.reserve_bytes);
+        self.log_bytes.set(service.raft.log_bytes());
+        self.is_full.set(i64::from(service.raft.is_full()));
+    }
+}

@@ -1,0 +1,200 @@
+//! Whether this node should get requests, and if not, why: for `/readyz` and for the phase in `GET /v1/cluster`.
+
+use std::time::Duration;
+
+use holdfast_api::cluster::Phase;
+use holdfast_core::NodeId;
+use holdfast_raft::{Handle, Role, Status};
+use holdfast_runtime::drain::Drain;
+use tokio::sync::watch;
+
+/// A follower that lacks more entries than this is not caught up.
+const LAG_MAX: u64 = 1_000;
+
+/// How long a majority may be silent to its leader, and a leader to its followers, before that counts as lost: two leases,
+/// because one may pass in an election that goes well.
+pub const fn silence_max(election_ms_max: u64) -> Duration {
+    Duration::from_millis(2 * election_ms_max)
+}
+
+/// The interval at which a node checks whether it is isolated.
+const ISOLATION_CHECK_PERIOD: Duration = Duration::from_millis(100);
+
+/// Keeps `isolated` up to date, for the life of the node.
+///
+/// A leader is isolated while it cannot reach a quorum. Any other member is isolated after three leases
+/// without a leader, which leaves time for an election with one split vote.
+pub async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: watch::Sender<bool>) {
+    let limit = Duration::from_millis(3 * election_ms_max);
+    let mut changes = handle.watch_status();
+    // Counted in checks, so that a process that was paused reads its connections before it judges.
+    let mut silence = Duration::ZERO;
+    loop {
+        let status = changes.borrow_and_update().clone();
+        silence = if handle.is_cut_off() {
+            limit
+        } else if status.leading.is_some() || status.membership.members.is_empty() {
+            Duration::ZERO
+        } else {
+            (silence + ISOLATION_CHECK_PERIOD).min(handle.leader_silence().unwrap_or(limit))
+        };
+        let is_isolated = limit <= silence;
+        isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);
+        tokio::select! {
+            () = tokio::time::sleep(ISOLATION_CHECK_PERIOD) => {}
+            // A node that reports a leader must not turn clients away for another period.
+            Ok(()) = changes.changed(), if is_isolated => {}
+        }
+    }
+}
+
+/// What a node knows of its place in the cluster.
+pub struct Sight<'a> {
+    status: &'a Status,
+    /// Whether its state was proved wrong.
+    is_withdrawn: bool,
+    leader_silence: Option<Duration>,
+    silence_max: Duration,
+    is_cut_off: bool,
+    is_removed: bool,
+}
+
+impl<'a> Sight<'a> {
+    /// The sight of a node at one moment; `election_ms_max` is the lease of a leader.
+    pub fn new(handle: &Handle, status: &'a Status, election_ms_max: u64) -> Self {
+        Self {
+            status,
+            is_withdrawn: handle.is_withdrawn(),
+            leader_silence: handle.leader_silence(),
+            silence_max: silence_max(election_ms_max),
+            is_cut_off: handle.is_cut_off(),
+            is_removed: handle.is_removed(),
+        }
+    }
+
+    /// Where the node stands.
+    pub fn phase(&self) -> Phase {
+        let status = self.status;
+        if self.is_removed {
+            return Phase::Removed;
+        }
+        if status.membership.members.is_empty() {
+            return Phase::Waiting;
+        }
+        // A node that joins reads first how the cluster was before it came.
+        if !status.membership.members.contains_key(&status.node) {
+            return Phase::Synchronizing;
+        }
+        if self.is_withdrawn {
+            return Phase::Synchronizing;
+        }
+        match (status.role, self.leader()) {
+            (Role::Leader, _) if status.leading.is_none() => Phase::Synchronizing,
+            (Role::Leader, _) if self.is_cut_off => Phase::NoQuorum,
+            (Role::Leader, _) => Phase::Serving,
+            (Role::Follower | Role::Learner, Some(_)) if LAG_MAX < self.lag() => Phase::Synchronizing,
+            (Role::Follower | Role::Learner, Some(_)) => Phase::Serving,
+            (Role::Follower | Role::Learner | Role::Candidate | Role::Idle, _) => Phase::Electing,
+        }
+    }
+
+    /// The leader that this node is, or follows and still hears: the consensus remembers a dead one until it knows another.
+    pub fn leader(&self) -> Option<NodeId> {
+        let heard = self.leader_silence.is_some_and(|silence| silence <= self.silence_max);
+        self.status.leader.filter(|leader| *leader == self.status.node || heard)
+    }
+
+    fn lag(&self) -> u64 {
+        let known = self.status.committed_index.max(self.status.last_log_index).unwrap_or(0);
+        known.saturating_sub(self.status.applied_index.unwrap_or(0))
+    }
+
+    /// Why the node should get no requests; nothing when it should.
+    pub fn unready(&self, drain: &Drain) -> Vec<String> {
+        let mut reasons = Vec::new();
+        if drain.is_leaving() {
+            reasons.push("the node is shutting down".to_owned());
+        }
+        if let Some(fatal) = &self.status.fatal {
+            reasons.push(format!("Raft has stopped: {fatal}"));
+        }
+        match self.phase() {
+            Phase::Serving => {}
+            Phase::Waiting => reasons.push("the node has not joined a cluster yet".to_owned()),
+            Phase::Electing => reasons.push("the node has no contact with a leader".to_owned()),
+            Phase::Synchronizing if self.is_withdrawn => reasons.push(
+                "the node's state differs from that of a quorum; run `holdfast cluster rebuild`".to_owned(),
+            ),
+            Phase::Synchronizing => {
+                reasons.push("the node has not applied all committed entries yet".to_owned())
+            }
+            Phase::NoQuorum => reasons.push("the node is the leader but cannot reach a quorum".to_owned()),
+            Phase::Removed => reasons.push(
+                "the node was permanently removed from the cluster; restart it with an empty data directory \
+                 to join as a new member"
+                    .to_owned(),
+            ),
+        }
+        reasons
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use holdfast_api::cluster::Phase;
+    use holdfast_core::{LeaderId, Member, NodeId, Term};
+    use holdfast_raft::{Membership, Role, Status};
+
+    use super::{LAG_MAX, Sight};
+
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    /// A member of a cluster of two.
+    fn member() -> Status {
+        let members = BTreeMap::from([1, 2].map(|id| (node(id), Member::default())));
+        Status { membership: Membership { members, ..Membership::default() }, ..Status::unheard(node(1)) }
+    }
+
+    fn phase(status: &Status, is_cut_off: bool) -> Phase {
+        let heard = Some(Duration::ZERO);
+        let silence_max = Duration::from_secs(1);
+        Sight {
+            status,
+            is_withdrawn: false,
+            leader_silence: heard,
+            silence_max,
+            is_cut_off,
+            is_removed: false,
+        }
+        .phase()
+    }
+
+    #[test]
+    fn a_leader_serves_once_it_has_applied_the_first_entry_of_its_term() {
+        let candidate = Status { role: Role::Candidate, ..member() };
+        assert_eq!(phase(&candidate, false), Phase::Electing);
+        let elected = Status { role: Role::Leader, leader: Some(node(1)), ..member() };
+        assert_eq!(phase(&elected, false), Phase::Synchronizing);
+        let leads = Status { leading: Some(LeaderId { term: Term(1), node: node(1) }), ..elected };
+        assert_eq!(phase(&leads, false), Phase::Serving);
+        assert_eq!(phase(&leads, true), Phase::NoQuorum);
+    }
+
+    #[test]
+    fn a_follower_serves_once_it_has_applied_nearly_all_that_is_committed() {
+        let follower = |applied| Status {
+            leader: Some(node(2)),
+            committed_index: Some(LAG_MAX + 10),
+            applied_index: Some(applied),
+            ..member()
+        };
+        assert_eq!(phase(&follower(9), false), Phase::Synchronizing);
+        assert_eq!(phase(&follower(10), false), Phase::Serving);
+        assert_eq!(phase(&Status { leader: None, ..follower(10) }, false), Phase::Electing);
+    }
+}

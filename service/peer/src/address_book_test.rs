@@ -1,0 +1,61 @@
+//! Peers that are somewhere else than their names say. All of 127.0.0.0/8 is this machine.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use tokio::net::TcpListener;
+
+use crate::CallChannel;
+use crate::address_book::Source;
+use crate::test_support::{ECHO, PATIENCE, TestNode, id, pool};
+
+fn at(host: &str, port: u16) -> SocketAddr {
+    SocketAddr::new(host.parse().unwrap(), port)
+}
+
+/// Whether node 2 answers to its name while it counts as heard at this host.
+async fn assert_found(port: u16, host: &str) {
+    let (pool, _) = pool(id(1));
+    pool.note_address(id(2), Source::Gossip, at(host, 7702));
+    let peer = pool.peer(id(2), &format!("localhost:{port}"));
+    let answer = peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"found"), PATIENCE).await;
+    assert_eq!(answer.unwrap(), "found", "heard at {host}");
+    pool.close().await;
+}
+
+#[tokio::test]
+async fn a_peer_is_found_where_it_was_heard_and_not_where_its_name_says() {
+    let node = TestNode::start_at(id(2), at("127.0.0.2", 0)).await;
+    assert_found(node.address.port(), "127.0.0.2").await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_peer_that_left_where_it_was_heard_is_found_by_its_name() {
+    let node = TestNode::start_at(id(2), at("127.0.0.1", 0)).await;
+    let port = node.address.port();
+    let other = TestNode::start_at(id(3), at("127.0.0.3", port)).await;
+    assert_found(port, "127.0.0.3").await;
+    other.stop().await;
+    assert_found(port, "127.0.0.3").await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_peer_that_moves_while_it_is_dialed_is_dialed_again_at_once() {
+    // It takes connections and answers none, as the host does that a node has left.
+    let left = TcpListener::bind(at("127.0.0.4", 0)).await.unwrap();
+    let port = left.local_addr().unwrap().port();
+    let node = TestNode::start_at(id(2), at("127.0.0.5", port)).await;
+    let (pool, _) = pool(id(1));
+    pool.note_address(id(2), Source::Gossip, at("127.0.0.4", 7702));
+    let peer = pool.peer(id(2), &format!("localhost:{port}"));
+    let call = peer.start(CallChannel::Control, ECHO, Bytes::from_static(b"found"), PATIENCE).unwrap();
+    let dialed = left.accept().await.unwrap();
+    pool.note_address(id(2), Source::Inbound, at("127.0.0.5", 40_001));
+    // Whoever waits for an answer to the first greeting gives up in the end, and fails the call.
+    assert_eq!(call.answer().await.unwrap(), "found");
+    drop(dialed);
+    pool.close().await;
+    node.stop().await;
+}

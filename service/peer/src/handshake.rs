@@ -1,0 +1,556 @@
+//! Who talks to whom: the first frame in each direction, and one more where nodes have a key.
+//!
+//! ```text
+//!   dialer                                             acceptor
+//!     │ Hello {magic, versions, cluster, from, to, …}     │
+//!     ├──────────────────────────────────────────────────►│ versions? a key, or none, on both sides?
+//!     │                            HelloChallenge {nonce} │
+//!     │◄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┤
+//!     │ HelloProof {proof}                                │
+//!     ├┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄►│ proved? then PeerService::admit
+//!     │               HelloAck {version, software, proof} │
+//!     │                   or HelloRefused {reason, proof} │
+//!     │◄──────────────────────────────────────────────────┤
+//! ```
+//!
+//! Fields of a Hello, in order: magic (4), oldest version (1), newest version (1), from (8), to (8), channel
+//! (1), cluster id (2 + n), software (2 + n), nonce (1 + n). A node without a key has no nonce, and may leave out
+//! its length too. Bytes after them are ignored, so that a later version may say more and still be refused in words.
+//!
+//! With keys each side proves that it knows one (`proof`). The dialer does so first: whoever merely connects gets
+//! nothing that is made by a key, and the service is not asked about strangers.
+
+use std::ops::RangeInclusive;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use holdfast_core::NodeId;
+use holdfast_runtime::keys::{Key, Keys};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::frame::{Frame, FrameError, FrameType, Link, PROTOCOL_VERSION};
+use crate::limits::{CLUSTER_ID_BYTES_MAX, HANDSHAKE_TIMEOUT, SOFTWARE_BYTES_MAX};
+use crate::proof::{NONCE_BYTES, Nonce, Proof, Side, Statement};
+
+/// What a node says it runs, in both directions.
+pub const SOFTWARE: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
+
+/// The first bytes of a Hello: "Holdfast peer".
+const MAGIC: [u8; 4] = *b"HFPR";
+
+/// The versions that this software speaks.
+pub(super) const VERSIONS: RangeInclusive<u8> = PROTOCOL_VERSION..=PROTOCOL_VERSION;
+
+/// What a connection is for. Each has its own, so that none waits behind another. The numbers are on the
+/// wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum Channel {
+    /// Log entries, in order.
+    Append = 1,
+    /// Votes, heartbeats, leader transfer: small and urgent.
+    Control = 2,
+    /// One transfer of files.
+    Snapshot = 3,
+}
+
+impl Channel {
+    /// All channels.
+    pub const ALL: [Self; 3] = [Self::Append, Self::Control, Self::Snapshot];
+
+    /// The channel's name in logs and metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Append => "append",
+            Self::Control => "control",
+            Self::Snapshot => "snapshot",
+        }
+    }
+
+    /// The number on the wire.
+    pub(super) const fn code(self) -> u8 {
+        self as u8
+    }
+
+    fn from_code(code: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|channel| channel.code() == code)
+    }
+}
+
+/// The channels that carry calls; the snapshot channel carries files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum CallChannel {
+    /// See [`Channel::Append`].
+    Append,
+    /// See [`Channel::Control`].
+    Control,
+}
+
+impl From<CallChannel> for Channel {
+    fn from(channel: CallChannel) -> Self {
+        match channel {
+            CallChannel::Append => Self::Append,
+            CallChannel::Control => Self::Control,
+        }
+    }
+}
+
+/// What the dialer says of itself and of the node that it means to reach.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hello {
+    /// The dialer.
+    pub from: NodeId,
+    /// The node that the dialer means: an address may have gone to another.
+    pub to: NodeId,
+    /// What the connection is for.
+    pub channel: Channel,
+    /// The dialer's cluster; empty while it has none.
+    pub cluster_id: String,
+    /// The dialer's software version, for logs.
+    pub software: String,
+}
+
+impl Hello {
+    /// The payload of the Hello frame, offering `versions`.
+    pub(super) fn encode(&self, versions: &RangeInclusive<u8>) -> Bytes {
+        let mut out = BytesMut::with_capacity(64 + self.cluster_id.len() + self.software.len());
+        out.put_slice(&MAGIC);
+        out.put_u8(*versions.start());
+        out.put_u8(*versions.end());
+        out.put_u64(self.from.as_u64());
+        out.put_u64(self.to.as_u64());
+        out.put_u8(self.channel.code());
+        put_text(&mut out, &self.cluster_id, CLUSTER_ID_BYTES_MAX);
+        put_text(&mut out, &self.software, SOFTWARE_BYTES_MAX);
+        out.freeze()
+    }
+
+    /// The same of a dialer with a key, who wants a proof for `nonce`.
+    pub(super) fn encode_asking(&self, versions: &RangeInclusive<u8>, nonce: &Nonce) -> Bytes {
+        [&self.encode(versions)[..], &[NONCE_BYTES], nonce].concat().into()
+    }
+}
+
+/// A Hello as the acceptor hears it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Greeting {
+    pub(super) hello: Hello,
+    /// What a dialer with a key wants a proof for.
+    pub(super) nonce: Option<Nonce>,
+}
+
+impl Greeting {
+    /// The versions that the dialer offers, and the rest once the versions fit.
+    fn decode(mut payload: Bytes) -> Result<Result<Self, Refusal>, FrameError> {
+        const BROKEN: FrameError = FrameError::Malformed { what: "hello message" };
+        if payload.try_get_u32().ok() != Some(u32::from_be_bytes(MAGIC)) {
+            return Err(FrameError::Malformed { what: "magic number in hello message" });
+        }
+        let oldest = payload.try_get_u8().map_err(|_| BROKEN)?;
+        let newest = payload.try_get_u8().map_err(|_| BROKEN)?;
+        if newest < *VERSIONS.start() || *VERSIONS.end() < oldest {
+            let refusal = Refusal::UnsupportedVersion { min: *VERSIONS.start(), max: *VERSIONS.end() };
+            return Ok(Err(refusal));
+        }
+        let from = node_id(&mut payload).ok_or(BROKEN)?;
+        let to = node_id(&mut payload).ok_or(BROKEN)?;
+        let channel = payload.try_get_u8().ok().and_then(Channel::from_code).ok_or(BROKEN)?;
+        let cluster_id = text(&mut payload, CLUSTER_ID_BYTES_MAX).ok_or(BROKEN)?;
+        let software = text(&mut payload, SOFTWARE_BYTES_MAX).ok_or(BROKEN)?;
+        let nonce = match payload.try_get_u8() {
+            Err(_) | Ok(0) => None,
+            Ok(NONCE_BYTES) => Some(*payload.first_chunk().ok_or(BROKEN)?),
+            Ok(_) => return Err(BROKEN),
+        };
+        Ok(Ok(Self { hello: Hello { from, to, channel, cluster_id, software }, nonce }))
+    }
+}
+
+/// Why an acceptor wants no connection. The dialer gets it as a typed error.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// Another node lives at this address.
+    #[error("address belongs to a different node, {actual}")]
+    WrongNode { actual: NodeId },
+    /// The node belongs to another cluster.
+    #[error("peer belongs to a different cluster, {actual:?}")]
+    WrongCluster { actual: String },
+    /// No version is spoken by both.
+    #[error("no common peer protocol version: peer supports {min} to {max}")]
+    UnsupportedVersion { min: u8, max: u8 },
+    /// The dialer was removed from the cluster, for ever.
+    #[error("connecting node was removed from the cluster")]
+    Removed,
+    /// The node is stopping, or may not take part.
+    #[error("peer is not accepting connections")]
+    NotAccepting,
+    /// The node has too many connections, or an earlier one of the same kind has not ended.
+    #[error("peer is busy")]
+    Busy,
+    /// The dialer has no key, and the node has one.
+    #[error(
+        "peer requires a peer key and the connecting node has none; start the connecting node with \
+         --peer-key-file"
+    )]
+    KeyRequired,
+    /// The dialer has a key, and the node has none.
+    #[error("connecting node requires a peer key and the peer has none; start the peer with --peer-key-file")]
+    NoKey,
+    /// Both have keys, and the dialer's is none of the node's.
+    #[error(
+        "peer key mismatch: the first line of the connecting node's --peer-key-file must be one of the lines \
+         in the peer's"
+    )]
+    WrongKey,
+}
+
+/// A [`Refusal`] without its values, as a label. The numbers are on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum RefusalReason {
+    /// See [`Refusal::WrongNode`].
+    WrongNode = 1,
+    /// See [`Refusal::WrongCluster`].
+    WrongCluster = 2,
+    /// See [`Refusal::UnsupportedVersion`].
+    UnsupportedVersion = 3,
+    /// See [`Refusal::Removed`].
+    Removed = 4,
+    /// See [`Refusal::NotAccepting`].
+    NotAccepting = 5,
+    /// See [`Refusal::Busy`].
+    Busy = 6,
+    /// See [`Refusal::KeyRequired`].
+    KeyRequired = 7,
+    /// See [`Refusal::NoKey`].
+    NoKey = 8,
+    /// See [`Refusal::WrongKey`].
+    WrongKey = 9,
+}
+
+impl RefusalReason {
+    /// All reasons.
+    pub const ALL: [Self; 9] = [
+        Self::WrongNode,
+        Self::WrongCluster,
+        Self::UnsupportedVersion,
+        Self::Removed,
+        Self::NotAccepting,
+        Self::Busy,
+        Self::KeyRequired,
+        Self::NoKey,
+        Self::WrongKey,
+    ];
+
+    /// The label in metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::WrongNode => "wrong-node",
+            Self::WrongCluster => "wrong-cluster",
+            Self::UnsupportedVersion => "unsupported-version",
+            Self::Removed => "removed",
+            Self::NotAccepting => "not-accepting",
+            Self::Busy => "busy",
+            Self::KeyRequired => "key-required",
+            Self::NoKey => "no-key",
+            Self::WrongKey => "wrong-key",
+        }
+    }
+
+    /// The number on the wire, from 1 without gaps.
+    pub(super) const fn code(self) -> u8 {
+        self as u8
+    }
+}
+
+impl Refusal {
+    /// Its label.
+    pub const fn reason(&self) -> RefusalReason {
+        match self {
+            Self::WrongNode { .. } => RefusalReason::WrongNode,
+            Self::WrongCluster { .. } => RefusalReason::WrongCluster,
+            Self::UnsupportedVersion { .. } => RefusalReason::UnsupportedVersion,
+            Self::Removed => RefusalReason::Removed,
+            Self::NotAccepting => RefusalReason::NotAccepting,
+            Self::Busy => RefusalReason::Busy,
+            Self::KeyRequired => RefusalReason::KeyRequired,
+            Self::NoKey => RefusalReason::NoKey,
+            Self::WrongKey => RefusalReason::WrongKey,
+        }
+    }
+
+    /// The payload of the refusal frame.
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u8(self.reason().code());
+        match self {
+            Self::WrongNode { actual } => out.put_u64(actual.as_u64()),
+            Self::WrongCluster { actual } => put_text(&mut out, actual, CLUSTER_ID_BYTES_MAX),
+            Self::UnsupportedVersion { min, max } => out.put_slice(&[*min, *max]),
+            Self::Removed
+            | Self::NotAccepting
+            | Self::Busy
+            | Self::KeyRequired
+            | Self::NoKey
+            | Self::WrongKey => {}
+        }
+        out.freeze()
+    }
+
+    /// Reads it off the front of a refusal frame's payload.
+    ///
+    /// # Errors
+    /// [`FrameError::Malformed`] for a reason that this version does not have, or one that is not whole.
+    pub(super) fn decode(payload: &mut Bytes) -> Result<Self, FrameError> {
+        const BROKEN: FrameError = FrameError::Malformed { what: "handshake rejection" };
+        let code = payload.try_get_u8().map_err(|_| BROKEN)?;
+        let reason = RefusalReason::ALL.into_iter().find(|reason| reason.code() == code).ok_or(BROKEN)?;
+        Ok(match reason {
+            RefusalReason::WrongNode => Self::WrongNode { actual: node_id(payload).ok_or(BROKEN)? },
+            RefusalReason::WrongCluster => {
+                Self::WrongCluster { actual: text(payload, CLUSTER_ID_BYTES_MAX).ok_or(BROKEN)? }
+            }
+            RefusalReason::UnsupportedVersion => {
+                let min = payload.try_get_u8().map_err(|_| BROKEN)?;
+                let max = payload.try_get_u8().map_err(|_| BROKEN)?;
+                Self::UnsupportedVersion { min, max }
+            }
+            RefusalReason::Removed => Self::Removed,
+            RefusalReason::NotAccepting => Self::NotAccepting,
+            RefusalReason::Busy => Self::Busy,
+            RefusalReason::KeyRequired => Self::KeyRequired,
+            RefusalReason::NoKey => Self::NoKey,
+            RefusalReason::WrongKey => Self::WrongKey,
+        })
+    }
+}
+
+/// How the dialer's half of the handshake failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GreetError {
+    #[error("peer rejected the connection: {0}")]
+    Refused(Refusal),
+    #[error("handshake failed: {0}")]
+    Broken(#[from] FrameError),
+    #[error("handshake timed out")]
+    TimedOut,
+    #[error("peer failed to authenticate with the peer key")]
+    Unproved,
+}
+
+/// The dialer's half: says hello and waits for the answer, which tells the peer's software. With `keys` both sides prove that
+/// they know the first of them.
+///
+/// # Errors
+/// See [`GreetError`].
+pub(super) async fn greet<S>(
+    link: &mut Link<S>,
+    hello: &Hello,
+    keys: Option<&Keys>,
+) -> Result<String, GreetError>
+where
+    S: AsyncRead + AsyncWrite,
+{
+    let exchange = async {
+        match keys {
+            None => greet_openly(link, hello).await,
+            Some(keys) => greet_by_key(link, hello, keys.first()).await,
+        }
+    };
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange).await.map_err(|_| GreetError::TimedOut)?
+}
+
+async fn greet_openly<S>(link: &mut Link<S>, hello: &Hello) -> Result<String, GreetError>
+where
+    S: AsyncRead + AsyncWrite,
+{
+    say(link, FrameType::Hello, &hello.encode(&VERSIONS)).await?;
+    let Answer { decided, proof } = Answer::of(link.reader.next().await?)?;
+    if !proof.is_empty() {
+        return Err(FrameError::Malformed { what: "hello response" }.into());
+    }
+    decided.map_err(GreetError::Refused)
+}
+
+async fn greet_by_key<S>(link: &mut Link<S>, hello: &Hello, key: &Key) -> Result<String, GreetError>
+where
+    S: AsyncRead + AsyncWrite,
+{
+    let of_dialer: Nonce = rand::random();
+    say(link, FrameType::Hello, &hello.encode_asking(&VERSIONS, &of_dialer)).await?;
+    let challenge = link.reader.next().await?;
+    if challenge.kind != FrameType::HelloChallenge {
+        // Whoever asks for no proof can give none.
+        return believed(Answer::of(challenge)?.decided, false);
+    }
+    let of_acceptor = Nonce::try_from(&challenge.payload[..])
+        .map_err(|_| FrameError::Malformed { what: "handshake challenge" })?;
+    let statement = Statement { hello, of_dialer, of_acceptor };
+    say(link, FrameType::HelloProof, &statement.prove(Side::Dialer, key)).await?;
+    let Answer { decided, proof } = Answer::of(link.reader.next().await?)?;
+    believed(decided, statement.is_proved(Side::Acceptor, key, &proof))
+}
+
+/// What counts of a decision. Whoever does not know the key may be anybody: it can refuse this node, but neither take it in nor
+/// tell it that it was removed, which is for ever.
+fn believed(decided: Result<String, Refusal>, is_proved: bool) -> Result<String, GreetError> {
+    match decided {
+        Ok(_) | Err(Refusal::Removed) if !is_proved => Err(GreetError::Unproved),
+        decided => decided.map_err(GreetError::Refused),
+    }
+}
+
+/// What an acceptor says in the end.
+struct Answer {
+    /// Its software, or why it wants no connection.
+    decided: Result<String, Refusal>,
+    /// What shows that it knows the key; empty where it does not, or where there is none.
+    proof: Bytes,
+}
+
+impl Answer {
+    fn of(frame: Frame) -> Result<Self, FrameError> {
+        let mut payload = frame.payload;
+        let decided = match frame.kind {
+            FrameType::HelloAck => Ok(decode_ack(&mut payload)
+                .ok_or(FrameError::Malformed { what: "negotiated protocol version" })?),
+            FrameType::HelloRefused => Err(Refusal::decode(&mut payload)?),
+            FrameType::Hello
+            | FrameType::HelloChallenge
+            | FrameType::HelloProof
+            | FrameType::Request
+            | FrameType::Response
+            | FrameType::TransferBegin
+            | FrameType::TransferReady
+            | FrameType::TransferChunk
+            | FrameType::TransferFileEnd
+            | FrameType::TransferFinish
+            | FrameType::TransferWorking
+            | FrameType::TransferAnswer
+            | FrameType::TransferFailed => {
+                return Err(FrameError::Unexpected { kind: frame.kind.code() });
+            }
+        };
+        Ok(Self { decided, proof: payload })
+    }
+}
+
+/// The payload of the frame that accepts a Hello: the version that is spoken from here on, and the software.
+pub(super) fn encode_ack(software: &str) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_u8(PROTOCOL_VERSION);
+    put_text(&mut out, software, SOFTWARE_BYTES_MAX);
+    out.freeze()
+}
+
+/// The software of a peer that accepts this node's version.
+fn decode_ack(payload: &mut Bytes) -> Option<String> {
+    let version = payload.try_get_u8().ok()?;
+    let software = text(payload, SOFTWARE_BYTES_MAX)?;
+    (version == PROTOCOL_VERSION).then_some(software)
+}
+
+/// The acceptor's first part: what the dialer says, or the refusal that its versions deserve.
+///
+/// # Errors
+/// Not a Hello of any version, or none within [`HANDSHAKE_TIMEOUT`].
+pub(super) async fn read_hello<S>(link: &mut Link<S>) -> Result<Result<Greeting, Refusal>, FrameError>
+where
+    S: AsyncRead + AsyncWrite,
+{
+    Greeting::decode(hear(link, FrameType::Hello).await?)
+}
+
+/// The acceptor's second part: lets a dialer prove that it knows one of `keys`. Gives this node's own proof, by the same key:
+/// while keys are exchanged, the dialer may know no other one. Without keys on both sides there is nothing to prove.
+///
+/// # Errors
+/// Not a proof, or none within [`HANDSHAKE_TIMEOUT`].
+pub(super) async fn challenge<S>(
+    link: &mut Link<S>,
+    greeting: &Greeting,
+    keys: Option<&Keys>,
+) -> Result<Result<Option<Proof>, Refusal>, FrameError>
+where
+    S: AsyncRead + AsyncWrite,
+{
+    let (keys, of_dialer) = match (keys, greeting.nonce) {
+        (None, None) => return Ok(Ok(None)),
+        (Some(_), None) => return Ok(Err(Refusal::KeyRequired)),
+        (None, Some(_)) => return Ok(Err(Refusal::NoKey)),
+        (Some(keys), Some(nonce)) => (keys, nonce),
+    };
+    let of_acceptor: Nonce = rand::random();
+    say(link, FrameType::HelloChallenge, &of_acceptor).await?;
+    let proof = hear(link, FrameType::HelloProof).await?;
+    let statement = Statement { hello: &greeting.hello, of_dialer, of_acceptor };
+    let known = statement.known(Side::Dialer, keys, &proof);
+    Ok(known.map(|key| Some(statement.prove(Side::Acceptor, key))).ok_or(Refusal::WrongKey))
+}
+
+/// The acceptor's last part: agrees or refuses, with its own proof for a dialer that gave one.
+///
+/// # Errors
+/// The connection broke.
+pub(super) async fn answer_hello<S>(
+    link: &mut Link<S>,
+    decided: Result<(), &Refusal>,
+    proof: Option<&Proof>,
+) -> Result<(), FrameError>
+where
+    S: AsyncRead + AsyncWrite,
+{
+    let (kind, answer) = match decided {
+        Ok(()) => (FrameType::HelloAck, encode_ack(SOFTWARE)),
+        Err(refusal) => (FrameType::HelloRefused, refusal.encode()),
+    };
+    let proof = proof.map(|proof| &proof[..]).unwrap_or_default();
+    link.writer.write(kind, 0, &answer, proof).await?;
+    link.writer.flush().await
+}
+
+async fn say<S>(link: &mut Link<S>, kind: FrameType, payload: &[u8]) -> Result<(), FrameError>
+where
+    S: AsyncRead + AsyncWrite,
+{
+    link.writer.write(kind, 0, &[], payload).await?;
+    link.writer.flush().await
+}
+
+/// The payload of the next frame, which must be of this type.
+async fn hear<S>(link: &mut Link<S>, kind: FrameType) -> Result<Bytes, FrameError>
+where
+    S: AsyncRead + AsyncWrite,
+{
+    let after = HANDSHAKE_TIMEOUT;
+    let frame = tokio::time::timeout(after, link.reader.next()).await;
+    let frame = frame.map_err(|_| FrameError::Silent { after })??;
+    if frame.kind == kind {
+        Ok(frame.payload)
+    } else {
+        Err(FrameError::Unexpected { kind: frame.kind.code() })
+    }
+}
+
+/// A text with its length before it, cut at a character when it is longer than `bytes_max`.
+pub(super) fn put_text(out: &mut BytesMut, text: &str, bytes_max: usize) {
+    let mut end = text.len().min(bytes_max).min(usize::from(u16::MAX));
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    let text = &text[..end];
+    out.put_u16(u16::try_from(end).unwrap_or(u16::MAX));
+    out.put_slice(text.as_bytes());
+}
+
+/// A text with its length before it; nothing when it is not whole, too long, or not UTF-8.
+pub(super) fn text(payload: &mut Bytes, bytes_max: usize) -> Option<String> {
+    let length = usize::from(payload.try_get_u16().ok()?);
+    if payload.len() < length || bytes_max < length {
+        return None;
+    }
+    String::from_utf8(payload.split_to(length).to_vec()).ok()
+}
+
+fn node_id(payload: &mut Bytes) -> Option<NodeId> {
+    NodeId::new(payload.try_get_u64().ok()?).ok()
+}

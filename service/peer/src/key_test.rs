@@ -1,0 +1,197 @@
+//! Nodes with keys: who is let in, and what does not help those who are not.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::call_test::refusal_of;
+use crate::frame::{FrameType, Link};
+use crate::handshake::{VERSIONS, encode_ack};
+use crate::limits::WRITE_STALL;
+use crate::proof::{Nonce, Side, Statement};
+use crate::test_support::{ECHO, PATIENCE, TestNode, accept, hello, id, keys, pool_with, receive, send};
+use crate::{
+    CallChannel, CallError, Channel, DialError, Hello, NotSent, PeerPool, Refusal, RefusalReason, SOFTWARE,
+};
+
+async fn echo(pool: &PeerPool, address: SocketAddr) -> Result<Bytes, CallError> {
+    let peer = pool.peer(id(2), &address.to_string());
+    peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"hello"), PATIENCE).await
+}
+
+fn assert_unproved(answer: &Result<Bytes, CallError>) {
+    let unproved =
+        matches!(answer, Err(CallError::NotSent(NotSent::Unreachable(DialError::Unproved { .. }))));
+    assert!(unproved, "{answer:?}");
+}
+
+async fn connected(address: SocketAddr) -> Link<TcpStream> {
+    Link::new(TcpStream::connect(address).await.unwrap(), WRITE_STALL)
+}
+
+#[test]
+fn a_proof_is_good_for_one_side_of_one_handshake_by_one_key() {
+    let said = hello(id(1), id(2), Channel::Control);
+    let (of_dialer, of_acceptor): (Nonce, Nonce) = ([3; 32], [4; 32]);
+    let statement = Statement { hello: &said, of_dialer, of_acceptor };
+    let (own, other) = (keys(&[1]).current(), keys(&[2]).current());
+    let proof = statement.prove(Side::Dialer, own.first());
+    assert!(statement.is_proved(Side::Dialer, own.first(), &proof));
+    assert!(!statement.is_proved(Side::Acceptor, own.first(), &proof));
+    assert!(!statement.is_proved(Side::Dialer, other.first(), &proof));
+    for cut in [&proof[..31], &[], &[&proof[..], &[0]].concat()] {
+        assert!(!statement.is_proved(Side::Dialer, own.first(), cut));
+    }
+    for hello in [
+        Hello { from: id(3), ..said.clone() },
+        Hello { to: id(3), ..said.clone() },
+        Hello { channel: Channel::Append, ..said.clone() },
+        Hello { cluster_id: "cluster-b".to_owned(), ..said.clone() },
+    ] {
+        let altered = Statement { hello: &hello, of_dialer, of_acceptor };
+        assert!(!altered.is_proved(Side::Dialer, own.first(), &proof), "{hello:?}");
+    }
+    for (of_dialer, of_acceptor) in [([4; 32], of_acceptor), (of_dialer, [3; 32]), (of_acceptor, of_dialer)] {
+        let altered = Statement { hello: &said, of_dialer, of_acceptor };
+        assert!(!altered.is_proved(Side::Dialer, own.first(), &proof), "{altered:?}");
+    }
+}
+
+#[tokio::test]
+async fn nodes_talk_at_every_step_of_an_exchange_of_keys() {
+    let steps: [&[u8]; 4] = [&[1], &[1, 2], &[2, 1], &[2]];
+    for neighbours in steps.windows(2) {
+        for (here, there) in [(0, 1), (1, 0), (0, 0), (1, 1)] {
+            let node = TestNode::start_with(id(2), keys(neighbours[there])).await;
+            let (pool, _) = pool_with(id(1), Some(keys(neighbours[here])));
+            assert_eq!(echo(&pool, node.address).await.unwrap(), "hello", "{neighbours:?} {here} {there}");
+            pool.close().await;
+            node.stop().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn who_does_not_share_a_key_is_refused_in_words_and_changes_nothing() {
+    for (here, there, expected) in [
+        (None, Some(1), Refusal::KeyRequired),
+        (Some(1), None, Refusal::NoKey),
+        (Some(2), Some(1), Refusal::WrongKey),
+    ] {
+        let [here, there] = [here, there].map(|byte: Option<u8>| byte.map(|byte| keys(&[byte])));
+        let node = match there.clone() {
+            Some(keys) => TestNode::start_with(id(2), keys).await,
+            None => TestNode::start(id(2)).await,
+        };
+        let (known, known_metrics) = pool_with(id(1), there);
+        echo(&known, node.address).await.unwrap();
+        // It says that it is the same node, whose connection a new one would replace.
+        let (stranger, metrics) = pool_with(id(1), here);
+        assert_eq!(refusal_of(echo(&stranger, node.address).await), expected);
+        assert_eq!(metrics.refused_there(expected.reason()), 1);
+        assert_eq!(node.metrics.refused_here(expected.reason()), 1);
+        echo(&known, node.address).await.unwrap();
+        assert_eq!(known_metrics.channel(Channel::Control).connects(), 1, "its connection is kept");
+        assert_eq!(
+            node.service.admitted.lock().unwrap().len(),
+            1,
+            "the service is not asked about strangers"
+        );
+        stranger.close().await;
+        known.close().await;
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_peer_that_asks_for_no_proof_is_not_taken_for_a_node() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (pool, metrics) = pool_with(id(1), Some(keys(&[1])));
+    let (answer, _) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), accept(&listener));
+    assert_unproved(&answer);
+    assert_eq!(metrics.refused_here(RefusalReason::WrongKey), 1);
+    pool.close().await;
+}
+
+#[tokio::test]
+async fn only_who_proves_the_key_can_tell_a_node_that_it_was_removed() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (pool, _) = pool_with(id(1), Some(keys(&[1])));
+    let stranger = async {
+        let mut dialed = Link::new(listener.accept().await.unwrap().0, WRITE_STALL);
+        assert_eq!(receive(&mut dialed).await.kind, FrameType::Hello);
+        send(&mut dialed, FrameType::HelloRefused, &Refusal::Removed.encode()).await;
+    };
+    let (answer, ()) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), stranger);
+    assert_unproved(&answer);
+    assert!(pool.removed().now_or_never().is_none());
+
+    let node = TestNode::start_with(id(2), keys(&[1])).await;
+    *node.service.refuse.lock().unwrap() = Some(Refusal::Removed);
+    assert_eq!(refusal_of(echo(&pool, node.address).await), Refusal::Removed);
+    assert!(pool.removed().now_or_never().is_some());
+    pool.close().await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn what_a_node_proves_is_of_no_use_to_who_sends_it_back() {
+    let node = TestNode::start_with(id(1), keys(&[1])).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (pool, _) = pool_with(id(1), Some(keys(&[1])));
+    let attack = async {
+        // Node 1 greets what it takes for node 2, which greets node 1 with the same nonce and hands its challenge on.
+        let mut dialed = Link::new(listener.accept().await.unwrap().0, WRITE_STALL);
+        let greeting = receive(&mut dialed).await.payload;
+        let nonce = Nonce::try_from(&greeting[greeting.len() - 32..]).unwrap();
+        let mut back = connected(node.address).await;
+        let posing = hello(id(2), id(1), Channel::Control);
+        send(&mut back, FrameType::Hello, &posing.encode_asking(&VERSIONS, &nonce)).await;
+        let challenge = receive(&mut back).await;
+        assert_eq!(challenge.kind, FrameType::HelloChallenge);
+        send(&mut dialed, FrameType::HelloChallenge, &challenge.payload).await;
+        let proof = receive(&mut dialed).await;
+        assert_eq!(proof.kind, FrameType::HelloProof);
+        send(&mut back, FrameType::HelloProof, &proof.payload).await;
+        assert_eq!(receive(&mut back).await.payload, Refusal::WrongKey.encode());
+        let returned = [&encode_ack(SOFTWARE)[..], &proof.payload[..]].concat();
+        send(&mut dialed, FrameType::HelloAck, &returned).await;
+    };
+    let (answer, ()) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), attack);
+    assert_unproved(&answer);
+    pool.close().await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_proof_that_was_overheard_is_of_no_use_later() {
+    let node = TestNode::start_with(id(2), keys(&[1])).await;
+    let said = hello(id(1), id(2), Channel::Control);
+    let of_dialer: Nonce = [7; 32];
+    let greeting = said.encode_asking(&VERSIONS, &of_dialer);
+    let mut overheard = Vec::new();
+    for expected in [FrameType::HelloAck, FrameType::HelloRefused] {
+        let mut link = connected(node.address).await;
+        send(&mut link, FrameType::Hello, &greeting).await;
+        let of_acceptor = Nonce::try_from(&receive(&mut link).await.payload[..]).unwrap();
+        if overheard.is_empty() {
+            let statement = Statement { hello: &said, of_dialer, of_acceptor };
+            overheard = statement.prove(Side::Dialer, keys(&[1]).current().first()).to_vec();
+        }
+        send(&mut link, FrameType::HelloProof, &overheard).await;
+        assert_eq!(receive(&mut link).await.kind, expected);
+    }
+    assert_eq!(node.metrics.refused_here(RefusalReason::WrongKey), 1);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_key_does_not_open_another_node_than_the_one_that_was_meant() {
+    let node = TestNode::start_with(id(3), keys(&[1])).await;
+    let (pool, _) = pool_with(id(1), Some(keys(&[1])));
+    assert_eq!(refusal_of(echo(&pool, node.address).await), Refusal::WrongNode { actual: id(3) });
+    pool.close().await;
+    node.stop().await;
+}

@@ -1,0 +1,472 @@
+//! The dialing half of a node: one [`Peer`] per node that it talks to.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::num::NonZeroU64;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_core::NodeId;
+use holdfast_runtime::keys::{Keys, Secret};
+use tokio::io::AsyncReadExt;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::address_book::{Source, Whereabouts};
+use crate::frame::{FrameError, Link};
+use crate::handshake::{self, CallChannel, Channel, GreetError, Hello, Refusal, RefusalReason};
+use crate::limits::{CONNECT_TIMEOUT, HEARD_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
+use crate::line::{CallError, Line, PendingCall};
+use crate::metrics::PeerMetrics;
+use crate::stream::{self, PeerStream};
+use crate::transfer::{self, Conduct, Pace, SourceFile, TransferError};
+
+/// How long a listener whose process is dead may keep a connection.
+const DROP_PATIENCE: Duration = Duration::from_millis(100);
+/// How many it may drop before it counts as something else that listens there.
+const DROPS_MAX: usize = 20;
+
+/// What this node says of itself in a Hello, and proves.
+#[derive(Debug, Clone)]
+pub struct PeerIdentity {
+    /// This node.
+    pub node: NodeId,
+    /// Its software version.
+    pub software: String,
+    /// The keys that it and its peers prove to know.
+    pub keys: Option<Secret<Keys>>,
+}
+
+/// Why no connection could be made.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum DialError {
+    /// The address does not resolve, or nothing answers there.
+    #[error("cannot connect to {address}: {cause}")]
+    Unreachable { address: Arc<str>, cause: Arc<io::Error> },
+    /// The node there wants no connection with this one.
+    #[error("{address} rejected the connection: {refusal}")]
+    Refused { address: Arc<str>, refusal: Refusal },
+    /// Something answered that is no Holdfast node, or the connection broke.
+    #[error("handshake with {address} failed: {cause}")]
+    Handshake { address: Arc<str>, cause: Arc<FrameError> },
+    /// Something accepted and said nothing.
+    #[error("handshake with {address} timed out")]
+    Silent { address: Arc<str> },
+    /// Something answered as a node does, and does not know the peer key.
+    #[error("rejected {address}: it failed to authenticate with the peer key")]
+    Unproved { address: Arc<str> },
+}
+
+impl DialError {
+    /// Whether the peer may be at another address: here is nobody, or somebody else.
+    const fn may_be_elsewhere(&self) -> bool {
+        match self {
+            Self::Unreachable { .. }
+            | Self::Handshake { .. }
+            | Self::Silent { .. }
+            | Self::Unproved { .. } => true,
+            Self::Refused { refusal, .. } => match refusal {
+                Refusal::WrongNode { .. }
+                | Refusal::WrongCluster { .. }
+                | Refusal::UnsupportedVersion { .. }
+                | Refusal::KeyRequired
+                | Refusal::NoKey
+                | Refusal::WrongKey => true,
+                // A node says so only to whoever means it.
+                Refusal::Removed | Refusal::NotAccepting | Refusal::Busy => false,
+            },
+        }
+    }
+}
+
+/// All peers of one node. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct PeerPool {
+    shared: Arc<PoolShared>,
+    peers: Arc<Mutex<HashMap<NodeId, Peer>>>,
+}
+
+#[derive(Debug)]
+struct PoolShared {
+    identity: PeerIdentity,
+    cluster_id: OnceLock<String>,
+    /// The addresses at which the peers were last seen.
+    whereabouts: watch::Sender<Whereabouts>,
+    /// What the peers said that they run, when this node last greeted them.
+    software: Mutex<HashMap<NodeId, String>>,
+    /// Cancelled once a peer said that this node was removed from the cluster.
+    removed: CancellationToken,
+    /// Of all transfers of files together.
+    pace: OnceLock<Pace>,
+    metrics: Arc<PeerMetrics>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl PeerPool {
+    /// A pool without peers, of a node without a cluster.
+    pub fn new(identity: PeerIdentity, metrics: Arc<PeerMetrics>) -> Self {
+        let shared = PoolShared {
+            identity,
+            cluster_id: OnceLock::new(),
+            whereabouts: watch::Sender::default(),
+            software: Mutex::default(),
+            removed: CancellationToken::new(),
+            pace: OnceLock::new(),
+            metrics,
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+        };
+        Self { shared: Arc::new(shared), peers: Arc::default() }
+    }
+
+    /// The node belongs to a cluster: every later handshake says so.
+    ///
+    /// # Errors
+    /// The cluster that it belongs to already, when that is another one: a node never changes its cluster.
+    pub fn join_cluster(&self, cluster_id: &str) -> Result<(), String> {
+        let own = self.shared.cluster_id.get_or_init(|| cluster_id.to_owned());
+        if own == cluster_id { Ok(()) } else { Err(own.clone()) }
+    }
+
+    /// From now on files go at this rate, to all peers together. Only the first call counts.
+    pub fn pace_files(&self, bytes_per_second: NonZeroU64) {
+        self.shared.pace.get_or_init(|| Pace::new(bytes_per_second));
+    }
+
+    /// The addresses at which peers were last seen. They are dialed before the peers' names.
+    pub fn whereabouts(&self) -> &watch::Sender<Whereabouts> {
+        &self.shared.whereabouts
+    }
+
+    /// Records an address at which a peer was seen.
+    pub fn note_address(&self, id: NodeId, source: Source, at: SocketAddr) {
+        self.shared.note(id, source, at);
+    }
+
+    /// The handle for a peer. It connects when it is first used; `address` (`host:port`) is resolved for each
+    /// connection. Calls with the same id share their connections; another address for the id starts over
+    /// there. Needs a tokio runtime.
+    pub fn peer(&self, id: NodeId, address: &str) -> Peer {
+        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(peer) = peers.get(&id).filter(|peer| peer.inner.dialer.address() == address) {
+            return peer.clone();
+        }
+        let peer = Peer::new(Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() });
+        peers.insert(id, peer.clone());
+        peer
+    }
+
+    /// Returns the handle that [`PeerPool::peer`] returned last, which has the peer's latest address.
+    pub fn latest(&self, id: NodeId) -> Option<Peer> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+    }
+
+    /// Checks by a handshake that a node of this cluster is at exactly this address, and returns the resolved address. Like
+    /// [`PeerPool::knock`], it displaces this node's append connection to that process.
+    ///
+    /// # Errors
+    /// See [`DialError`].
+    pub async fn verify(&self, id: NodeId, address: &str) -> Result<SocketAddr, DialError> {
+        let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
+        let (_, at) = dialer.greet_at(&dialer.address, CONNECT_TIMEOUT, Channel::Append).await?;
+        Ok(at)
+    }
+
+    /// The software that a peer said to run when this node last greeted it.
+    pub fn software_of(&self, id: NodeId) -> Option<String> {
+        self.shared.software().get(&id).cloned()
+    }
+
+    /// Greets a peer and hangs up, to learn whether it still takes this node for a member: see [`PeerPool::removed`]. Only for
+    /// a node that does not lead: it takes the place of the connection that carries entries.
+    pub async fn knock(&self, id: NodeId, address: &str) {
+        let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
+        let dialed = self.shared.stop.run_until_cancelled(dialer.dial(Channel::Append)).await;
+        if let Some(Err(error)) = dialed {
+            tracing::debug!(
+                peer = %id,
+                address,
+                %error,
+                "failed to confirm this node's membership with peer"
+            );
+        }
+    }
+
+    /// Returns once a peer said that this node was removed from the cluster, which is for ever.
+    pub async fn removed(&self) {
+        self.shared.removed.cancelled().await;
+    }
+
+    /// Whether the host of a peer answers that nobody listens there: then no process of ours runs behind it.
+    pub async fn is_refused_by(&self, id: NodeId, address: &str) -> bool {
+        // The name may still lead to a host that the peer has left, and that says nothing of it.
+        let heard_at = self.whereabouts().borrow().confirmed(id, address).map(|place| place.to_string());
+        let address = heard_at.as_deref().unwrap_or(address);
+        for _ in 0..DROPS_MAX {
+            let mut connected = match stream::connect(address, CONNECT_TIMEOUT, WRITE_STALL).await {
+                Ok(connected) => connected,
+                Err(error) => return error.kind() == io::ErrorKind::ConnectionRefused,
+            };
+            // The kernel closes what a dead process had open one by one: its listener may still take connections, and drops
+            // them a moment later. A node that lives says nothing before it is greeted.
+            let dropped = tokio::time::timeout(DROP_PATIENCE, connected.read(&mut [0])).await;
+            if dropped.is_err() {
+                return false;
+            }
+        }
+        false
+    }
+
+    /// Forgets the peers that `keep` does not name. Their connections close with the last handle.
+    pub fn retain(&self, keep: impl Fn(NodeId) -> bool) {
+        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        peers.retain(|id, _| keep(*id));
+        self.shared.software().retain(|id, _| keep(*id));
+    }
+
+    /// Closes every connection, fails every call, and waits for the tasks to end.
+    pub async fn close(&self) {
+        self.shared.stop.cancel();
+        self.shared.tasks.close();
+        self.shared.tasks.wait().await;
+    }
+}
+
+impl PoolShared {
+    fn note(&self, peer: NodeId, source: Source, at: SocketAddr) {
+        self.whereabouts.send_if_modified(|known| known.note(peer, source, at));
+    }
+
+    fn software(&self) -> MutexGuard<'_, HashMap<NodeId, String>> {
+        self.software.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A node to talk to. Cheap to clone; clones share connections.
+#[derive(Debug, Clone)]
+pub struct Peer {
+    inner: Arc<PeerInner>,
+}
+
+#[derive(Debug)]
+struct PeerInner {
+    dialer: Dialer,
+    append: Line,
+    control: Line,
+    /// Two transfers at once would fight for the acceptor's one connection of that kind.
+    transfer: tokio::sync::Mutex<()>,
+}
+
+impl Peer {
+    fn new(dialer: Dialer) -> Self {
+        let (append, append_task) = Line::new(CallChannel::Append, dialer.clone());
+        let (control, control_task) = Line::new(CallChannel::Control, dialer.clone());
+        dialer.shared.tasks.spawn(append_task.run());
+        dialer.shared.tasks.spawn(control_task.run());
+        Self {
+            inner: Arc::new(PeerInner { dialer, append, control, transfer: tokio::sync::Mutex::default() }),
+        }
+    }
+
+    /// Ends the backoff after failed dials: the next call dials again.
+    pub fn reset_backoff(&self) {
+        self.inner.append.reset_backoff();
+        self.inner.control.reset_backoff();
+    }
+
+    /// Starts a call and returns without waiting. Calls of one channel are sent, and reach the peer's
+    /// service, in the order in which they were started; a call that follows a lost one may arrive all the
+    /// same.
+    ///
+    /// # Errors
+    /// `NotSent`, when the window is full, the payload too large or the pool closed.
+    pub fn start(
+        &self,
+        channel: CallChannel,
+        kind: u8,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<PendingCall, CallError> {
+        let line = match channel {
+            CallChannel::Append => &self.inner.append,
+            CallChannel::Control => &self.inner.control,
+        };
+        line.start(kind, payload, timeout)
+    }
+
+    /// Sends a request and waits for its answer, `timeout` in all: connecting is part of it.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Nothing is ever sent twice.
+    pub async fn call(
+        &self,
+        channel: CallChannel,
+        kind: u8,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        self.start(channel, kind, payload, timeout)?.answer().await
+    }
+
+    /// Sends files on a connection of their own and returns what the receiver's installation answered.
+    /// `header` is opaque. There is no limit for the whole, only for standing still (30 s); a broken transfer goes
+    /// on where it ended when the caller sends the same files again. `moved` is called at each sign that the peer takes them.
+    ///
+    /// # Errors
+    /// See [`TransferError`].
+    pub async fn send_files(
+        &self,
+        header: &Bytes,
+        files: &[SourceFile],
+        cancel: &CancellationToken,
+        moved: &(dyn Fn() + Send + Sync),
+    ) -> Result<Bytes, TransferError> {
+        let Ok(_only) = self.inner.transfer.try_lock() else { return Err(TransferError::InProgress) };
+        let shared = &self.inner.dialer.shared;
+        let sending = async {
+            let link = self.inner.dialer.dial(Channel::Snapshot).await.map_err(TransferError::Unreachable)?;
+            let conduct = Conduct { idle_max: TRANSFER_IDLE, pace: shared.pace.get(), moved };
+            transfer::send(link, header, files, &conduct).await
+        };
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => Err(TransferError::Cancelled),
+            () = shared.stop.cancelled() => Err(TransferError::Cancelled),
+            sent = sending => sent,
+        }
+    }
+}
+
+/// A connection after its handshake, and the address that it leads to.
+type Greeted = (Link<PeerStream>, SocketAddr);
+
+/// Makes connections to one peer.
+#[derive(Debug, Clone)]
+pub(super) struct Dialer {
+    shared: Arc<PoolShared>,
+    peer: NodeId,
+    address: Arc<str>,
+}
+
+impl Dialer {
+    /// Connects and shakes hands.
+    ///
+    /// # Errors
+    /// See [`DialError`].
+    pub(super) async fn dial(&self, channel: Channel) -> Result<Link<PeerStream>, DialError> {
+        let metrics = self.shared.metrics.channel(channel);
+        let dialed = self.greet(channel).await;
+        match &dialed {
+            Ok(_) => metrics.connected(),
+            Err(error) => {
+                metrics.dial_failed();
+                match error {
+                    DialError::Refused { refusal, .. } => {
+                        self.shared.metrics.count_refused_there(refusal.reason());
+                        if *refusal == Refusal::Removed {
+                            self.shared.removed.cancel();
+                        }
+                    }
+                    DialError::Unproved { .. } => {
+                        self.shared.metrics.count_refused_here(RefusalReason::WrongKey);
+                    }
+                    DialError::Unreachable { .. }
+                    | DialError::Handshake { .. }
+                    | DialError::Silent { .. } => {}
+                }
+            }
+        }
+        let (mut link, at) = dialed?;
+        self.shared.note(self.peer, Source::Dialed, at);
+        link.opened(metrics);
+        Ok(link)
+    }
+
+    /// Greets the peer, and starts over as soon as it is seen at a new address.
+    async fn greet(&self, channel: Channel) -> Result<Greeted, DialError> {
+        let mut whereabouts = self.shared.whereabouts.subscribe();
+        loop {
+            let known = whereabouts.borrow().candidates(self.peer, &self.address);
+            let has_moved = |now: &Whereabouts| {
+                now.candidates(self.peer, &self.address).iter().any(|at| !known.contains(at))
+            };
+            tokio::select! {
+                greeted = self.greet_first_at(&known, channel) => return greeted,
+                // It cannot fail while `shared` has the sender.
+                () = async { drop(whereabouts.wait_for(has_moved).await) } => {}
+            }
+        }
+    }
+
+    /// Greets the peer at each address at which it was seen, and last at its advertised address.
+    async fn greet_first_at(&self, seen_at: &[SocketAddr], channel: Channel) -> Result<Greeted, DialError> {
+        for at in seen_at {
+            match self.greet_at(&at.to_string().into(), HEARD_TIMEOUT, channel).await {
+                Err(error) if error.may_be_elsewhere() => {
+                    tracing::debug!(peer = %self.peer, %error, "peer is not at an address at which it was seen");
+                }
+                greeted => return greeted,
+            }
+        }
+        self.greet_at(&self.address, CONNECT_TIMEOUT, channel).await
+    }
+
+    async fn greet_at(
+        &self,
+        address: &Arc<str>,
+        within: Duration,
+        channel: Channel,
+    ) -> Result<Greeted, DialError> {
+        let address = || Arc::clone(address);
+        let unreachable = |cause| DialError::Unreachable { address: address(), cause: Arc::new(cause) };
+        let stall_max = stall_max(channel);
+        let stream = stream::connect(&address(), within, stall_max).await.map_err(unreachable)?;
+        let at = stream.peer_addr().map_err(unreachable)?;
+        let mut link = Link::new(stream, stall_max);
+        let hello = Hello {
+            from: self.shared.identity.node,
+            to: self.peer,
+            channel,
+            cluster_id: self.shared.cluster_id.get().cloned().unwrap_or_default(),
+            software: self.shared.identity.software.clone(),
+        };
+        let keys = self.shared.identity.keys.as_ref().map(Secret::current);
+        let greeted = handshake::greet(&mut link, &hello, keys.as_deref()).await;
+        let software = greeted.map_err(|error| match error {
+            GreetError::Refused(refusal) => DialError::Refused { address: address(), refusal },
+            GreetError::Broken(cause) => DialError::Handshake { address: address(), cause: Arc::new(cause) },
+            GreetError::TimedOut => DialError::Silent { address: address() },
+            GreetError::Unproved => DialError::Unproved { address: address() },
+        })?;
+        self.shared.software().insert(self.peer, software);
+        Ok((link, at))
+    }
+
+    pub(super) const fn peer(&self) -> NodeId {
+        self.peer
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    pub(super) fn metrics(&self) -> &Arc<PeerMetrics> {
+        &self.shared.metrics
+    }
+
+    pub(super) fn stop(&self) -> &CancellationToken {
+        &self.shared.stop
+    }
+}
+
+/// How long a peer may take no byte. The receiver of files fsyncs each of them before it reads on.
+const fn stall_max(channel: Channel) -> Duration {
+    match channel {
+        Channel::Append | Channel::Control => WRITE_STALL,
+        Channel::Snapshot => TRANSFER_IDLE,
+    }
+}

@@ -1,0 +1,287 @@
+//! The receiver of files.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use holdfast_core::NodeId;
+use tokio::fs::File;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio_util::sync::CancellationToken;
+
+use crate::frame::{Frame, FrameError, FrameReader, FrameType, FrameWriter, Link};
+use crate::limits::{CHUNK_BYTES, FAILURE_LINGER, SYNC_BYTES, TRANSFER_WORKING_EVERY};
+use crate::service::PeerService;
+use crate::transfer::{Begin, FileSpec, InvalidFiles, decode_file_end, encode_failure, encode_stock};
+
+/// How a transfer failed, seen by the receiver.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReceiveError {
+    #[error("{0}")]
+    Broken(#[from] FrameError),
+    #[error("{0}")]
+    InvalidFiles(#[from] InvalidFiles),
+    #[error("{0}")]
+    Rejected(String),
+    #[error("node is shutting down, or another transfer replaced this one")]
+    Stopped,
+    #[error("cannot read the transfer directory: {0}")]
+    TakeStock(io::Error),
+    #[error("cannot write file {name:?}: {cause}")]
+    WriteFile { name: String, cause: io::Error },
+    #[error("cannot fsync the transfer directory: {0}")]
+    SyncDir(io::Error),
+    #[error("file {name:?} is longer than announced")]
+    FileTooLong { name: String },
+    #[error("file {name:?} is {missing} bytes shorter than announced")]
+    FileTooShort { name: String, missing: u64 },
+    #[error("checksum mismatch in file {name:?}: computed {found:08x}, expected {expected:08x}")]
+    FileChecksum { name: String, found: u32, expected: u32 },
+}
+
+impl ReceiveError {
+    /// Whether what came of the file until then is good: each frame was checked, and only the rest is missing.
+    fn spares_the_file(&self) -> bool {
+        match self {
+            Self::Broken(_) | Self::Stopped => true,
+            Self::InvalidFiles(_)
+            | Self::Rejected(_)
+            | Self::TakeStock(_)
+            | Self::WriteFile { .. }
+            | Self::SyncDir(_)
+            | Self::FileTooLong { .. }
+            | Self::FileTooShort { .. }
+            | Self::FileChecksum { .. } => false,
+        }
+    }
+}
+
+/// Receives one transfer. When it fails, the sender was told if that was possible.
+///
+/// # Errors
+/// See [`ReceiveError`].
+pub(crate) async fn receive<P, S>(
+    service: &P,
+    from: NodeId,
+    link: &mut Link<S>,
+    idle_max: Duration,
+    stop: &CancellationToken,
+) -> Result<(), ReceiveError>
+where
+    P: PeerService,
+    S: AsyncRead + AsyncWrite,
+{
+    let received = receive_and_install(service, from, link, idle_max, stop).await;
+    if let Err(error) = &received {
+        tell(link, error).await;
+    }
+    received
+}
+
+async fn receive_and_install<P, S>(
+    service: &P,
+    from: NodeId,
+    link: &mut Link<S>,
+    idle_max: Duration,
+    stop: &CancellationToken,
+) -> Result<(), ReceiveError>
+where
+    P: PeerService,
+    S: AsyncRead + AsyncWrite,
+{
+    let stop = stop.child_token();
+    let begin = stop.run_until_cancelled(read_begin(&mut link.reader, idle_max)).await;
+    let Begin { header, files } = begin.ok_or(ReceiveError::Stopped)??;
+    let begun = working(&mut link.writer, service.snapshot_begin(from, &header, &files, &stop)).await;
+    let dir = begun.map_err(ReceiveError::Rejected)?;
+    if let Err(error) = receive_files(service, link, &files, &dir, idle_max, &stop).await {
+        service.snapshot_abort(&dir).await;
+        return Err(error);
+    }
+    // Not interrupted by anything: half an installation would be worse than one that nobody waits for.
+    let answer = working(&mut link.writer, service.snapshot_finish(from, &header, &dir)).await;
+    link.writer.write(FrameType::TransferAnswer, 0, &[], &answer).await?;
+    link.writer.flush().await?;
+    Ok(())
+}
+
+async fn read_begin<R: AsyncRead + Unpin>(
+    reader: &mut FrameReader<R>,
+    idle_max: Duration,
+) -> Result<Begin, ReceiveError> {
+    let frame = next(reader, idle_max).await?;
+    if frame.kind != FrameType::TransferBegin {
+        return Err(FrameError::Unexpected { kind: frame.kind.code() }.into());
+    }
+    let begin = Begin::decode(frame.payload)?;
+    begin.check()?;
+    Ok(begin)
+}
+
+async fn receive_files<P, S>(
+    service: &P,
+    link: &mut Link<S>,
+    files: &[FileSpec],
+    dir: &Path,
+    idle_max: Duration,
+    stop: &CancellationToken,
+) -> Result<(), ReceiveError>
+where
+    P: PeerService,
+    S: AsyncRead + AsyncWrite,
+{
+    let (place, announced) = (dir.to_owned(), files.to_owned());
+    let stock = tokio::task::spawn_blocking(move || take_stock(&place, &announced)).await;
+    let stock =
+        stock.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(ReceiveError::TakeStock)?;
+    link.writer.write(FrameType::TransferReady, 0, &[], &encode_stock(&stock)).await?;
+    link.writer.flush().await?;
+    let bytes_done: u64 = stock.iter().sum();
+    service.snapshot_progress(bytes_done);
+    let mut landing = Landing { service, reader: &mut link.reader, dir, idle_max, stop, bytes_done };
+    for (file, there) in files.iter().zip(stock) {
+        if there < file.bytes {
+            landing.receive_file(file, there).await?;
+        }
+    }
+    let frame = landing.next().await?;
+    if frame.kind != FrameType::TransferFinish {
+        return Err(FrameError::Unexpected { kind: frame.kind.code() }.into());
+    }
+    let opened = File::open(dir).await.map_err(ReceiveError::SyncDir)?;
+    opened.sync_all().await.map_err(ReceiveError::SyncDir)
+}
+
+/// Makes the directory unless it is there, and the empty files; says how much of each file is there. Whether it is the right
+/// content is seen when all have come.
+fn take_stock(dir: &Path, files: &[FileSpec]) -> io::Result<Vec<u64>> {
+    match std::fs::create_dir(dir) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+        Ok(()) | Err(_) => {}
+    }
+    let measure = |file: &FileSpec| {
+        let path = dir.join(&file.name);
+        if file.bytes == 0 {
+            return std::fs::File::create(&path).map(|_| 0);
+        }
+        match std::fs::metadata(&path) {
+            Ok(found) if found.len() <= file.bytes => Ok(found.len()),
+            Ok(_) => std::fs::remove_file(&path).map(|()| 0),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
+            Err(error) => Err(error),
+        }
+    };
+    files.iter().map(measure).collect()
+}
+
+/// Where the files of a transfer come down.
+struct Landing<'a, P, R> {
+    service: &'a P,
+    reader: &'a mut FrameReader<R>,
+    dir: &'a Path,
+    idle_max: Duration,
+    stop: &'a CancellationToken,
+    /// Of all files together.
+    bytes_done: u64,
+}
+
+impl<P: PeerService, R: AsyncRead + Unpin> Landing<'_, P, R> {
+    /// Only this is interrupted, never a write.
+    async fn next(&mut self) -> Result<Frame, ReceiveError> {
+        let next = self.stop.run_until_cancelled(next(self.reader, self.idle_max)).await;
+        Ok(next.ok_or(ReceiveError::Stopped)??)
+    }
+
+    /// Receives a file from its byte `there` on.
+    async fn receive_file(&mut self, file: &FileSpec, there: u64) -> Result<(), ReceiveError> {
+        let path = self.dir.join(&file.name);
+        let failed = |cause| ReceiveError::WriteFile { name: file.name.clone(), cause };
+        let mut out = File::options().create(true).append(true).open(&path).await.map_err(failed)?;
+        let received = self.append(file, there, &mut out).await;
+        // Writes go on in the background: the next transfer must not find the file before they have ended.
+        let written = out.flush().await.map_err(failed);
+        let Err(error) = received.and(written) else { return Ok(()) };
+        if !error.spares_the_file() {
+            // What cannot be removed is found damaged when all have come.
+            let _ = tokio::fs::remove_file(&path).await;
+        }
+        Err(error)
+    }
+
+    async fn append(&mut self, file: &FileSpec, there: u64, out: &mut File) -> Result<(), ReceiveError> {
+        let name = || file.name.clone();
+        let failed = |cause| ReceiveError::WriteFile { name: name(), cause };
+        let mut missing = file.bytes - there;
+        let (mut found, mut unsynced) = (0, 0);
+        loop {
+            let frame = self.next().await?;
+            if frame.kind == FrameType::TransferFileEnd {
+                let expected = decode_file_end(&frame.payload)?;
+                if 0 < missing {
+                    return Err(ReceiveError::FileTooShort { name: name(), missing });
+                }
+                if found != expected {
+                    return Err(ReceiveError::FileChecksum { name: name(), found, expected });
+                }
+                break;
+            }
+            let bytes = frame.payload.len();
+            if frame.kind != FrameType::TransferChunk || bytes == 0 || CHUNK_BYTES < bytes {
+                return Err(FrameError::Unexpected { kind: frame.kind.code() }.into());
+            }
+            missing = missing
+                .checked_sub(bytes as u64)
+                .ok_or_else(|| ReceiveError::FileTooLong { name: name() })?;
+            found = crc32c::crc32c_append(found, &frame.payload);
+            out.write_all(&frame.payload).await.map_err(failed)?;
+            unsynced += bytes;
+            if SYNC_BYTES <= unsynced {
+                out.flush().await.map_err(failed)?;
+                out.sync_data().await.map_err(failed)?;
+                unsynced = 0;
+            }
+            self.bytes_done += bytes as u64;
+            self.service.snapshot_progress(self.bytes_done);
+        }
+        // The flush reports a write that failed in the background; the fsync alone would not.
+        out.flush().await.map_err(failed)?;
+        out.sync_all().await.map_err(failed)
+    }
+}
+
+async fn next<R: AsyncRead + Unpin>(
+    reader: &mut FrameReader<R>,
+    idle_max: Duration,
+) -> Result<Frame, FrameError> {
+    let next = tokio::time::timeout(idle_max, reader.next()).await;
+    next.map_err(|_| FrameError::Silent { after: idle_max })?
+}
+
+/// Runs `work` to its end and tells the sender every few seconds that it is still running.
+async fn working<W: AsyncWrite + Unpin, F: Future>(writer: &mut FrameWriter<W>, work: F) -> F::Output {
+    let mut work = pin!(work);
+    let mut listened_to = true;
+    loop {
+        let Ok(done) = tokio::time::timeout(TRANSFER_WORKING_EVERY, &mut work).await else {
+            listened_to = listened_to && say_working(writer).await.is_ok();
+            continue;
+        };
+        return done;
+    }
+}
+
+async fn say_working<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>) -> Result<(), FrameError> {
+    writer.write(FrameType::TransferWorking, 0, &[], &[]).await?;
+    writer.flush().await
+}
+
+/// Tells the sender why, as far as it listens, and reads until it has noticed.
+async fn tell<S: AsyncRead + AsyncWrite>(link: &mut Link<S>, error: &ReceiveError) {
+    let failure = encode_failure(&error.to_string());
+    let told = link.writer.write(FrameType::TransferFailed, 0, &[], &failure).await;
+    if told.is_ok() && link.writer.finish().await.is_ok() {
+        // Whether it noticed or not, the connection closes.
+        let _ = tokio::time::timeout(FAILURE_LINGER, link.reader.drain()).await;
+    }
+}

@@ -1,0 +1,230 @@
+//! The snapshot that this node receives: one at a time, and the newest leader's.
+//!
+//! What has come of it lies on the disk ([`SnapshotStore`]), so that a transfer goes on after a broken connection, and after a
+//! crash of either node. When all is here it is verified: only then does the consensus see it, for which damage would be a
+//! reason to end the node.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_peer::FileSpec;
+use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::snapshot_store::{Incoming, SnapshotError, SnapshotStore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+use crate::counters::RaftCounters;
+use crate::disk::FULL_PAUSE;
+
+/// How long a new transfer waits for the end of the earlier one, which may have to write what it has.
+const REPLACE_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Receives snapshots.
+pub(super) struct Arrivals {
+    data: Arc<DataDir>,
+    store: Arc<SnapshotStore>,
+    counters: Arc<RaftCounters>,
+    /// One for the only [`Place`].
+    permits: Arc<Semaphore>,
+    current: Mutex<Option<Arrival>>,
+}
+
+/// A snapshot that is being received.
+struct Arrival {
+    incoming: Incoming,
+    /// Ends its transfer.
+    stop: CancellationToken,
+    place: Place,
+}
+
+/// The right to work on the incoming snapshot. While somebody has it, this node says how far that is.
+pub(super) struct Place {
+    counters: Arc<RaftCounters>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.counters.snapshot_ended();
+    }
+}
+
+impl Arrivals {
+    pub(super) fn new(data: Arc<DataDir>, store: Arc<SnapshotStore>, counters: Arc<RaftCounters>) -> Self {
+        Self { data, store, counters, permits: Arc::new(Semaphore::new(1)), current: Mutex::default() }
+    }
+
+    fn current(&self) -> MutexGuard<'_, Option<Arrival>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins to receive the snapshot that `manifest` describes, or goes on with it, instead of any other: whoever may send one
+    /// has taken the place of whoever did before. Returns where its files go.
+    ///
+    /// # Errors
+    /// In words for the sender.
+    pub(super) async fn begin(
+        &self,
+        manifest: Bytes,
+        files: &[FileSpec],
+        stop: &CancellationToken,
+    ) -> Result<PathBuf, String> {
+        if let Some(earlier) = &*self.current() {
+            earlier.stop.cancel();
+        }
+        let permit = tokio::time::timeout(REPLACE_PATIENCE, Arc::clone(&self.permits).acquire_owned()).await;
+        let Ok(Ok(permit)) = permit else { return Err("another snapshot is being installed".to_owned()) };
+        let place = Place { counters: Arc::clone(&self.counters), _permit: permit };
+        let store = Arc::clone(&self.store);
+        let received = tokio::task::spawn_blocking(move || {
+            let incoming = store.receive(manifest)?;
+            let (resumed, missing) = (incoming.is_continued(), incoming.missing_bytes());
+            Ok::<_, SnapshotError>((incoming, resumed, missing))
+        });
+        let received = received.await.map_err(|error| error.to_string())?;
+        let (incoming, resumed, missing) = received.map_err(|error| error.to_string())?;
+        let announced = files.iter().map(|file| (file.name.as_str(), file.bytes));
+        if !announced.eq(incoming.files().iter().map(|file| (file.name.as_str(), file.size))) {
+            return Err("announced files do not match the snapshot manifest".to_owned());
+        }
+        if !self.data.space().has_room_for(missing) {
+            tokio::time::sleep(FULL_PAUSE).await;
+            return Err(format!(
+                "not enough free disk space for the remaining {missing} bytes of the snapshot"
+            ));
+        }
+        let (dir, bytes) = (incoming.files_dir(), incoming.size());
+        tracing::info!(files = files.len(), bytes, resumed, "receiving snapshot");
+        if resumed {
+            self.counters.snapshot_resumed();
+        }
+        self.counters.snapshot_arrives(bytes);
+        *self.current() = Some(Arrival { incoming, stop: stop.clone(), place });
+        Ok(dir)
+    }
+
+    /// So many bytes of it are here.
+    pub(super) fn advance(&self, bytes: u64) {
+        self.counters.snapshot_advanced(bytes);
+    }
+
+    /// The transfer has ended too early. What came stays for the next one.
+    pub(super) fn break_off(&self) {
+        drop(self.current().take());
+    }
+
+    /// Takes the snapshot, of which all is here, and reads every byte of it. Nothing else is received while its place is held.
+    ///
+    /// # Errors
+    /// When a file is damaged: it has to be sent again, and the others stay.
+    pub(super) async fn take_verified(
+        &self,
+    ) -> Result<(Incoming, Place), Box<dyn std::error::Error + Send + Sync>> {
+        let arrival = self.current().take().ok_or("snapshot transfer was aborted")?;
+        let Arrival { mut incoming, stop: _, place } = arrival;
+        let verified = tokio::task::spawn_blocking(move || incoming.verify().map(|()| incoming));
+        Ok((verified.await??, place))
+    }
+
+    /// Removes what the consensus did not want, if there is anything.
+    pub(super) async fn clear(&self) {
+        let store = Arc::clone(&self.store);
+        let cleared = tokio::task::spawn_blocking(move || store.forget_incoming(|_| true)).await;
+        if let Err(error) = cleared {
+            tracing::warn!(%error, "failed to remove a partially received snapshot");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use holdfast_peer::FileSpec;
+    use holdfast_storage::data_dir::{DataDir, Expected};
+    use holdfast_storage::snapshot_store::{Snapshot, SnapshotStore};
+    use holdfast_storage::state_db::StateDb;
+    use tempfile::TempDir;
+    use tokio_util::sync::CancellationToken;
+
+    use super::Arrivals;
+    use crate::counters::{ArrivingBytes, RaftCounters};
+
+    struct Fixture {
+        _dir: TempDir,
+        sent: Arc<Snapshot>,
+        files: Vec<FileSpec>,
+        counters: Arc<RaftCounters>,
+        arrivals: Arrivals,
+    }
+
+    fn store(dir: &TempDir, name: &str) -> (DataDir, SnapshotStore) {
+        let data = DataDir::open(&dir.path().join(name), name, &Expected::default()).unwrap();
+        let (store, _) = SnapshotStore::open(&data.snapshots_dir()).unwrap();
+        (data, store)
+    }
+
+    fn fixture() -> Fixture {
+        let dir = TempDir::new().unwrap();
+        let (leader, of_leader) = store(&dir, "leader");
+        let state = StateDb::open(&leader.current_state_dir().unwrap()).unwrap();
+        state.write([("key", Some("value"))]).unwrap();
+        let sent = of_leader.build(&state, |_| Ok(Bytes::from_static(b"meta"))).unwrap();
+        let spec = |name: &str, bytes| FileSpec { name: name.to_owned(), bytes };
+        let files = sent.files().iter().map(|file| spec(&file.name, file.size)).collect();
+        let counters = Arc::new(RaftCounters::default());
+        let (data, store) = store(&dir, "follower");
+        let arrivals = Arrivals::new(Arc::new(data), Arc::new(store), Arc::clone(&counters));
+        Fixture { _dir: dir, sent, files, counters, arrivals }
+    }
+
+    #[tokio::test]
+    async fn a_newer_transfer_takes_the_place_of_the_earlier_one_and_goes_on_with_its_files() {
+        let Fixture { _dir, sent, files, counters, arrivals } = fixture();
+        let stop = CancellationToken::new();
+        let dir = arrivals.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
+        let total = sent.size();
+        assert_eq!(counters.arriving(), Some(ArrivingBytes { done: 0, total }));
+        arrivals.advance(7);
+        assert_eq!(counters.arriving(), Some(ArrivingBytes { done: 7, total }));
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::copy(sent.file_path(&sent.files()[0]), dir.join(&files[0].name)).unwrap();
+
+        let next = CancellationToken::new();
+        let ending = async {
+            stop.cancelled().await;
+            arrivals.break_off();
+        };
+        let (begun, ()) = tokio::join!(arrivals.begin(sent.manifest().clone(), &files, &next), ending);
+        assert_eq!((begun, counters.snapshots_resumed()), (Ok(dir), 1));
+        assert!(!next.is_cancelled());
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_is_handed_on_only_when_every_byte_is_right() {
+        let Fixture { _dir, sent, files, counters, arrivals } = fixture();
+        let stop = CancellationToken::new();
+        let other = arrivals.begin(sent.manifest().clone(), &files[1..], &stop).await;
+        assert_eq!(other, Err("announced files do not match the snapshot manifest".to_owned()));
+        let dir = arrivals.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
+        std::fs::create_dir(&dir).unwrap();
+        for file in &sent.files()[1..] {
+            std::fs::copy(sent.file_path(file), dir.join(&file.name)).unwrap();
+        }
+        assert!(arrivals.take_verified().await.is_err(), "a file is missing");
+        assert_eq!(counters.arriving(), None);
+        assert!(arrivals.take_verified().await.is_err(), "nothing is received");
+
+        arrivals.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
+        std::fs::copy(sent.file_path(&sent.files()[0]), dir.join(&files[0].name)).unwrap();
+        let (incoming, place) = arrivals.take_verified().await.unwrap();
+        assert_eq!(incoming.meta(), "meta");
+        assert!(counters.arriving().is_some(), "it is being installed");
+        drop((incoming, place));
+        arrivals.clear().await;
+        assert_eq!((counters.arriving(), dir.exists()), (None, false));
+    }
+}

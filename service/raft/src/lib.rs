@@ -1,0 +1,73 @@
+//! The consensus: openraft over our own log, state machine, network and encodings.
+//!
+//! Only this module names openraft, and none of its types leaves: the rest of the program proposes, reads and looks through
+//! [`Handle`]. This module knows nothing of HTTP, leases or waits; what happens in the state leaves through a channel of
+//! [`Notice`]s that the composition root connects.
+//!
+//! ```text
+//!   Handle ── propose ──► openraft ──► log_store ──► storage::log_db   (fsync, then acknowledged)
+//!                            │  └────► network ────► peer              (followers, the same bytes)
+//!                            └───────► state_machine ──► storage::state_db ──► Notice, answers
+//! ```
+
+mod addresses;
+mod agreement;
+mod applied;
+mod arrivals;
+mod catching_up;
+mod codec;
+mod config;
+mod counters;
+mod disk;
+mod export;
+mod handle;
+mod heartbeats;
+mod lineage;
+mod locations;
+mod log_store;
+mod majority;
+mod membership;
+#[cfg(test)]
+mod membership_test;
+mod network;
+mod peers;
+#[cfg(test)]
+mod peers_test;
+mod proposer;
+mod reach;
+mod rebuild;
+mod recent;
+mod removal;
+mod retention;
+mod reversion;
+mod rounds;
+mod scan;
+mod snapshot;
+mod start;
+mod state_machine;
+mod status;
+mod succession;
+mod tables;
+#[cfg(test)]
+mod tables_test;
+mod transfer;
+mod types;
+mod witness;
+
+pub use applied::Notice;
+pub use codec::ENTRY as LOG_ENTRY_RECORD;
+pub use config::RaftConfig;
+pub use counters::RaftCounters;
+pub use disk::DiskReport;
+pub use export::Export;
+pub use handle::{Handle, ProposeError, ReadError};
+pub use lineage::{begin_lineage, revision_of, settle_restored};
+pub use membership::MembershipError;
+pub use peers::RaftPeers;
+pub use rebuild::RebuildError;
+pub use start::{StartError, Started, start};
+pub use status::{Membership, Role, Status};
+pub use tables::StateReader;
+
+/// The running consensus.
+type HoldfastRaft = openraft::Raft<types::TypeConfig, state_machine::StateMachine>;

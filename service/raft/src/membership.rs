@@ -1,0 +1,379 @@
+//! Carries out one permitted membership step at a time, and finishes what a crash left half done.
+//!
+//! A change of the voters has two entries: one with both sets of voters, then one with the new set alone. A leader that dies
+//! between them leaves the cluster able to work, with a majority of both sets; the next leader writes the second entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::membership::{Members, Step, StepRefusal, permit};
+use holdfast_core::{Member, NodeId};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use openraft::ChangeMembers;
+use openraft::errors::{
+    ChangeMembershipError, ClientWriteError, InitializeError, PreconditionFailed, RaftError,
+};
+use openraft::raft::Precondition;
+use tokio::time::Instant;
+
+use crate::ReadError;
+use crate::handle::{Handle, IN_FLIGHT_MAX};
+use crate::state_machine::leader_of;
+use crate::status::{Role, Status};
+use crate::types::{LogId, TypeConfig};
+
+/// How long a change may take before its outcome is called unknown: two entries and a slow disk.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a step waits for a member that has not answered since the step was asked for.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a half-done change of this very leadership may stand before it counts as left behind.
+const JOINT_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Why a membership step did not happen.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MembershipError {
+    /// This node does not lead: certainly nothing happened.
+    #[error("this node is not the leader")]
+    NotLeading,
+    /// The caller saw another membership.
+    #[error("membership has changed: it is {actual}, but the request expects {expected}")]
+    Changed {
+        /// What the caller saw.
+        expected: String,
+        /// What there is.
+        actual: String,
+    },
+    /// It is not safe now.
+    #[error("{0}")]
+    Refused(#[from] StepRefusal),
+    /// The node is a member with another name, role or address than the request to add it has.
+    #[error("node {0} is already a member with a different name, role or address")]
+    OtherMember(NodeId),
+    /// The node is not connected well enough to lead.
+    #[error("node {0} cannot connect to all voters that are up, so it cannot become the leader yet")]
+    PartlyConnected(NodeId),
+    /// The member was not found at its new address alone.
+    #[error("{0}; nothing was changed")]
+    Unverified(String),
+    /// It may or may not happen.
+    #[error("{reason}")]
+    Unknown {
+        /// What happened.
+        reason: String,
+    },
+}
+
+pub(super) fn unknown(reason: impl ToString) -> MembershipError {
+    MembershipError::Unknown { reason: reason.to_string() }
+}
+
+impl From<ReadError> for MembershipError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::NotLeading | ReadError::NoQuorum => Self::NotLeading,
+            ReadError::NotReached { .. } | ReadError::Failed { .. } => unknown(error),
+        }
+    }
+}
+
+impl Handle {
+    /// Makes this node the only member of a new cluster. Harmless when it is a member already.
+    ///
+    /// # Errors
+    /// [`MembershipError::Unknown`] when the consensus failed.
+    pub async fn initialize(&self, member: Member) -> Result<(), MembershipError> {
+        let members = BTreeMap::from([(self.status().node, member)]);
+        match self.raft.initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(unknown(error)),
+        }
+    }
+
+    /// Adds a node that does not vote: a learner, or an observer for good. Adding the same one again changes nothing.
+    ///
+    /// # Errors
+    /// [`MembershipError`]; nothing has changed unless it is `Unknown`.
+    pub async fn add_learner(
+        &self,
+        id: NodeId,
+        member: Member,
+        expected: &str,
+    ) -> Result<(), MembershipError> {
+        let status = self.leading()?;
+        if status.membership.is_settled()
+            && let Some(known) = status.membership.members.get(&id)
+        {
+            // A leader that was deposed does not know what came since.
+            self.confirm_leadership().await?;
+            return if *known == member { Ok(()) } else { Err(MembershipError::OtherMember(id)) };
+        }
+        let add = |_: &Status| ChangeMembers::AddNodes(BTreeMap::from([(id, member)]));
+        self.change(Step::AddLearner(id), add, expected).await
+    }
+
+    /// Lets a caught-up learner vote. Promoting a voter changes nothing.
+    ///
+    /// # Errors
+    /// As [`Handle::add_learner`].
+    pub async fn promote(&self, id: NodeId, expected: &str) -> Result<(), MembershipError> {
+        let status = self.leading()?;
+        if status.membership.is_settled() && status.membership.is_voter(id) {
+            self.confirm_leadership().await?;
+            return Ok(());
+        }
+        let promote = |_: &Status| ChangeMembers::AddVoterIds(BTreeSet::from([id]));
+        self.change(Step::Promote(id), promote, expected).await
+    }
+
+    /// Removes a member for ever. A leader that is to go hands over first and leaves the removal to its successor.
+    ///
+    /// # Errors
+    /// As [`Handle::add_learner`]; `NotLeading` after the leadership was handed over.
+    pub async fn remove(&self, id: NodeId, expected: &str) -> Result<(), MembershipError> {
+        if id == self.leading()?.node {
+            let (status, _) =
+                self.permitted(|status, members| check(Step::Remove(id), expected, status, members)).await?;
+            return Err(match self.transfer(None).await {
+                // Whoever leads now, or will: the removal itself has certainly not begun.
+                Ok(_) | Err(MembershipError::Unknown { .. }) => MembershipError::NotLeading,
+                // None of the others can lead, so none counts.
+                Err(
+                    MembershipError::Refused(StepRefusal::NotCaughtUp { .. })
+                    | MembershipError::PartlyConnected(_),
+                ) => {
+                    let voters = status.membership.voters().len() - 1;
+                    StepRefusal::WouldLoseQuorum { ready: 0, voters, needed: voters / 2 + 1 }.into()
+                }
+                Err(refused) => refused,
+            });
+        }
+        let remove = |status: &Status| {
+            let ids = BTreeSet::from([id]);
+            if status.membership.is_voter(id) {
+                ChangeMembers::RemoveVoters(ids)
+            } else {
+                ChangeMembers::RemoveNodes(ids)
+            }
+        };
+        self.change(Step::Remove(id), remove, expected).await
+    }
+
+    pub(super) fn leading(&self) -> Result<Arc<Status>, MembershipError> {
+        let status = self.status();
+        if status.leading.is_some() { Ok(status) } else { Err(MembershipError::NotLeading) }
+    }
+
+    /// Decides on a step by what this node sees as the leader, and says under which membership it was permitted. Members count
+    /// as live that have answered since this call; a refusal that an answer could change waits a moment for it.
+    pub(super) async fn permitted<T>(
+        &self,
+        decide: impl Fn(&Status, &Members) -> Result<T, MembershipError>,
+    ) -> Result<(Arc<Status>, T), MembershipError> {
+        let begun = Instant::now();
+        // Answers come at once then, not with the next heartbeat that is due. It only fails while this node ends.
+        let _ = self.raft.trigger().heartbeat().await;
+        let mut watch = self.watch_status();
+        loop {
+            let status = watch.borrow_and_update().clone();
+            if status.leading.is_none() {
+                return Err(MembershipError::NotLeading);
+            }
+            match decide(&status, &self.members(&status, begun)?) {
+                Err(MembershipError::Refused(refusal))
+                    if refusal.may_pass() && begun.elapsed() < ANSWER_PATIENCE => {}
+                decided => return decided.map(|decided| (status, decided)),
+            }
+            if let Ok(Err(_)) = tokio::time::timeout_at(begun + ANSWER_PATIENCE, watch.changed()).await {
+                return Err(MembershipError::NotLeading);
+            }
+        }
+    }
+
+    /// What the rules want to know.
+    fn members(&self, status: &Status, since: Instant) -> Result<Members, MembershipError> {
+        let applied = self.applied().index;
+        let in_force = status.membership.log_id.as_deref().and_then(parse_log_id);
+        // An id that was removed is remembered once the entry that removed it is applied.
+        let is_applied = in_force.is_some_and(|id| Some(id.index()) <= applied);
+        let removed = self.look(|view| view.removed_nodes())?.into_iter().collect();
+        let heard = heard_of(status, since);
+        Ok(Members { committed: heard.committed && is_applied, removed, ..heard })
+    }
+
+    pub(super) async fn change(
+        &self,
+        step: Step,
+        change: impl FnOnce(&Status) -> ChangeMembers<NodeId, Member>,
+        expected: &str,
+    ) -> Result<(), MembershipError> {
+        let (status, from) = self.permitted(|status, members| check(step, expected, status, members)).await?;
+        let change = change(&status);
+        if seeded_bugs::active(SeededBug::ChangeStopsWrites) {
+            let all = u32::try_from(IN_FLIGHT_MAX).unwrap_or(u32::MAX);
+            let _all = self.inner.in_flight.acquire_many(all).await;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+        // On a task of its own: a caller that hangs up must not leave it half done.
+        let changing = tokio::spawn({
+            let raft = self.raft.clone();
+            async move {
+                let preconditions =
+                    [Precondition::LastMembershipLogId { last_membership_log_id: Some(from) }];
+                raft.change_membership_if(change, false, preconditions).await
+            }
+        });
+        let answered = match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
+            // The task goes on, and ends when its entry is committed or discarded.
+            Err(_) => return Err(unknown("timed out waiting for a quorum")),
+            Ok(ended) => ended.map_err(unknown)?,
+        };
+        let done = match answered {
+            Ok(changed) => log_id_text(&changed.log_id),
+            Err(RaftError::APIError(error)) => return Err(self.not_changed(error, from, expected).await),
+            Err(RaftError::Fatal(fatal)) => return Err(unknown(fatal)),
+        };
+        // The next step may follow at once: it must not find this one unfinished.
+        let mut watch = self.watch_status();
+        let seen =
+            watch.wait_for(|now| now.membership.committed && now.membership.log_id.as_ref() == Some(&done));
+        // Committed it is either way; only the sight of it may lag.
+        let _ = tokio::time::timeout(JOINT_PATIENCE, seen).await;
+        Ok(())
+    }
+
+    /// What a failed change came to. It has two entries, and only a refusal of the first one says that nothing happened.
+    async fn not_changed(
+        &self,
+        error: ClientWriteError<TypeConfig>,
+        from: LogId,
+        expected: &str,
+    ) -> MembershipError {
+        match error {
+            ClientWriteError::ForwardToLeader(_) => {
+                let membership =
+                    self.raft.with_raft_state(|state| *state.membership_state.effective().log_id()).await;
+                if membership.is_ok_and(|id| id == Some(from)) {
+                    MembershipError::NotLeading
+                } else {
+                    unknown(
+                        "leadership changed during the membership change; the next leader completes a change \
+                         that has begun",
+                    )
+                }
+            }
+            ClientWriteError::PreconditionFailed(PreconditionFailed::LastMembershipLogIdMismatch {
+                expected: Some(id),
+                actual,
+            }) if id == from => {
+                let actual = actual.as_ref().map(log_id_text).unwrap_or_default();
+                MembershipError::Changed { expected: expected.to_owned(), actual }
+            }
+            ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+            ) => StepRefusal::ChangeInFlight.into(),
+            ClientWriteError::PreconditionFailed(_)
+            | ClientWriteError::LogEntryDiscarded(_)
+            | ClientWriteError::ChangeMembershipError(_) => unknown(error),
+        }
+    }
+
+    /// Finishes a change whose leader died between its two entries. Runs for the life of the node.
+    pub async fn finish_left_changes(self) {
+        let mut watch = self.watch_status();
+        loop {
+            let Ok(found) = watch.wait_for(|now| is_half_done(now)).await.map(|now| now.clone()) else {
+                return;
+            };
+            let id = found.membership.log_id.as_deref().and_then(parse_log_id);
+            if id.as_ref().map(leader_of) == found.leading {
+                // This node carries it out itself, and is done before this.
+                tokio::time::sleep(JOINT_PATIENCE).await;
+                if self.status().membership.log_id != found.membership.log_id {
+                    continue;
+                }
+            }
+            let preconditions =
+                [Precondition::<TypeConfig>::LastMembershipLogId { last_membership_log_id: id }];
+            let finish = ChangeMembers::AddVoterIds(BTreeSet::new());
+            match self.raft.change_membership_if(finish, false, preconditions).await {
+                Ok(_) => {
+                    let membership = &found.membership.log_id;
+                    tracing::info!(membership, "completed an interrupted membership change");
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot complete an interrupted membership change yet; retrying");
+                    tokio::time::sleep(JOINT_PATIENCE).await;
+                }
+            }
+        }
+    }
+}
+
+/// What this node has heard of the members, and nothing of its state. Those count as live that have answered since then.
+pub(super) fn heard_of(status: &Status, since: Instant) -> Members {
+    Members {
+        leader: status.node,
+        voter_sets: status.membership.voter_sets.clone(),
+        nodes: status.membership.members.keys().copied().collect(),
+        observers: status.membership.observers().collect(),
+        committed: status.membership.committed,
+        removed: BTreeSet::new(),
+        last_index: status.last_log_index.unwrap_or(0),
+        matched: status.matched.iter().map(|(node, index)| (*node, index.unwrap_or(0))).collect(),
+        live: status.answered_since(since).collect(),
+    }
+}
+
+/// Whether this node leads and finds a change whose first entry is committed and whose second one is missing.
+fn is_half_done(status: &Status) -> bool {
+    status.role == Role::Leader
+        && status.leading.is_some()
+        && status.membership.is_joint()
+        && status.membership.committed
+}
+
+/// Checks a step against the membership that its caller saw, and then against the rules. The membership that it changes.
+pub(super) fn check(
+    step: Step,
+    expected: &str,
+    status: &Status,
+    members: &Members,
+) -> Result<LogId, MembershipError> {
+    let changed = || MembershipError::Changed {
+        expected: expected.to_owned(),
+        actual: status.membership.log_id.clone().unwrap_or_default(),
+    };
+    if status.membership.log_id.as_deref() != Some(expected) {
+        return Err(changed());
+    }
+    permit(step, members)?;
+    parse_log_id(expected).ok_or_else(changed)
+}
+
+/// A log id as clients compare it.
+pub(super) fn log_id_text(id: &LogId) -> String {
+    let leader = id.committed_leader_id();
+    format!("{}-{}-{}", leader.term, leader.node_id, id.index())
+}
+
+/// The log id of such a text.
+fn parse_log_id(text: &str) -> Option<LogId> {
+    let mut parts = text.splitn(3, '-');
+    let (term, node, index) = (parts.next()?, parts.next()?, parts.next()?);
+    Some(super::types::log_id(term.parse().ok()?, node.parse().ok()?, index.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{log_id_text, parse_log_id};
+
+    #[test]
+    fn a_membership_log_id_reads_back_from_its_text() {
+        let text = "7-00000000000000ab-42";
+        assert_eq!(log_id_text(&parse_log_id(text).unwrap()), text);
+        for bad in ["", "7", "7-ab-42", "7-00000000000000ab-", "x-00000000000000ab-1"] {
+            assert_eq!(parse_log_id(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! What this node answers its peers: the other half of `network`.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_core::NodeId;
+use holdfast_peer::address_book::Source;
+use holdfast_peer::{CallChannel, FileSpec, Hello, PeerPool, PeerService, Refusal};
+use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::snapshot_store::SnapshotStore;
+use holdfast_storage::space::Fullness;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::addresses::KIND_ADVERTISED;
+use crate::agreement::KIND_TESTIMONY;
+use crate::arrivals::Arrivals;
+use crate::codec;
+use crate::disk::FULL_PAUSE;
+use crate::locations::KIND_LOCATIONS;
+use crate::network::{
+    KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, answer, refuse,
+};
+use crate::reach::KIND_REACH;
+use crate::rebuild::KIND_REBUILD;
+use crate::reversion::ReversionCheck;
+use crate::snapshot::{SnapshotFiles, meta_of};
+use crate::types::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StoredSnapshot};
+use crate::{Handle, HoldfastRaft};
+
+/// Serves Raft to the other members.
+pub struct RaftPeers {
+    handle: Handle,
+    pool: PeerPool,
+    data: Arc<DataDir>,
+    snapshots: Arc<SnapshotStore>,
+    arrivals: Arrivals,
+    reversion: ReversionCheck,
+}
+
+impl RaftPeers {
+    /// The service of one node.
+    pub fn new(handle: Handle, pool: PeerPool, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) -> Self {
+        let counters = Arc::clone(&handle.inner.counters);
+        let arrivals = Arrivals::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
+        let reversion = ReversionCheck::new(handle.inner.log.clone());
+        Self { handle, pool, data, snapshots, arrivals, reversion }
+    }
+
+    fn raft(&self) -> &HoldfastRaft {
+        &self.handle.raft
+    }
+
+    async fn call(
+        &self,
+        channel: CallChannel,
+        kind: u8,
+        payload: &Bytes,
+    ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        Ok(match kind {
+            KIND_APPEND => {
+                let request = codec::decode_append(payload)?;
+                self.handle.hear_leader();
+                // Appends without entries come on the other connection too, and there an answer promises that all before them
+                // is on the disk.
+                if channel == CallChannel::Control && request.entries.is_empty() {
+                    return self.heartbeat(request).await;
+                }
+                if !request.entries.is_empty() && Fullness::Spent <= self.data.space().fullness {
+                    tokio::time::sleep(FULL_PAUSE).await;
+                    return Ok(refuse(&"not enough free disk space to append to the Raft log"));
+                }
+                if !request.entries.is_empty() && self.handle.is_log_full() {
+                    tokio::time::sleep(FULL_PAUSE).await;
+                    return Ok(refuse(&"the Raft log is at its size limit"));
+                }
+                let answered = self.raft().append_entries(request).await?;
+                self.reversion.append(&answered).await;
+                answer(&answered)
+            }
+            KIND_VOTE | KIND_PRE_VOTE => {
+                let request = codec::decode(&[], payload)?;
+                answer(&match self.handle.reject_under_lease(&request) {
+                    Some(rejection) => rejection,
+                    None if kind == KIND_VOTE => self.raft().vote(request).await?,
+                    None => self.raft().pre_vote(request).await?,
+                })
+            }
+            KIND_TRANSFER => {
+                self.handle.inner.suspended_lease.end();
+                answer(&self.raft().handle_transfer_leader(codec::decode(&[], payload)?).await?)
+            }
+            KIND_REACH => answer(&self.handle.reachable(codec::decode(&[], payload)?).await),
+            KIND_LOCATIONS => answer(&self.handle.exchange_locations(codec::decode(&[], payload)?)),
+            KIND_ADVERTISED => answer(&self.handle.advertised()),
+            KIND_DISK => answer(&self.handle.disk_report()),
+            KIND_TESTIMONY => answer(&self.handle.agreement().witness.says().1),
+            KIND_REBUILD if self.handle.status().leading.is_some() => refuse(&"cannot rebuild the leader"),
+            KIND_REBUILD => {
+                self.handle.agreement().donor.expect();
+                answer(&self.handle.agreement().witness.says().1)
+            }
+            unknown => refuse(&format_args!("unknown message kind {unknown}")),
+        })
+    }
+
+    /// Answers a heartbeat as soon as the consensus has taken it. Its own answer waits until everything before it is on the
+    /// disk; the leader counts heartbeats as signs of life only, and a slow disk must neither cost it its leadership nor keep
+    /// those waiting who renew a session or read.
+    async fn heartbeat(
+        &self,
+        request: AppendEntriesRequest,
+    ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        let (leadership, matching) = (request.vote, request.prev_log_id);
+        self.handle.inner.suspended_lease.renew(leadership);
+        let taken = self.raft().append_entries(request);
+        // Asked after the heartbeat was handed in, so answered after it was taken. Whoever has voted for another leadership,
+        // or has lost a part of its log, gives no sign of life.
+        let follows = async {
+            let (tell, told) = oneshot::channel();
+            let asked = self.raft().external_request(move |state| {
+                let follows = *state.vote_ref() == leadership && matching.as_ref() <= state.log_ids.last();
+                // Nobody waits for it when the heartbeat was answered first.
+                let _ = tell.send(follows);
+            });
+            asked.await.is_ok() && told.await.unwrap_or(false)
+        };
+        tokio::pin!(taken, follows);
+        let answered = tokio::select! {
+            biased;
+            answered = &mut taken => answered?,
+            follows = &mut follows => if follows { AppendEntriesResponse::Success } else { taken.await? },
+        };
+        self.reversion.heartbeat(matching, &answered).await?;
+        Ok(answer(&answered))
+    }
+
+    async fn install(&self, header: &Bytes) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        let SnapshotHeader { vote, manifest: _ } = codec::decode(&[], header)?;
+        let (incoming, place) = self.arrivals.take_verified().await?;
+        let meta = meta_of(incoming.meta())?;
+        let last = meta.last_log_id.map_or(0, |id| id.index());
+        let is_ordered = self.handle.is_ordered(last);
+        if is_ordered && self.handle.status().leading.is_some() {
+            return Ok(refuse(&"cannot rebuild a member that has become the leader"));
+        }
+        let answered = if is_ordered {
+            let (data, store) = (Arc::clone(&self.data), Arc::clone(&self.snapshots));
+            Box::pin(self.handle.take_state(data, store, last, incoming)).await?;
+            SnapshotResponse::new(vote)
+        } else {
+            let snapshot = StoredSnapshot { meta, snapshot: SnapshotFiles::Received(incoming) };
+            let answered = self.raft().install_full_snapshot(vote, snapshot).await?;
+            // The consensus answers at once when the log has all that the snapshot has, and that may not be on the disk yet.
+            self.handle.inner.log.wait_synced().await?;
+            answered
+        };
+        // It is installed and lies with the others, or this node needs none.
+        self.arrivals.clear().await;
+        drop(place);
+        if is_ordered {
+            // The consensus must not count on snapshots that went with the state before. It only fails while this node ends.
+            let _ = self.raft().trigger().snapshot().await;
+        }
+        Ok(answer(&answered))
+    }
+}
+
+impl PeerService for RaftPeers {
+    async fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+        let node = self.handle.status().node;
+        if hello.to != node {
+            return Err(Refusal::WrongNode { actual: node });
+        }
+        match self.handle.look(|view| view.is_removed(hello.from)) {
+            Ok(false) => {}
+            Ok(true) => return Err(Refusal::Removed),
+            Err(_) => return Err(Refusal::NotAccepting),
+        }
+        if let Some(own) = self.data.cluster_id() {
+            return if own == hello.cluster_id { Ok(()) } else { Err(Refusal::WrongCluster { actual: own }) };
+        }
+        if hello.cluster_id.is_empty() {
+            return Err(Refusal::NotAccepting);
+        }
+        // The cluster's id is on the disk before the first message is answered: this disk never serves another cluster.
+        let (data, cluster_id) = (Arc::clone(&self.data), hello.cluster_id.clone());
+        let adopted = tokio::task::spawn_blocking(move || data.join_cluster(&cluster_id)).await;
+        match adopted {
+            Ok(Ok(())) => {
+                self.pool
+                    .join_cluster(&hello.cluster_id)
+                    .map_err(|actual| Refusal::WrongCluster { actual })?;
+                tracing::info!(cluster_id = hello.cluster_id, "joined cluster");
+                Ok(())
+            }
+            Ok(Err(error)) => {
+                tracing::error!(%error, "failed to persist the cluster ID");
+                Err(Refusal::NotAccepting)
+            }
+            Err(_) => Err(Refusal::NotAccepting),
+        }
+    }
+
+    fn connected(&self, from: NodeId, remote: SocketAddr) {
+        self.pool.note_address(from, Source::Inbound, remote);
+        if let Some(peer) = self.pool.latest(from) {
+            peer.reset_backoff();
+        }
+    }
+
+    async fn handle(&self, _from: NodeId, channel: CallChannel, kind: u8, payload: Bytes) -> Bytes {
+        match self.call(channel, kind, &payload).await {
+            Ok(answered) => answered,
+            Err(error) => refuse(&error),
+        }
+    }
+
+    async fn disconnected(&self, from: NodeId) {
+        let status = self.handle.status();
+        if status.leader != Some(from) {
+            return;
+        }
+        let Some(leader) = status.membership.members.get(&from) else { return };
+        if self.pool.is_refused_by(from, &leader.peer).await {
+            self.handle.succeed(from).await;
+        }
+    }
+
+    async fn snapshot_begin(
+        &self,
+        from: NodeId,
+        header: &Bytes,
+        files: &[FileSpec],
+        stop: &CancellationToken,
+    ) -> Result<PathBuf, String> {
+        let header: SnapshotHeader = codec::decode(&[], header).map_err(|error| error.to_string())?;
+        // Who led before may not know it yet, and must not take the place of who leads.
+        let known = self.raft().metrics().borrow_watched().vote;
+        if header.vote < known {
+            return Err(format!("node {from} is no longer the leader"));
+        }
+        self.arrivals.begin(header.manifest, files, stop).await
+    }
+
+    fn snapshot_progress(&self, bytes: u64) {
+        self.arrivals.advance(bytes);
+    }
+
+    async fn snapshot_finish(&self, _from: NodeId, header: &Bytes, _dir: &Path) -> Bytes {
+        match self.install(header).await {
+            Ok(answered) => answered,
+            Err(error) => {
+                tracing::warn!(%error, "failed to install received snapshot");
+                refuse(&error)
+            }
+        }
+    }
+
+    async fn snapshot_abort(&self, _dir: &Path) {
+        self.arrivals.break_off();
+    }
+}

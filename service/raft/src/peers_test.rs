@@ -1,0 +1,120 @@
+//! What a follower answers to heartbeats, and to appends that do not fit its log.
+
+use std::sync::Arc;
+
+use holdfast_core::NodeId;
+use holdfast_peer::{CallChannel, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
+use holdfast_storage::data_dir::{DataDir, Expected};
+use tempfile::TempDir;
+
+use crate::RaftConfig;
+use crate::network::{KIND_APPEND, KIND_PRE_VOTE, decode_answer};
+use crate::peers::RaftPeers;
+use crate::types::{AppendEntriesRequest, AppendEntriesResponse, Vote, VoteRequest, VoteResponse, log_id};
+use crate::{Handle, RaftCounters, codec, start};
+
+fn heartbeat(term: u64, matching: Option<u64>) -> AppendEntriesRequest {
+    let leader = NodeId::new(7).unwrap();
+    let prev_log_id = matching.map(|index| log_id(term, leader, index));
+    AppendEntriesRequest {
+        vote: Vote::new_committed(term, leader),
+        prev_log_id,
+        entries: Vec::new(),
+        leader_commit: None,
+    }
+}
+
+/// A node with an empty log.
+async fn follower(dir: &TempDir) -> (RaftPeers, Handle) {
+    let data = Arc::new(DataDir::open(dir.path(), "n", &Expected::default()).unwrap());
+    let identity = PeerIdentity { node: data.identity().node_id, software: String::new(), keys: None };
+    let pool = PeerPool::new(identity, Arc::new(PeerMetrics::default()));
+    let counters = Arc::new(RaftCounters::default());
+    let config = RaftConfig {
+        heartbeat_ms: 100,
+        election_ms_min: 400,
+        election_ms_max: 800,
+        snapshot_entries: 1_000,
+        snapshot_bytes: 64 << 20,
+        keep_entries: 1_000,
+    };
+    let started = start(Arc::clone(&data), &config, pool.clone(), counters).await.unwrap();
+    (RaftPeers::new(started.handle.clone(), pool, data, started.snapshots), started.handle)
+}
+
+/// The answer, or why there is none.
+async fn ask(
+    peers: &RaftPeers,
+    channel: CallChannel,
+    request: AppendEntriesRequest,
+) -> Result<AppendEntriesResponse, String> {
+    let payload = codec::encode_append(&request).concat().into();
+    let answer = peers.handle(request.vote.leader_id.node_id, channel, KIND_APPEND, payload).await;
+    decode_answer(&answer).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_heartbeat_is_a_sign_of_life_for_the_present_leader_only() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let answered = async |request| ask(&peers, CallChannel::Control, request).await.unwrap();
+    assert_eq!(answered(heartbeat(3, None)).await, AppendEntriesResponse::Success);
+    assert_eq!(answered(heartbeat(4, None)).await, AppendEntriesResponse::Success);
+    for matching in [None, Some(5)] {
+        let deposed = answered(heartbeat(3, matching)).await;
+        assert!(matches!(deposed, AppendEntriesResponse::HigherVote(_)), "{deposed:?}");
+    }
+    assert_eq!(handle.reversion(), None, "a later leader may have taken away what an earlier one sent");
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_leader_that_was_taken_for_dead_regains_its_lease_with_its_next_heartbeat() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let [leader, rival] = [7, 8].map(|id| NodeId::new(id).unwrap());
+    let grants_pre_vote = async || {
+        let request = codec::encode(&[], &VoteRequest::new(Vote::new(4, rival), None));
+        let response = peers.handle(rival, CallChannel::Control, KIND_PRE_VOTE, request).await;
+        decode_answer::<VoteResponse>(&response).unwrap().vote_granted
+    };
+    ask(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
+    drop(handle.watch_status().wait_for(|now| now.leader == Some(leader)).await.unwrap());
+    // Twice: the leader may really die later in the same term.
+    for _ in 0..2 {
+        handle.succeed(leader).await;
+        ask(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
+        assert!(grants_pre_vote().await, "a buffered append does not show that the leader lives");
+        ask(&peers, CallChannel::Control, heartbeat(3, None)).await.unwrap();
+        assert!(!grants_pre_vote().await);
+    }
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_conflict_is_told_once_a_heartbeat_has_shown_that_nothing_is_lost() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    let answers = tokio::join!(
+        ask(&peers, CallChannel::Append, heartbeat(3, Some(5))),
+        ask(&peers, CallChannel::Control, heartbeat(3, None)),
+    );
+    assert_eq!(answers, (Ok(AppendEntriesResponse::Conflict), Ok(AppendEntriesResponse::Success)));
+    assert_eq!(handle.reversion(), None);
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_log_that_lacks_what_it_acknowledged_fails_and_tells_its_leader_no_conflict() {
+    let dir = TempDir::new().unwrap();
+    let (peers, handle) = follower(&dir).await;
+    // The consensus answers in order, and the append is handed in first.
+    let refusal = tokio::select! {
+        biased;
+        told = ask(&peers, CallChannel::Append, heartbeat(3, Some(5))) => panic!("the leader was told {told:?}"),
+        refusal = ask(&peers, CallChannel::Control, heartbeat(3, Some(5))) => refusal.unwrap_err(),
+    };
+    assert!(refusal.contains("log entry 5 is missing although this node acknowledged it"), "{refusal}");
+    assert!(handle.reversion().is_some());
+    handle.shutdown().await;
+}

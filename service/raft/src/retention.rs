@@ -1,0 +1,178 @@
+//! Bounds the Raft log in entries and in bytes. All purging is decided here, except after a snapshot is installed and when
+//! the disk is nearly full.
+//!
+//! With `unit` for `--raft-snapshot-bytes`, and `budget` for 8 units or the size of the latest snapshot, whichever is larger:
+//!
+//! | Bytes of log | Action |
+//! |---|---|
+//! | 1 unit before the snapshot | Older entries are purged. |
+//! | 1 unit after the snapshot | A snapshot is taken, unless a member is [catching up](super::catching_up). |
+//! | Half the budget after the snapshot | While that member makes progress, large writes are throttled. |
+//! | The budget after the snapshot | A snapshot is taken regardless. |
+//! | The budget and 2 units in total | Replication to members that still block a purge is interrupted. |
+//! | The budget and 4 units in total | The node accepts no new work as leader, and no entries as follower. |
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::Instant;
+
+use crate::Handle;
+use crate::RaftConfig;
+use crate::snapshot::{SnapshotSource, meta_of};
+
+const BUDGET_UNITS: u64 = 8;
+const INTERRUPT_UNITS: u64 = 2;
+const FULL_UNITS: u64 = 4;
+/// Throttled writes add one unit in this time, so the second half of the budget lasts at least a minute.
+const THROTTLED_UNIT_TIME: Duration = Duration::from_secs(16);
+/// Entries up to this size, such as those of locks and sessions, are never throttled.
+const UNTHROTTLED_ENTRY_BYTES: usize = 1 << 10;
+/// The fewest entries worth a purge for their number alone.
+const PURGE_ENTRIES: u64 = 1_024;
+/// The log is checked whenever the Raft status changes, and at least this often.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// The size limit and the throttle for new log entries.
+#[derive(Debug, Default)]
+pub(super) struct Admission(Mutex<Allowance>);
+
+#[derive(Debug, Default)]
+struct Allowance {
+    /// The size at which the log is full.
+    full_bytes: Option<u64>,
+    throttle: Option<Throttle>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Throttle {
+    unit: u64,
+    /// When the next large entry is admitted.
+    open_at: Instant,
+}
+
+impl Admission {
+    fn allowance(&self) -> MutexGuard<'_, Allowance> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update(&self, full_bytes: u64, throttle: Option<Throttle>) {
+        let mut allowance = self.allowance();
+        let throttle = throttle.map(|new| allowance.throttle.unwrap_or(new));
+        *allowance = Allowance { full_bytes: Some(full_bytes), throttle };
+    }
+
+    fn is_full(&self, log_bytes: u64) -> bool {
+        self.allowance().full_bytes.is_some_and(|full| full <= log_bytes)
+    }
+
+    fn passes_throttle(&self, entry_bytes: usize, now: Instant) -> bool {
+        let mut allowance = self.allowance();
+        let Some(throttle) = allowance.throttle.as_mut().filter(|_| UNTHROTTLED_ENTRY_BYTES < entry_bytes)
+        else {
+            return true;
+        };
+        let is_open = throttle.open_at <= now;
+        if is_open {
+            throttle.open_at = now + THROTTLED_UNIT_TIME.mul_f64(entry_bytes as f64 / throttle.unit as f64);
+        }
+        is_open
+    }
+}
+
+impl Handle {
+    /// The size of the entries in this node's log.
+    pub fn log_bytes(&self) -> u64 {
+        self.inner.log.db().sizes().bytes_after(None)
+    }
+
+    /// Whether the log has to be purged before it may grow.
+    pub(super) fn is_log_full(&self) -> bool {
+        self.inner.disks.log.is_full(self.log_bytes())
+    }
+
+    /// Whether the leader may append an entry of this size for new work.
+    pub(super) fn log_admits(&self, entry_bytes: usize) -> bool {
+        !self.is_log_full() && self.inner.disks.log.passes_throttle(entry_bytes, Instant::now())
+    }
+
+    /// Takes snapshots and purges the log as the settings require. Runs until Raft stops.
+    pub async fn bound_log(self, settings: RaftConfig) {
+        let mut status = self.watch_status();
+        while self.check_log(&settings).await.is_some() {
+            if let Ok(Err(_)) = tokio::time::timeout(CHECK_PERIOD, status.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Returns `None` when Raft has stopped.
+    async fn check_log(&self, settings: &RaftConfig) -> Option<()> {
+        let SnapshotSource { store, catching_up, .. } = &self.agreement().donor.source;
+        let (log, unit, now) = (self.inner.log.db(), settings.snapshot_bytes, Instant::now());
+        let budget = store.newest().map_or(0, |snapshot| snapshot.size()).max(BUDGET_UNITS * unit);
+        let [snapshot, purged] = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            [metrics.snapshot, metrics.purged].map(|id| id.map(|id| id.index()))
+        };
+        let applied = self.applied().index;
+        let (total, since_snapshot, purge_by_bytes) = {
+            let sizes = log.sizes();
+            let since_snapshot = sizes.bytes_after(snapshot).saturating_sub(sizes.bytes_after(applied));
+            (sizes.bytes_after(None), since_snapshot, snapshot.and_then(|last| sizes.purge_point(last, unit)))
+        };
+
+        let is_throttled = budget / 2 <= since_snapshot && catching_up.is_progressing(now);
+        let throttle = is_throttled.then_some(Throttle { unit, open_at: now });
+        self.inner.disks.log.update(budget + FULL_UNITS * unit, throttle);
+        catching_up.set_over_budget(budget <= since_snapshot);
+        if unit <= since_snapshot {
+            // The state machine declines while it keeps the log for a member.
+            self.raft.trigger().snapshot().await.ok()?;
+        }
+
+        // An older snapshot is no fallback once the log has been purged past it, and it keeps obsolete state files.
+        let older = store.second_newest().and_then(|older| meta_of(older.meta()).ok());
+        if older.is_some_and(|older| older.last_log_id.map(|id| id.index()) <= purged) {
+            let store = Arc::clone(store);
+            tokio::task::spawn_blocking(move || store.keep_newest()).await.ok()?;
+        }
+
+        let purge_by_count = snapshot
+            .and_then(|last| last.checked_sub(settings.keep_entries))
+            .filter(|index| purged.map_or(0, |purged| purged + 1) + PURGE_ENTRIES <= index + 1);
+        let Some(index) = purge_by_bytes.max(purge_by_count).filter(|index| purged < Some(*index)) else {
+            return Some(());
+        };
+        // A leader postpones this while it replicates any of these entries.
+        self.raft.trigger().purge_log(index).await.ok()?;
+        if budget + INTERRUPT_UNITS * unit <= total {
+            catching_up.interrupt_replication_up_to(index);
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::{Admission, THROTTLED_UNIT_TIME, Throttle, UNTHROTTLED_ENTRY_BYTES};
+
+    #[test]
+    fn the_throttle_limits_the_rate_of_large_entries_only() {
+        let (admission, now) = (Admission::default(), Instant::now());
+        let throttle = |open_at| Some(Throttle { unit: 1 << 20, open_at });
+        admission.update(100, throttle(now));
+        assert!(admission.is_full(100) && !admission.is_full(99));
+        assert!(admission.passes_throttle(1 << 19, now));
+        admission.update(100, throttle(now));
+        assert!(!admission.passes_throttle(1 << 19, now + THROTTLED_UNIT_TIME / 4));
+        assert!(admission.passes_throttle(UNTHROTTLED_ENTRY_BYTES, now));
+        assert!(admission.passes_throttle(1 << 19, now + THROTTLED_UNIT_TIME / 2));
+        admission.update(100, None);
+        assert!(admission.passes_throttle(1 << 19, now));
+    }
+}

@@ -1,0 +1,351 @@
+//! Applies committed entries: decode → core → one write → answers, events and wake-ups, in order.
+//!
+//! An entry is applied only when it is durable in this node's log: so the state on disk is never ahead of the log on disk,
+//! whatever a crash leaves of either. The database has no log of its own; what a crash takes from it is applied again.
+
+mod replacement;
+mod seeded;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use futures_util::{FutureExt, Stream, StreamExt};
+use holdfast_core::domain::{Event, Machine, Proposal};
+use holdfast_core::{LeaderId, NodeId, Term};
+use holdfast_runtime::seeded_bugs::{self, SeededBug, active};
+use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::latch::StorageError;
+use holdfast_storage::snapshot_store::SnapshotStore;
+use holdfast_storage::space::Fullness;
+use holdfast_storage::state_db::{StateDb, StateHandle};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::applied::{AppliedMark, Notice};
+use crate::catching_up::CatchingUp;
+use crate::codec;
+use crate::counters::RaftCounters;
+use crate::log_store::LogStore;
+use crate::recent::Recent;
+use crate::snapshot::{SnapshotBuilder, SnapshotFiles, SnapshotSource, forget_surpassed, meta_of, stored};
+use crate::state_machine::seeded::{core_bugs, lose_row};
+use crate::tables::{self, LiveReader, RAFT_ROWS};
+use crate::types::{LogId, Payload, Response, SnapshotMeta, StoredMembership, StoredSnapshot, TypeConfig};
+use crate::witness::{HASH_KEY, KeptHash, Witness, is_mark};
+
+/// The row that says what the state contains.
+const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
+/// Entries that are written together at most: enough to share one write, few enough to answer the first soon.
+const BATCH_ENTRIES_MAX: usize = 256;
+
+/// What the state contains, as its own row says.
+pub(super) fn applied_row(
+    get: impl FnOnce(&[u8]) -> Result<Option<Vec<u8>>, StorageError>,
+) -> Result<SnapshotMeta, StorageError> {
+    match get(&APPLIED_KEY)? {
+        Some(row) => codec::decode(&APPLIED_KEY, &row.into())
+            .map_err(|source| StorageError::Record { path: "state".into(), source }),
+        None => Ok(SnapshotMeta { last_log_id: None, last_membership: StoredMembership::default() }),
+    }
+}
+
+/// Makes a state say that it contains this.
+pub(super) fn put_applied_row(state: &StateDb, contained: &SnapshotMeta) -> Result<(), StorageError> {
+    state.write([(APPLIED_KEY, Some(codec::encode(&APPLIED_KEY, contained)))])
+}
+
+/// The state machine of one node.
+pub(crate) struct StateMachine {
+    state: StateHandle,
+    machine: Machine,
+    recent: Recent,
+    last_applied: Option<LogId>,
+    membership: StoredMembership,
+    hash: KeptHash,
+    witness: Arc<Witness>,
+    data: Arc<DataDir>,
+    log: LogStore,
+    flushed: watch::Receiver<Option<u64>>,
+    snapshots: Arc<SnapshotStore>,
+    catching_up: Arc<CatchingUp>,
+    counters: Arc<RaftCounters>,
+    applied: watch::Sender<AppliedMark>,
+    notices: mpsc::Sender<Notice>,
+}
+
+/// What a state machine is made of.
+pub(super) struct StateMachineParts {
+    pub(super) state: StateHandle,
+    pub(super) witness: Arc<Witness>,
+    pub(super) data: Arc<DataDir>,
+    pub(super) log: LogStore,
+    pub(super) snapshots: Arc<SnapshotStore>,
+    pub(super) catching_up: Arc<CatchingUp>,
+    pub(super) counters: Arc<RaftCounters>,
+    pub(super) applied: watch::Sender<AppliedMark>,
+    pub(super) notices: mpsc::Sender<Notice>,
+}
+
+impl StateMachine {
+    /// The state machine of what is on the disk.
+    pub(super) fn load(parts: StateMachineParts) -> io::Result<Self> {
+        let StateMachineParts {
+            state,
+            witness,
+            data,
+            log,
+            snapshots,
+            catching_up,
+            counters,
+            applied,
+            notices,
+        } = parts;
+        let machine = load_machine(&state)?;
+        let mut loaded = Self {
+            flushed: log.flushed(),
+            state,
+            machine,
+            recent: Recent::default(),
+            last_applied: None,
+            membership: StoredMembership::default(),
+            hash: KeptHash::default(),
+            witness,
+            data,
+            log,
+            snapshots,
+            catching_up,
+            counters,
+            applied,
+            notices,
+        };
+        loaded.read_applied()?;
+        forget_surpassed(&loaded.snapshots, loaded.last_applied);
+        Ok(loaded)
+    }
+
+    fn read_applied(&mut self) -> io::Result<()> {
+        let state = self.state.current();
+        let row = applied_row(|key| state.get(key))?;
+        self.last_applied = row.last_log_id;
+        self.membership = row.last_membership;
+        let index = self.last_applied.map(|id| id.index());
+        self.hash = KeptHash::load(&state, index)?;
+        self.witness.begin(&state, index, self.hash)?;
+        self.publish();
+        Ok(())
+    }
+
+    fn publish(&self) {
+        let meta = self.machine.meta();
+        self.applied.send_replace(AppliedMark {
+            leader: self.last_applied.map(|id| leader_of(&id)),
+            index: self.last_applied.map(|id| id.index()),
+            revision: meta.revision,
+            time: meta.time,
+            at: Some(std::time::Instant::now()),
+        });
+    }
+
+    /// Whether no snapshot is to be made, because the log below it would be dropped and a member needs that, or this node for a
+    /// state that it is being sent. A disk that is nearly full needs the room more.
+    fn keeps_log(&self) -> bool {
+        let is_worth_it = !self.catching_up.is_over_budget() && !self.data.space().is_low;
+        let is_needed = self.catching_up.is_anybody(Instant::now()) || self.counters.arriving().is_some();
+        is_worth_it && is_needed && !active(SeededBug::LogDroppedUnderJoin)
+    }
+
+    fn snapshot_source(&self) -> SnapshotSource {
+        SnapshotSource {
+            state: self.state.clone(),
+            store: Arc::clone(&self.snapshots),
+            catching_up: Arc::clone(&self.catching_up),
+            counters: Arc::clone(&self.counters),
+        }
+    }
+
+    /// The newest snapshot that is intact and that the log goes on from, if there is one.
+    async fn usable_snapshot(&self) -> io::Result<Option<StoredSnapshot>> {
+        let store = Arc::clone(&self.snapshots);
+        let found = tokio::task::spawn_blocking(move || store.newest_valid()).await;
+        let (snapshot, damaged) = found.map_err(io::Error::other)?;
+        for error in damaged {
+            tracing::warn!(%error, "ignoring damaged snapshot");
+        }
+        let purged = self.log.purged()?;
+        Ok(snapshot.map(stored).transpose()?.filter(|found| purged <= found.meta.last_log_id))
+    }
+
+    /// Waits until this node's own log has the entry on disk.
+    async fn wait_flushed(&mut self, index: u64) -> io::Result<()> {
+        let flushed = self.flushed.wait_for(|flushed| flushed.is_some_and(|flushed| index <= flushed));
+        flushed.await.map(drop).map_err(|_| io::Error::other("the Raft log has stopped"))
+    }
+
+    /// Applies entries as one write. Answers go out after it, in order.
+    async fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let Some((last, _)) = entries.last() else { return Ok(()) };
+        let last = last.log_id.index();
+        self.wait_flushed(last).await?;
+        // Nobody follows only while the node ends.
+        let place = self.notices.reserve().await.ok();
+        let begun = Instant::now();
+        let state = self.state.current();
+        let reader = LiveReader::new(&state, &self.recent);
+        let mut batch = self.machine.batch(&reader);
+        let mut answers = Vec::with_capacity(entries.len());
+        let mut events: Vec<Event> = Vec::new();
+        for (entry, responder) in entries {
+            let response = match entry.payload {
+                Payload::Blank => Response::Nothing,
+                Payload::Membership(membership) => {
+                    let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
+                    batch.note_membership(&members).map_err(io::Error::other)?;
+                    // Only the leader that makes a change has somebody to answer.
+                    let is_half_done = responder.is_some() && 1 < membership.get_joint_config().len();
+                    if active(SeededBug::ChangeLeftHalfDone) && is_half_done {
+                        seeded_bugs::die();
+                    }
+                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                    Response::Nothing
+                }
+                Payload::Normal(bytes) => {
+                    let proposal = Proposal::decode(&bytes.0).map_err(io::Error::other)?;
+                    let mut applied =
+                        batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
+                    events.append(&mut applied.events);
+                    Response::Applied(Box::new(applied))
+                }
+            };
+            self.last_applied = Some(entry.log_id);
+            answers.extend(responder.map(|responder| (responder, response)));
+        }
+        let own_hash = batch.hash();
+        let mut changes = batch.finish();
+        lose_row(SeededBug::RowLost, &self.data, &mut changes);
+        let hashing = Instant::now();
+        self.hash.follow(&reader, own_hash, &changes).map_err(io::Error::other)?;
+        let hashed = hashing.elapsed();
+        lose_row(SeededBug::RowUnwritten, &self.data, &mut changes);
+        let rows: Vec<_> = tables::rows(changes).collect();
+        let applied =
+            SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
+        let applied = codec::encode(&APPLIED_KEY, &applied);
+        let hash = codec::encode(&HASH_KEY, &self.hash);
+        let written = rows.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
+        let own = [(&APPLIED_KEY[..], Some(&applied[..])), (&HASH_KEY[..], Some(&hash[..]))];
+        state.write(written.chain(own))?;
+        self.counters.applied(begun.elapsed(), hashed);
+        self.witness.note(last, self.hash);
+        self.recent.note(rows);
+        self.publish();
+        if let Some(place) = place.filter(|_| !events.is_empty()) {
+            place.send(Notice::Applied { events, revision: self.machine.meta().revision });
+        }
+        for (responder, response) in answers {
+            responder.send(response);
+        }
+        Ok(())
+    }
+}
+
+fn load_machine(state: &StateHandle) -> io::Result<Machine> {
+    let state = state.current();
+    let mut machine =
+        Machine::load(&LiveReader::new(&state, &Recent::default())).map_err(io::Error::other)?;
+    machine.seed_bugs(core_bugs());
+    Ok(machine)
+}
+
+/// The leadership that made an entry.
+pub(super) fn leader_of(id: &LogId) -> LeaderId {
+    let leader = id.committed_leader_id();
+    LeaderId { term: Term(leader.term), node: leader.node_id }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFiles;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        Ok((self.last_applied, self.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
+    where
+        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
+    {
+        let mut entries = entries.fuse();
+        while let Some(first) = entries.next().await {
+            let mut batch = vec![first?];
+            while batch.len() < BATCH_ENTRIES_MAX
+                && !batch.last().is_some_and(|(entry, _)| is_mark(entry.log_id.index()))
+                && let Some(Some(next)) = entries.next().now_or_never()
+            {
+                batch.push(next?);
+            }
+            self.apply_batch(batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        // It writes out what is in memory, and a failed one would end the node. Without it the log stays as it is.
+        let has_room = self.data.space().fullness < Fullness::Spent;
+        if !force && (!has_room || self.keeps_log()) {
+            return None;
+        }
+        // Nothing is applied while this waits: when one is being built for a member, the next one comes later.
+        let source = self.snapshot_source();
+        if force { Some(source.builder().await) } else { source.builder_at_once() }
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        self.snapshot_source().builder().await
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, files: SnapshotFiles) -> Result<(), io::Error> {
+        self.log.wait_synced().await?;
+        let (store, data) = (Arc::clone(&self.snapshots), Arc::clone(&self.data));
+        let (installed, snapshot) = tokio::task::spawn_blocking(move || {
+            let snapshot = match files {
+                SnapshotFiles::Kept(snapshot) => snapshot,
+                SnapshotFiles::Received(incoming) => store.accept(incoming)?,
+            };
+            SnapshotStore::install(&snapshot, &data).map(|state| (state, snapshot))
+        })
+        .await
+        .map_err(io::Error::other)?
+        .map_err(io::Error::other)?;
+        let contained = meta_of(snapshot.meta())?;
+        if contained != *meta {
+            return Err(io::Error::other("snapshot contents do not match the metadata from the sender"));
+        }
+        self.witness.forget();
+        self.state.replace(installed);
+        self.recent = Recent::default();
+        self.machine = load_machine(&self.state)?;
+        self.read_applied()?;
+        self.counters.snapshot_installed();
+        tracing::info!(last = self.last_applied.map(|id| id.index()), "installed snapshot");
+        // Nobody listens only while the node ends.
+        let _ = self.notices.send(Notice::Replaced).await;
+        Ok(())
+    }
+
+    /// Nothing is applied meanwhile: after the start this reads no files, and the sender of a snapshot finds what is wrong.
+    async fn get_current_snapshot(&mut self) -> Result<Option<StoredSnapshot>, io::Error> {
+        let found = self.usable_snapshot().await?;
+        let purged = self.log.purged()?;
+        if found.is_some() || purged.is_none() || self.last_applied < purged {
+            return Ok(found);
+        }
+        // What is left of them ends before the log begins, and would help no member. This state can make another one.
+        if let SnapshotFiles::Kept(made) = self.get_snapshot_builder().await.build_snapshot().await?.snapshot
+        {
+            made.doubt();
+        }
+        self.usable_snapshot().await
+    }
+}

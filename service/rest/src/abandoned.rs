@@ -1,0 +1,97 @@
+//! Cancels a claim whose id the client never learns.
+//!
+//! The id of a claim from a `POST` without an idempotency key exists only in the response. If that is not
+//! sent, no client can resume the wait or release the lock. The node that chose the id then releases the claim,
+//! which is right in any order with the acquire: it leaves the queue, frees a lock that was granted meanwhile,
+//! or keeps a delayed acquire from taking effect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::Response;
+use holdfast_api::ErrorCode;
+use holdfast_core::domain::ClaimRef;
+use http::Method;
+
+use crate::App;
+use crate::claims::release;
+use crate::dispatch::without_conditions;
+use crate::error::{self, ApiError};
+use crate::request::Context;
+
+/// How long a node tries to release an abandoned claim. After that, the claim ends with its wait or session.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long an error response waits for the release.
+const RESPONSE_DELAY_MAX: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Releases a claim when dropped, as the server drops a handler whose connection has closed.
+pub(super) struct Unclaimed(Option<Release>);
+
+struct Release {
+    app: Arc<App>,
+    /// The context of a `DELETE` of the claim. It keeps the request's admission, which bounds the releases.
+    context: Context,
+    claim: ClaimRef,
+}
+
+impl Unclaimed {
+    /// Guards the claim at `path`, which the request of `context` is about to create.
+    pub(super) fn new(app: &Arc<App>, context: &Context, claim: ClaimRef, path: &str) -> Self {
+        let uri = path.parse().expect("an encoded path is a valid URI");
+        let context = Context { method: Method::DELETE, uri, ..without_conditions(context) };
+        Self(Some(Release { app: Arc::clone(app), context, claim }))
+    }
+
+    /// Passes on the result of the request. The claim is released if the outcome is unknown.
+    pub(super) async fn settle(mut self, result: Result<Response, ApiError>) -> Result<Response, ApiError> {
+        let Some(release) = self.0.take() else { return result };
+        match result {
+            Err(failure) if failure.code() == ErrorCode::OutcomeUnknown => {
+                // A node that shuts down waits only for its requests.
+                let _ = tokio::time::timeout(RESPONSE_DELAY_MAX, tokio::spawn(release.run())).await;
+                let detail = "the request was interrupted and cannot be resumed, so this node is cancelling its \
+                              claim; to keep the queue position, send an Idempotency-Key or choose the claim id";
+                Err(error::outcome_unknown(detail, false))
+            }
+            Ok(_) | Err(_) => result,
+        }
+    }
+}
+
+impl Drop for Unclaimed {
+    fn drop(&mut self) {
+        if let Some(release) = self.0.take() {
+            tokio::spawn(release.run());
+        }
+    }
+}
+
+impl Release {
+    async fn run(self) {
+        let Self { app, context, claim } = self;
+        context.pass.leave();
+        let released = async {
+            while !is_final(&release(&app, &context, &claim).await) {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        if tokio::time::timeout(RELEASE_TIMEOUT, released).await.is_err() {
+            tracing::warn!(
+                namespace = claim.lock.namespace.as_str(),
+                lock = claim.lock.lock.as_str(),
+                claim = claim.claim.as_str(),
+                "failed to release an abandoned claim; it ends with its wait or session"
+            );
+        }
+    }
+}
+
+/// Whether repeating the release would change nothing.
+fn is_final(result: &Result<Response, ApiError>) -> bool {
+    let status = match result {
+        Ok(response) => response.status().as_u16(),
+        Err(failure) => failure.0.status(),
+    };
+    status < 500 && status != 429
+}

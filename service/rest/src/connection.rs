@@ -1,0 +1,366 @@
+//! One connection, and how long its client may take over what.
+//!
+//! ```text
+//!   silence ──first byte──► head of a request ──all of it──► exchange ──answer is out──► silence
+//!   long: clients keep      short: who began               the handlers' own limits
+//!   connections for later   to ask goes on
+//! ```
+//!
+//! hyper has one limit for the silence and the head together. So it gets the long one, and the short one is kept where
+//! bytes come in.
+//!
+//! Closing a socket with unread input resets it, and a client that is still sending then loses the response. So a connection that
+//! the server ends lingers first: it discards input until the client closes (RFC 9112 §9.6).
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{Request, header};
+use hyper::body::{Frame, Incoming, SizeHint};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::time::{Instant, Sleep};
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
+
+use crate::server::Served;
+
+/// The largest head of a request, in bytes.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// How long a closing connection discards input.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(20);
+/// How much it discards.
+const LINGER_BYTES_MAX: u64 = 32 << 20;
+/// How long a client may take for each step while others need its connection slot: the headers, the body, and closing.
+pub(super) const OVERFLOW_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a client may take.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Patience {
+    /// Without a byte, between two requests and before the first.
+    pub(super) silence: Duration,
+    /// From the first byte of a request's head to its last.
+    pub(super) head: Duration,
+}
+
+impl Patience {
+    /// The timeouts of a connection beyond the limit. They are short, so that slow clients cannot keep keepalives out.
+    pub(super) const OVERFLOW: Self = Self { silence: OVERFLOW_TIMEOUT, head: OVERFLOW_TIMEOUT };
+}
+
+/// Serves a connection until its client goes, or is too slow, or `stop` fires and the request in flight has ended. `turns` tells
+/// others what it is doing.
+pub(super) async fn serve<S>(
+    mut stream: S,
+    served: impl Served,
+    patience: Patience,
+    turns: Turns,
+    stop: CancellationToken,
+) where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let paced = PacedStream {
+        stream: &mut stream,
+        turns: turns.clone(),
+        head_max: patience.head,
+        head: None,
+        late: None,
+    };
+    let announced_close = Arc::new(AtomicBool::new(false));
+    let closes = Arc::clone(&announced_close);
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let exchange = turns.begin_exchange();
+        let answering = served.clone().oneshot(request);
+        let closes = Arc::clone(&closes);
+        async move {
+            let answer = answering.await?;
+            if answer.headers().get(header::CONNECTION).is_some_and(|value| value == "close") {
+                closes.store(true, Ordering::Relaxed);
+            }
+            Ok::<_, Infallible>(answer.map(|body| AnswerBody { body, _exchange: exchange }))
+        }
+    });
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(patience.silence).max_buf_size(HEAD_BYTES_MAX);
+    let ended = {
+        let serving = builder.serve_connection(TokioIo::new(paced), service);
+        tokio::pin!(serving);
+        tokio::select! {
+            ended = serving.as_mut() => ended,
+            () = stop.cancelled() => {
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            }
+        }
+    };
+    if let Err(error) = &ended {
+        // A client that goes away in the middle of a request is its own business.
+        tracing::debug!(%error, "connection closed with an error");
+    }
+    // hyper itself responds to headers that it cannot parse.
+    if announced_close.load(Ordering::Relaxed) || ended.is_err_and(|error| error.is_parse()) {
+        linger(stream, LINGER_TIMEOUT.min(patience.silence), &stop).await;
+    }
+}
+
+/// Ends the output, and discards input until the client closes or a bound is reached.
+async fn linger(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    timeout: Duration,
+    stop: &CancellationToken,
+) {
+    let discard = async {
+        // A failure means that the client is gone, or that hyper has ended the output already.
+        let _ = stream.shutdown().await;
+        tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await
+    };
+    let stopped = async {
+        stop.cancelled().await;
+        tokio::time::sleep(OVERFLOW_TIMEOUT).await;
+    };
+    tokio::select! {
+        _ = tokio::time::timeout(timeout, discard) => {}
+        () = stopped => {}
+    }
+}
+
+/// Counts the beginnings and the ends of exchanges: odd while a request is being answered.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Turns(Arc<AtomicU64>);
+
+impl Turns {
+    /// A request begins to be answered.
+    pub(super) fn begin_exchange(&self) -> Exchange {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Exchange { turns: self.clone() }
+    }
+
+    /// The present turn, unless a request is being answered.
+    pub(super) fn between_exchanges(&self) -> Option<u64> {
+        let turn = self.0.load(Ordering::Relaxed);
+        turn.is_multiple_of(2).then_some(turn)
+    }
+
+    /// Whether nobody else has these: then the connection is closed.
+    pub(super) fn are_over(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+}
+
+/// A request that is being answered, until this is dropped.
+#[derive(Debug)]
+pub(super) struct Exchange {
+    turns: Turns,
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        self.turns.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// The body of an answer. The exchange lasts as long as it does.
+struct AnswerBody {
+    body: Body,
+    _exchange: Exchange,
+}
+
+impl hyper::body::Body for AnswerBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// A stream that fails when the head of a request comes too slowly.
+struct PacedStream<S> {
+    stream: S,
+    turns: Turns,
+    head_max: Duration,
+    /// The turn in which the present head began, and when it must be there.
+    head: Option<(u64, Instant)>,
+    /// The alarm of that, set only when the head is not there at once.
+    late: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for PacedStream<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut this.stream).poll_read(cx, buffer);
+        // What comes during an exchange is a body, or a request ahead of its time.
+        let Some(turn) = this.turns.between_exchanges() else { return read };
+        let begun = this.head.filter(|(began, _)| *began == turn);
+        if read.is_ready() {
+            if begun.is_none() && before < buffer.filled().len() {
+                this.head = Some((turn, Instant::now() + this.head_max));
+                this.late = None;
+            }
+            return read;
+        }
+        let Some((_, until)) = begun else { return Poll::Pending };
+        let late = this.late.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
+        ready!(late.as_mut().poll(cx));
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "timed out reading the request headers")))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for PacedStream<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use axum::Router;
+    use axum::routing::{get, post};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+    use tokio_util::sync::CancellationToken;
+
+    use super::{LINGER_BYTES_MAX, Patience, Turns, linger, serve};
+
+    const ASK: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
+    /// Shorter than what the tests let pass where it must not count.
+    const SHORT: Duration = Duration::from_millis(200);
+    /// Longer than any test takes.
+    const LONG: Duration = Duration::from_secs(600);
+
+    /// A client of a server that answers `ok`, also slowly, and repeats what it is sent.
+    fn client(patience: Patience) -> DuplexStream {
+        let slowly = get(async || {
+            tokio::time::sleep(SHORT * 3).await;
+            "ok"
+        });
+        let repeated = post(async |body: String| body);
+        let router = Router::new().route("/", get("ok")).route("/slow", slowly).route("/repeat", repeated);
+        let (client, server) = tokio::io::duplex(1 << 16);
+        tokio::spawn(serve(server, router, patience, Turns::default(), CancellationToken::new()));
+        client
+    }
+
+    async fn answer(client: &mut DuplexStream) -> String {
+        let mut bytes = Vec::new();
+        while !bytes.ends_with(b"ok") {
+            assert_ne!(client.read_buf(&mut bytes).await.unwrap(), 0, "closed after {bytes:?}");
+        }
+        String::from_utf8(bytes).unwrap()
+    }
+
+    async fn ask(client: &mut DuplexStream, request: &[u8]) {
+        client.write_all(request).await.unwrap();
+        assert!(answer(client).await.starts_with("HTTP/1.1 200 "));
+    }
+
+    #[tokio::test]
+    async fn a_silent_connection_outlives_the_time_of_a_head() {
+        let mut client = client(Patience { silence: LONG, head: SHORT });
+        for _ in 0..3 {
+            tokio::time::sleep(SHORT * 3).await;
+            ask(&mut client, ASK).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_silent_connection_is_closed_in_the_end() {
+        let mut client = client(Patience { silence: SHORT, head: LONG });
+        ask(&mut client, ASK).await;
+        assert_eq!(client.read(&mut [0; 1]).await.unwrap(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_head_that_does_not_end_is_cut_off_in_every_turn() {
+        for asked_before in [0, 1, 2] {
+            let mut client = client(Patience { silence: LONG, head: SHORT });
+            for _ in 0..asked_before {
+                ask(&mut client, ASK).await;
+            }
+            client.write_all(&ASK[..10]).await.unwrap();
+            let mut rest = Vec::new();
+            client.read_to_end(&mut rest).await.unwrap();
+            assert!(!rest.starts_with(b"HTTP/1.1 2"), "{rest:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn headers_that_are_too_large_get_their_response_after_they_are_sent() {
+        let mut client = client(Patience { silence: LONG, head: LONG });
+        let request = [b"GET / HTTP/1.1\r\nLong: ".as_slice(), &vec![b'x'; 1 << 20], b"\r\n\r\n"].concat();
+        client.write_all(&request).await.unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
+    }
+
+    #[tokio::test]
+    async fn lingering_is_bounded_in_bytes_in_time_and_by_shutdown() {
+        const BUFFER: u16 = u16::MAX;
+        let (running, stopped) = (CancellationToken::new(), CancellationToken::new());
+        stopped.cancel();
+        let (mut client, server) = tokio::io::duplex(BUFFER.into());
+        let mut endless = tokio::io::repeat(0).take(LINGER_BYTES_MAX + 2 * u64::from(BUFFER));
+        let (sent, ()) =
+            tokio::join!(tokio::io::copy(&mut endless, &mut client), linger(server, LONG, &running));
+        assert_eq!(sent.unwrap_err().kind(), std::io::ErrorKind::BrokenPipe);
+        for (timeout, stop) in [(SHORT, &running), (LONG, &stopped)] {
+            let (mut silent, server) = tokio::io::duplex(BUFFER.into());
+            tokio::time::timeout(LONG / 10, linger(server, timeout, stop)).await.unwrap();
+            assert!(silent.write_all(b"x").await.is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_body_and_an_answer_take_their_time() {
+        let mut client = client(Patience { silence: LONG, head: SHORT });
+        ask(&mut client, b"GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        client.write_all(b"POST /repeat HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\no").await.unwrap();
+        tokio::time::sleep(SHORT * 3).await;
+        ask(&mut client, b"k").await;
+    }
+}

@@ -1,0 +1,183 @@
+//! The description of the REST API (OpenAPI 3.1), made from the code: schemas from the types of `holdfast-api`, bounds from
+//! `holdfast-core`, refusals from the closed list of codes and from their pages. `docs/openapi.json` is its golden copy.
+//!
+//! ```text
+//!   routes/*     every route in words: what it takes, answers and refuses
+//!   route        what follows from what a route is; the operation that it becomes
+//!   parameters   what stands in paths, queries and headers
+//!   bounds       what the types do not say of the bodies
+//!   unions       the shapes of unions that client generators understand
+//!   page         /openapi.json, and /docs, where it is read and tried
+//! ```
+//!
+//! It tells only what can happen. The black-box tests hold every answer that they get against it, and want to have seen
+//! everything that is in it.
+
+mod bounds;
+mod page;
+mod parameters;
+mod route;
+mod routes;
+mod unions;
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use holdfast_api::{ErrorCode, Problem, header};
+pub(super) use page::{file, index, show, to_page};
+use serde_json::{Map, Value, json};
+
+use crate::openapi::route::{
+    ADMIN_TOKEN, Route, Schemas, by_status, header_references, reference, refusal_name,
+};
+use crate::pages;
+
+/// What a reader is told before the routes.
+const INTRODUCTION: &str = include_str!("introduction.md");
+/// A membership as examples name it.
+const MEMBERSHIP_EXAMPLE: &str = "3-0011223344556677-7";
+
+/// Routes that belong together.
+struct Group {
+    name: &'static str,
+    about: &'static str,
+    routes: Vec<Route>,
+}
+
+/// The document, as it is served.
+static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
+    let text = serde_json::to_string_pretty(&document(routes::all())).expect("a document is plain data");
+    text + "\n"
+});
+
+/// The document.
+pub fn text() -> &'static str {
+    &DOCUMENT
+}
+
+fn document(groups: Vec<Group>) -> Value {
+    let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
+    let mut tags = Vec::new();
+    let mut schemas = Schemas::new();
+    let mut refusals = BTreeMap::new();
+    let problem = reference::<Problem>(&mut schemas);
+    for Group { name, about, routes } in groups {
+        tags.push(json!({ "name": name, "description": about }));
+        for route in routes {
+            let operation = route.operation(name);
+            paths.entry(route.path).or_default().insert(route.method.to_owned(), operation);
+            for codes in by_status(&route.refusals) {
+                refusals.entry(refusal_name(&codes)).or_insert_with(|| refusal(&codes, &problem));
+            }
+            schemas.extend(route.schemas);
+        }
+    }
+    let examples = ErrorCode::ALL.map(|code| (code.to_string(), example(code)));
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Holdfast",
+            "summary": "Distributed locks with fencing tokens, leader elections and configuration storage.",
+            "description": INTRODUCTION,
+            "version": env!("CARGO_PKG_VERSION"),
+            "license": { "name": "Apache 2.0", "identifier": "Apache-2.0" },
+        },
+        "servers": [{ "url": ".", "description": "The node that served this document. Every node serves the same API." }],
+        "tags": tags,
+        "paths": paths,
+        "components": {
+            "schemas": described(schemas),
+            "responses": refusals,
+            "headers": headers(),
+            "examples": Map::from_iter(examples),
+            "securitySchemes": {
+                ADMIN_TOKEN: {
+                    "type": "http",
+                    "scheme": "bearer",
+                    "description": "One of the tokens in the nodes' `--admin-token-file`. Required for \
+                        cluster changes, backups and forced lock releases. Nodes that run \
+                        without a token file require no token.",
+                },
+            },
+        },
+    })
+}
+
+/// The schemas by name, within the bounds of the store.
+fn described(schemas: Schemas) -> Map<String, Value> {
+    let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
+    let mut schemas: Map<String, Value> =
+        schemas.into_iter().map(|(name, schema)| (name, value(schema))).collect();
+    bounds::put_into(&mut schemas);
+    unions::reshape(&mut schemas);
+    schemas
+}
+
+/// The refusal by one of these codes, which share a status.
+fn refusal(codes: &[ErrorCode], problem: &Value) -> Value {
+    let about: Vec<String> =
+        codes.iter().map(|code| format!("[`{code}`](../errors/{code}): {}.", code.title())).collect();
+    let reference =
+        |code: &ErrorCode| (code.to_string(), json!({ "$ref": format!("#/components/examples/{code}") }));
+    let examples: Map<String, Value> = codes.iter().map(reference).collect();
+    let headers = match codes[0].status() {
+        401 => header_references(&["WWW-Authenticate"]),
+        429 | 503 => header_references(&["Retry-After"]),
+        _ => header_references(&[]),
+    };
+    let names: Vec<&str> = codes.iter().map(|code| code.as_str()).collect();
+    json!({
+        "description": about.join("  \n"),
+        "headers": headers,
+        "content": {
+            header::PROBLEM_JSON: {
+                // Generators ignore what stands beside a reference, and so make one class for all errors.
+                "schema": { "$ref": problem["$ref"], "properties": { "code": { "enum": names } } },
+                "examples": examples,
+            },
+        },
+    })
+}
+
+/// The example on the page of a code.
+fn example(code: ErrorCode) -> Value {
+    json!({ "summary": code.title(), "value": pages::example(code) })
+}
+
+/// Headers of answers.
+fn headers() -> Value {
+    let header = |about: &str, schema: Value, example: Value| json!({ "description": about, "schema": schema, "example": example });
+    let number = || json!({ "type": "integer", "minimum": 0 });
+    let text = |pattern: &str| json!({ "type": "string", "pattern": pattern });
+    json!({
+        header::REVISION: header("Store revision that the response reflects.", number(), json!(812)),
+        header::CLUSTER_ID: header(
+            "Id of the cluster. Absent until the node has bootstrapped or joined a cluster.",
+            text("^[A-Za-z0-9_.-]{1,64}$"),
+            json!("7f3a"),
+        ),
+        header::SERVED_BY: header(
+            "Id of the node that executed the request. For a forwarded request, this is the leader.",
+            text("^[0-9a-f]{16}$"),
+            json!("0011223344556677"),
+        ),
+        header::REQUEST_ID: header(
+            "Identifies the request in the nodes' logs. A client can set its own id in the request.",
+            text("^[!-~]{1,128}$"),
+            json!("9f1c4e0a7b2d3c55"),
+        ),
+        header::APPLIED_INDEX: header("Index of the last log entry in the backup.", number(), json!(4711)),
+        header::TERM: header("Raft term of the last log entry in the backup.", number(), json!(3)),
+        "ETag": header("The item's `mod_revision`, in double quotes.", text("^\"[0-9]+\"$"), json!("\"812\"")),
+        "Location": header(
+            "URL of the created resource, or the target of a redirect.",
+            json!({ "type": "string", "format": "uri-reference" }),
+            json!("/v1/sessions/5f0c6a52"),
+        ),
+        "Retry-After": header("Seconds to wait before retrying.", number(), json!(1)),
+        "WWW-Authenticate": header("The required authentication scheme.", text("^Bearer "), json!("Bearer realm=\"holdfast\"")),
+    })
+}
+
+#[cfg(test)]
+mod tests;

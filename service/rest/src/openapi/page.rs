@@ -1,0 +1,57 @@
+//! `/openapi.json`, and `/docs/`, the page on which the description is read and tried. The page is a part of the binary, so
+//! it works without any network but the cluster's.
+
+use std::sync::Arc;
+
+use axum::extract::Path;
+use axum::http::{HeaderValue, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use holdfast_api::ErrorCode;
+use utoipa_swagger_ui::Config;
+
+use crate::error::ApiError;
+
+/// Nothing that the page shows or runs comes from elsewhere. Its styles are partly set by its scripts.
+const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:";
+
+/// The script that configures Swagger UI. It replaces the bundled one, which cannot add a header to requests.
+const INITIALIZER: &str = include_str!("swagger-initializer.js");
+
+/// `GET /openapi.json`.
+pub(crate) async fn show() -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], super::text()).into_response()
+}
+
+/// `GET /docs`: what the page loads is found from the slash on. The target is relative, because a proxy may add a sub-path.
+pub(crate) async fn to_page() -> Redirect {
+    Redirect::permanent("docs/")
+}
+
+/// `GET /docs/`.
+pub(crate) async fn index() -> Result<Response, ApiError> {
+    answer("index.html")
+}
+
+/// `GET /docs/{file}`.
+pub(crate) async fn file(Path(name): Path<String>) -> Result<Response, ApiError> {
+    if name == "swagger-initializer.js" {
+        return Ok(([(header::CONTENT_TYPE, "text/javascript")], INITIALIZER).into_response());
+    }
+    answer(&name)
+}
+
+fn answer(name: &str) -> Result<Response, ApiError> {
+    let found = utoipa_swagger_ui::serve(name, Arc::new(Config::default())).ok().flatten();
+    let absent =
+        || ApiError::new(ErrorCode::RouteNotFound, format!("the API documentation has no file {name:?}"));
+    let found = found.ok_or_else(absent)?;
+    let media_type = HeaderValue::from_str(&found.content_type).expect("a media type is ASCII");
+    let mut response = found.bytes.into_owned().into_response();
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, media_type);
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    if found.gzpipped {
+        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    Ok(response)
+}

@@ -1,0 +1,355 @@
+//! One route in words, and the operation that it becomes.
+//!
+//! Most refusals follow from what a route is: a route in a namespace can miss it, a body can be no JSON, a write can meet a
+//! cluster without a leader. They are said here once; what is left for a route is what only it can answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_api::query::ReadQuery;
+use holdfast_api::{ErrorCode, header};
+use serde_json::{Map, Value, json};
+use utoipa::openapi::path::ParameterIn;
+use utoipa::openapi::{RefOr, schema::Schema};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::admission;
+use crate::openapi::bounds::narrow;
+use crate::openapi::parameters::{self, Heeded};
+use crate::request::OCTETS;
+
+/// The name of the one way to show who asks.
+pub(super) const ADMIN_TOKEN: &str = "adminToken";
+
+/// Schemas by name, as many times as they are named.
+pub(super) type Schemas = Vec<(String, RefOr<Schema>)>;
+
+/// A route with everything that it takes and answers.
+pub(super) struct Route {
+    pub(super) method: &'static str,
+    pub(super) path: &'static str,
+    id: &'static str,
+    summary: &'static str,
+    about: &'static str,
+    parameters: Vec<Value>,
+    body: Option<Value>,
+    answers: BTreeMap<u16, Answer>,
+    /// Whether it takes an admin token where nodes have some.
+    administers: bool,
+    /// What it can be refused with, besides its answers.
+    pub(super) refusals: BTreeSet<ErrorCode>,
+    /// The schemas that it names.
+    pub(super) schemas: Schemas,
+}
+
+/// An answer that is no refusal.
+struct Answer {
+    about: &'static str,
+    headers: Vec<&'static str>,
+    /// The body, by media type.
+    content: Option<Value>,
+}
+
+/// The reference to the schema of a type, which is noted to be there.
+pub(super) fn reference<T: ToSchema>(schemas: &mut Schemas) -> Value {
+    schemas.push((T::name().into_owned(), T::schema()));
+    T::schemas(schemas);
+    json!({ "$ref": format!("#/components/schemas/{}", T::name()) })
+}
+
+impl Route {
+    fn new(method: &'static str, path: &'static str, id: &'static str, summary: &'static str) -> Self {
+        let mut refusals = BTreeSet::from([ErrorCode::Overloaded]);
+        if admission::is_exempt(method, path) {
+            refusals.remove(&ErrorCode::Overloaded);
+        }
+        // Every route rejects the conditions that it cannot evaluate.
+        refusals.insert(ErrorCode::InvalidHeader);
+        if path.starts_with("/v1/") {
+            // An unknown query parameter is a misunderstanding, so it is refused everywhere.
+            refusals.insert(ErrorCode::InvalidField);
+        }
+        if !path.starts_with("/v1/cluster") {
+            refusals.insert(ErrorCode::ShuttingDown);
+        }
+        if path.starts_with("/v1/namespaces/{namespace}/") {
+            refusals.insert(ErrorCode::NamespaceNotFound);
+        }
+        let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
+        let parameters: Vec<Value> = names.map(|(name, _)| parameters::in_path(name, method)).collect();
+        if !parameters.is_empty() {
+            refusals.insert(ErrorCode::InvalidName);
+        }
+        Self {
+            method,
+            path,
+            id,
+            summary,
+            about: "",
+            parameters,
+            body: None,
+            answers: BTreeMap::new(),
+            administers: false,
+            refusals,
+            schemas: Schemas::new(),
+        }
+    }
+
+    /// A route that looks.
+    pub(super) fn get(path: &'static str, id: &'static str, summary: &'static str) -> Self {
+        Self::new("get", path, id, summary)
+    }
+
+    /// A route that makes what its path names.
+    pub(super) fn put(path: &'static str, id: &'static str, summary: &'static str) -> Self {
+        Self::new("put", path, id, summary)
+    }
+
+    /// A route that does something.
+    pub(super) fn post(path: &'static str, id: &'static str, summary: &'static str) -> Self {
+        Self::new("post", path, id, summary)
+    }
+
+    /// A route that ends what its path names.
+    pub(super) fn delete(path: &'static str, id: &'static str, summary: &'static str) -> Self {
+        Self::new("delete", path, id, summary)
+    }
+
+    /// What is to be known beyond the summary, in Markdown.
+    pub(super) fn about(mut self, about: &'static str) -> Self {
+        self.about = about;
+        self
+    }
+
+    /// What else it is refused with.
+    pub(super) fn refuses(mut self, codes: &[ErrorCode]) -> Self {
+        self.refusals.extend(codes);
+        self
+    }
+
+    /// It overrides others, changes the cluster, or copies all of it.
+    pub(super) fn administers(mut self) -> Self {
+        self.administers = true;
+        self.refuses(&[ErrorCode::Unauthenticated])
+    }
+
+    /// It is carried out by the leader.
+    pub(super) fn asks_the_leader(self) -> Self {
+        self.refuses(&[ErrorCode::NoLeader, ErrorCode::NotBootstrapped, ErrorCode::OutcomeUnknown])
+    }
+
+    /// It is carried out by the leader, while there is room on the disk for what it adds.
+    pub(super) fn adds_data(self) -> Self {
+        self.asks_the_leader().refuses(&[ErrorCode::DiskReserve])
+    }
+
+    /// It reads one thing, with the freshness that the caller asks for.
+    pub(super) fn reads(self) -> Self {
+        self.queries::<ReadQuery>(&["at_revision"]).reads_as_asked()
+    }
+
+    /// The refusals of a read whose parameters say how fresh it must be.
+    pub(super) fn reads_as_asked(self) -> Self {
+        self.asks_the_leader().refuses(&[ErrorCode::RevisionNotReached])
+    }
+
+    /// Query parameters, but for some.
+    pub(super) fn queries<Q: IntoParams>(mut self, without: &[&str]) -> Self {
+        let found = Q::into_params(|| Some(ParameterIn::Query));
+        let found = found.into_iter().filter(|parameter| !without.contains(&parameter.name.as_str()));
+        self.parameters.extend(found.map(parameters::in_query));
+        self
+    }
+
+    /// Headers of the request that mean something to it.
+    pub(super) fn heeds(mut self, headers: &[Heeded]) -> Self {
+        self.parameters.extend(headers.iter().copied().map(parameters::in_header));
+        self.refuses(&[ErrorCode::InvalidHeader])
+    }
+
+    /// Repeating it with the same `Idempotency-Key` has no second effect.
+    pub(super) fn replays(self) -> Self {
+        self.heeds(&[Heeded::IdempotencyKey]).refuses(&[ErrorCode::IdempotencyKeyReused])
+    }
+
+    /// A JSON body that may be left out.
+    pub(super) fn may_take<T: ToSchema>(self, example: Value) -> Self {
+        self.json_body::<T>(example, false)
+    }
+
+    /// A JSON body.
+    pub(super) fn takes<T: ToSchema>(self, example: Value) -> Self {
+        self.json_body::<T>(example, true)
+    }
+
+    fn json_body<T: ToSchema>(mut self, example: Value, required: bool) -> Self {
+        let schema = reference::<T>(&mut self.schemas);
+        let content = json!({ "application/json": { "schema": schema, "example": example } });
+        self.body = Some(json!({ "required": required, "content": content }));
+        self.refuses(&[
+            ErrorCode::InvalidJson,
+            ErrorCode::InvalidHeader,
+            ErrorCode::TooLarge,
+            ErrorCode::UnsupportedMediaType,
+        ])
+    }
+
+    /// What is also true of its JSON body.
+    pub(super) fn narrows_body(mut self, rule: &Value) -> Self {
+        let schema =
+            self.body.as_mut().and_then(|body| body.pointer_mut("/content/application~1json/schema"));
+        narrow(schema.expect("the body is described before it is narrowed"), rule);
+        self
+    }
+
+    /// A body of any bytes, kept with its media type. Client generators reject `text/plain` and `*/*`, so the document lists
+    /// bytes, and JSON as the form that can be typed into Swagger UI.
+    pub(super) fn takes_bytes(mut self, about: &str, bytes_max: usize, example: &Value) -> Self {
+        let about = format!("{about} Any bytes of any media type, at most {bytes_max} bytes.");
+        let content = json!({
+            "application/json": { "schema": { "type": "object" }, "example": example },
+            OCTETS: binary(),
+        });
+        self.body = Some(json!({ "description": about, "required": false, "content": content }));
+        self.refuses(&[ErrorCode::TooLarge, ErrorCode::UnsupportedMediaType])
+    }
+
+    fn answers(mut self, status: u16, about: &'static str, content: Option<(&'static str, Value)>) -> Self {
+        let content = content.map(|(media_type, content)| json!({ media_type: content }));
+        self.answers.insert(status, Answer { about, headers: Vec::new(), content });
+        self
+    }
+
+    /// An answer without a body.
+    pub(super) fn gives_nothing(self, status: u16, about: &'static str) -> Self {
+        self.answers(status, about, None)
+    }
+
+    /// An answer of this type, with examples by name.
+    pub(super) fn gives<T: ToSchema>(
+        mut self,
+        status: u16,
+        about: &'static str,
+        examples: &[(&str, &str)],
+    ) -> Self {
+        let schema = reference::<T>(&mut self.schemas);
+        let examples: Map<String, Value> = examples
+            .iter()
+            .map(|(name, text)| {
+                let value: Value = serde_json::from_str(text).expect("golden files are JSON");
+                ((*name).to_owned(), json!({ "value": value }))
+            })
+            .collect();
+        self.answers(
+            status,
+            about,
+            Some(("application/json", json!({ "schema": schema, "examples": examples }))),
+        )
+    }
+
+    /// An answer of another media type.
+    pub(super) fn gives_text(
+        self,
+        status: u16,
+        about: &'static str,
+        media_type: &'static str,
+        example: &str,
+    ) -> Self {
+        let content = json!({ "schema": { "type": "string" }, "example": example });
+        self.answers(status, about, Some((media_type, content)))
+    }
+
+    /// A response of raw bytes. Client generators know bytes only as `application/octet-stream`, so that is listed too.
+    pub(super) fn gives_bytes(mut self, status: u16, about: &'static str, media_type: &'static str) -> Self {
+        let content = Some(json!({ media_type: binary(), OCTETS: binary() }));
+        self.answers.insert(status, Answer { about, headers: Vec::new(), content });
+        self
+    }
+
+    /// An answer of a JSON document that no type describes.
+    pub(super) fn gives_json(self, status: u16, about: &'static str, example: Value) -> Self {
+        let schema = json!({ "type": "object", "additionalProperties": true });
+        let content = json!({ "schema": schema, "example": example });
+        self.answers(status, about, Some(("application/json", content)))
+    }
+
+    /// An endless answer of events: the schema of the data of each kind, and how they look.
+    pub(super) fn streams(self, data: Value, example: &str) -> Self {
+        let content = json!({ "x-event-data": data, "example": example });
+        let about = "A stream of server-sent events. It ends after an `error` event or when the node becomes \
+            unavailable. To resume, reconnect with the id of the last event in `Last-Event-ID`.";
+        self.answers(200, about, Some((header::EVENT_STREAM, content)))
+    }
+
+    /// Headers that answers of a status have, besides those that all have.
+    pub(super) fn with_headers(mut self, status: u16, headers: &[&'static str]) -> Self {
+        let answer = self.answers.get_mut(&status).expect("a response is described before its headers");
+        answer.headers.extend(headers);
+        self
+    }
+
+    /// The operation, of a group of routes.
+    pub(super) fn operation(&self, tag: &str) -> Value {
+        let mut operation = json!({
+            "tags": [tag],
+            "operationId": self.id,
+            "summary": self.summary,
+            "responses": self.responses(),
+        });
+        let members = operation.as_object_mut().expect("it is an object");
+        if !self.about.is_empty() {
+            members.insert("description".to_owned(), self.about.into());
+        }
+        if !self.parameters.is_empty() {
+            members.insert("parameters".to_owned(), self.parameters.clone().into());
+        }
+        if let Some(body) = &self.body {
+            members.insert("requestBody".to_owned(), body.clone());
+        }
+        if self.administers {
+            // The empty one: nodes without tokens ask for none.
+            members.insert("security".to_owned(), json!([{ ADMIN_TOKEN: [] }, {}]));
+        }
+        operation
+    }
+
+    fn responses(&self) -> Value {
+        let mut responses = Map::new();
+        for (status, Answer { about, headers, content }) in &self.answers {
+            let mut response = json!({ "description": about, "headers": header_references(headers) });
+            if let Some(content) = content {
+                response["content"] = content.clone();
+            }
+            responses.insert(status.to_string(), response);
+        }
+        for codes in by_status(&self.refusals) {
+            let reference = format!("#/components/responses/{}", refusal_name(&codes));
+            responses.insert(codes[0].status().to_string(), json!({ "$ref": reference }));
+        }
+        responses.into()
+    }
+}
+
+fn binary() -> Value {
+    json!({ "schema": { "type": "string", "format": "binary" } })
+}
+
+/// The headers of an answer, those that every answer has among them.
+pub(super) fn header_references(own: &[&str]) -> Value {
+    let common = [header::REVISION, header::CLUSTER_ID, header::SERVED_BY, header::REQUEST_ID];
+    let reference = |name: &str| (name.to_owned(), json!({ "$ref": format!("#/components/headers/{name}") }));
+    common.iter().chain(own).map(|name| reference(name)).collect::<Map<_, _>>().into()
+}
+
+/// Codes by their status, one list each.
+pub(super) fn by_status(codes: &BTreeSet<ErrorCode>) -> Vec<Vec<ErrorCode>> {
+    let mut lists: BTreeMap<u16, Vec<ErrorCode>> = BTreeMap::new();
+    for code in codes {
+        lists.entry(code.status()).or_default().push(*code);
+    }
+    lists.into_values().collect()
+}
+
+/// The name under which routes share a refusal by these codes.
+pub(super) fn refusal_name(codes: &[ErrorCode]) -> String {
+    codes.iter().map(|code| code.as_str()).collect::<Vec<_>>().join(".")
+}

@@ -1,0 +1,138 @@
+//! The cluster in words.
+
+use holdfast_api::cluster::{
+    AddMemberRequest, BootstrapRequest, BootstrapView, ClusterView, JoinRole, MembershipView, NodeId,
+    PromoteRequest, RebuildView, SetAddressRequest, TransferRequest, TransferView,
+};
+use holdfast_api::gossip::GossipView;
+use holdfast_api::query::SnapshotQuery;
+use holdfast_api::{ErrorCode, header};
+
+use super::{golden, sent};
+use crate::cluster::RemoveQuery;
+use crate::openapi::MEMBERSHIP_EXAMPLE;
+use crate::openapi::route::Route;
+
+/// What every step of a membership change can meet.
+fn step(route: Route) -> Route {
+    route
+        .administers()
+        .asks_the_leader()
+        .refuses(&[ErrorCode::ChangeInFlight, ErrorCode::MembershipChanged])
+        .gives::<MembershipView>(200, "The membership after the change.", &[golden!("membership")])
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let node = NodeId(0x2a);
+    let membership = || MEMBERSHIP_EXAMPLE.to_owned();
+    let add = AddMemberRequest {
+        id: node,
+        name: "n2".to_owned(),
+        api: "10.0.0.2:7700".to_owned(),
+        peer: "10.0.0.2:7701".to_owned(),
+        gossip: "10.0.0.2:7702".to_owned(),
+        role: JoinRole::Voter,
+        expected_membership_log_id: membership(),
+    };
+    let moved = SetAddressRequest {
+        api: "10.1.0.2:7700".to_owned(),
+        peer: "10.1.0.2:7701".to_owned(),
+        gossip: "10.1.0.2:7702".to_owned(),
+        expected_membership_log_id: membership(),
+        local: false,
+    };
+    let promote = PromoteRequest { expected_membership_log_id: membership() };
+    vec![
+        Route::get("/v1/cluster", "getCluster", "Get this node's view of the cluster")
+            .about("Served locally, even if the node has no leader or has not yet joined a cluster.")
+            .gives::<ClusterView>(
+                200,
+                "The cluster status.",
+                &[golden!("cluster"), golden!("cluster_waiting")],
+            ),
+        Route::get("/v1/cluster/gossip", "getGossip", "Get this node's gossip view of all nodes")
+            .about(
+                "Served locally, and needs no leader. A node with gossip disabled lists only itself. The \
+                 view is advisory: a node that is marked dead remains a member, and no session or lock is \
+                 lost because of it.",
+            )
+            .gives::<GossipView>(200, "The gossip view.", &[golden!("gossip")]),
+        Route::post(
+            "/v1/cluster/bootstrap",
+            "bootstrap",
+            "Bootstrap a cluster with this node as its only member",
+        )
+        .about("Call this once per cluster. Read the node's id from `GET /v1/cluster` first.")
+        .administers()
+        .takes::<BootstrapRequest>(sent(&BootstrapRequest { node_id: node, cluster_id: None }))
+        .refuses(&[ErrorCode::AlreadyBootstrapped])
+        .gives::<BootstrapView>(201, "The cluster was bootstrapped.", &[golden!("bootstrap")])
+        .gives::<BootstrapView>(
+            200,
+            "The cluster was already bootstrapped with the same parameters.",
+            &[golden!("bootstrap")],
+        ),
+        step(
+            Route::post("/v1/cluster/members", "addMember", "Add a waiting node as a learner")
+                .about(
+                    "The new member replicates the log. Once it has caught up, promote it to make it a \
+                     voter. A member added as an `observer` serves reads and watches but never votes.",
+                )
+                .takes::<AddMemberRequest>(sent(&add)),
+        ),
+        step(
+            Route::post("/v1/cluster/members/{id}/promote", "promoteMember", "Promote a learner to voter")
+                .takes::<PromoteRequest>(sent(&promote))
+                .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::WouldLoseQuorum]),
+        ),
+        step(
+            Route::put("/v1/cluster/members/{id}/address", "setMemberAddress", "Change a member's addresses")
+                .about(
+                    "The member must be running at the new `peer` address, and no longer at the old one; \
+                     otherwise the request fails with `invalid-field`. If so many members have moved that \
+                     there is no leader, first send each one's address to every other member with `local`.",
+                )
+                .takes::<SetAddressRequest>(sent(&moved))
+                .refuses(&[ErrorCode::MemberNotFound]),
+        ),
+        step(
+            Route::delete("/v1/cluster/members/{id}", "removeMember", "Remove a member permanently")
+                .queries::<RemoveQuery>(&[])
+                .refuses(&[ErrorCode::MemberNotFound, ErrorCode::LastVoter, ErrorCode::WouldLoseQuorum]),
+        ),
+        Route::post(
+            "/v1/cluster/members/{id}/rebuild",
+            "rebuildMember",
+            "Rebuild a member from the leader's state",
+        )
+        .about(
+            "Use this for a member whose health is `state-differs`, or whose state was corrupted on disk. \
+             The member keeps its id, its log and its vote. The request returns after a few seconds even if \
+             the rebuild is still running. In that case `rebuilt` is false: repeat the request to keep \
+             waiting.",
+        )
+        .administers()
+        .asks_the_leader()
+        .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp])
+        .gives::<RebuildView>(200, "The status of the rebuild.", &[golden!("rebuild")]),
+        Route::post("/v1/cluster/transfer-leader", "transferLeader", "Transfer leadership to another voter")
+            .administers()
+            .may_take::<TransferRequest>(sent(&TransferRequest { to: None }))
+            .asks_the_leader()
+            .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::ChangeInFlight])
+            .gives::<TransferView>(200, "The leader after the transfer.", &[golden!("transfer")]),
+        Route::get("/v1/cluster/snapshot", "backUp", "Download a backup of the whole store")
+            .about(
+                "Streams one file for `holdfast restore` from the node that receives the request, without \
+                 blocking writes. The backup includes every write acknowledged before the request. With \
+                 `consistency=stale`, it contains the node's local state and needs no leader. An \
+                 interrupted download leaves a truncated file, so check it with `holdfast backup verify`.",
+            )
+            .queries::<SnapshotQuery>(&[])
+            .administers()
+            .asks_the_leader()
+            .refuses(&[ErrorCode::RevisionNotReached, ErrorCode::ShuttingDown])
+            .gives_bytes(200, "The backup file.", header::BACKUP)
+            .with_headers(200, &[header::APPLIED_INDEX, header::TERM]),
+    ]
+}

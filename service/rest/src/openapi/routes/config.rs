@@ -1,0 +1,181 @@
+//! Configuration in words.
+
+use holdfast_api::ErrorCode;
+use holdfast_api::config::{
+    CompareOp, ConfigDiff, ConfigHistory, ConfigList, ConfigWrite, RevisionTarget, RollbackRequest,
+    TxnAnswer, TxnCompare, TxnKey, TxnOp, TxnPut, TxnRequest,
+};
+use holdfast_api::query::{DiffQuery, HistoryQuery, ListQuery, PutQuery, ReadQuery, WatchQuery};
+use holdfast_api::watch::{Change, StateEvent};
+use holdfast_core::limits;
+use serde_json::json;
+
+use super::{golden, sent, stream};
+use crate::openapi::parameters::Heeded;
+use crate::openapi::route::Route;
+
+const ONE: &str = "/v1/namespaces/{namespace}/config/{key}";
+
+pub(super) fn routes() -> Vec<Route> {
+    let mut routes = item_routes();
+    routes.extend(past_routes());
+    let watch = Route::get("/v1/namespaces/{namespace}/watch", "watchConfig", "Watch config items")
+        .about(
+            "Delivers every change exactly once and in order, with one event per revision. `prefix` can be \
+             repeated. With `initial=state`, the stream starts with the current items.",
+        )
+        .queries::<WatchQuery>(&[]);
+    routes.push(stream::<StateEvent, Change>(
+        watch,
+        "id: 1f03a9-812\nevent: change\ndata: {\"revision\":812,\"changes\":[{\"op\":\"delete\",\"key\":\"app/old\",\
+         \"mod_revision\":812}]}\n\n",
+    ));
+    routes
+}
+
+fn item_routes() -> Vec<Route> {
+    let conditions = [Heeded::IfMatch, Heeded::IfNoneMatch, Heeded::Guard];
+    let unmet = [ErrorCode::RevisionMismatch, ErrorCode::StaleToken];
+    vec![
+        Route::put(ONE, "putConfig", "Write a config item")
+            .about(
+                "The request body is stored as the value, together with its `Content-Type`. Use `If-Match` \
+                 or `If-None-Match` for a compare-and-swap, and `Holdfast-Guard` to write only while a lock \
+                 is held. With `session`, the item is deleted when that session ends.",
+            )
+            .queries::<PutQuery>(&[])
+            .heeds(&conditions)
+            .heeds(&[Heeded::ManagedBy])
+            .takes_bytes("The value.", limits::VALUE_BYTES_MAX, &json!({ "color": "blue" }))
+            .adds_data()
+            .replays()
+            .refuses(&unmet)
+            .refuses(&[ErrorCode::SessionNotFound, ErrorCode::SessionExpired])
+            .gives_nothing(201, "The item was created.")
+            .gives_nothing(200, "The item was updated.")
+            .with_headers(201, &["ETag"])
+            .with_headers(200, &["ETag"]),
+        Route::get(ONE, "getConfig", "Read a config item")
+            .about(
+                "The response body is the raw value, with its media type. Use `at_revision` to read an \
+                 earlier version.",
+            )
+            .queries::<ReadQuery>(&[])
+            .reads_as_asked()
+            .heeds(&[Heeded::IfMatch, Heeded::IfChanged])
+            .refuses(&[ErrorCode::RevisionMismatch])
+            .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
+            .gives_bytes(200, "The value.", "*/*")
+            .gives_nothing(304, "Not modified: the item matches `If-None-Match`.")
+            .with_headers(200, &["ETag"])
+            .with_headers(304, &["ETag"]),
+        Route::delete(ONE, "deleteConfig", "Delete a config item")
+            .heeds(&conditions)
+            .asks_the_leader()
+            .replays()
+            .refuses(&unmet)
+            .gives_nothing(204, "The item was deleted, or did not exist."),
+        Route::get("/v1/namespaces/{namespace}/config", "listConfig", "List config items")
+            .about(
+                "All pages of a list are read at the same revision. Set `values=true` to include the values.",
+            )
+            .queries::<ListQuery>(&[])
+            .reads_as_asked()
+            .refuses(&[ErrorCode::OutOfRange, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
+            .gives::<ConfigList>(200, "A page of items, sorted by key.", &[golden!("config_list")]),
+        Route::post("/v1/namespaces/{namespace}/txn", "transact", "Run a transaction")
+            .about(
+                "Runs `success` if all conditions in `compare` are true, and `failure` otherwise. The \
+                 chosen operations are applied atomically, in one revision. Add a condition on a lock's \
+                 fencing token to write only while that lock is held.",
+            )
+            .heeds(&[Heeded::Guard])
+            .takes::<TxnRequest>(sent(&txn()))
+            .adds_data()
+            .replays()
+            .refuses(&[
+                ErrorCode::StaleToken,
+                ErrorCode::OutOfRange,
+                ErrorCode::SessionNotFound,
+                ErrorCode::SessionExpired,
+            ])
+            .gives::<TxnAnswer>(
+                200,
+                "The results. `succeeded` indicates which list of operations ran.",
+                &[golden!("txn_answer")],
+            ),
+    ]
+}
+
+fn txn() -> TxnRequest {
+    let put = |key: &str, value: &str| {
+        TxnOp::Put(TxnPut {
+            key: key.to_owned(),
+            value: value.into(),
+            content_type: Some("text/plain".to_owned()),
+            session: None,
+            managed_by: None,
+        })
+    };
+    let unchanged = TxnCompare::Revision {
+        key: "app/settings".to_owned(),
+        target: RevisionTarget::ModRevision,
+        op: CompareOp::Equal,
+        value: 812,
+    };
+    TxnRequest {
+        compare: vec![unchanged],
+        success: vec![put("app/settings", "blue"), put("app/changed-by", "worker-7")],
+        failure: vec![TxnOp::Get(TxnKey { key: "app/settings".to_owned() })],
+    }
+}
+
+fn past_routes() -> Vec<Route> {
+    vec![
+        Route::get(
+            "/v1/namespaces/{namespace}/history/{key}",
+            "getConfigHistory",
+            "Get the history of a config item",
+        )
+        .queries::<HistoryQuery>(&[])
+        .reads_as_asked()
+        .refuses(&[ErrorCode::KeyNotFound, ErrorCode::OutOfRange])
+        .gives::<ConfigHistory>(
+            200,
+            "The retained versions, newest first.",
+            &[golden!("config_history")],
+        ),
+        Route::get(
+            "/v1/namespaces/{namespace}/diff/{key}",
+            "diffConfig",
+            "Compare two revisions of a config item",
+        )
+        .queries::<DiffQuery>(&[])
+        .reads_as_asked()
+        .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
+        .gives::<ConfigDiff>(
+            200,
+            "The diff.",
+            &[golden!("config_diff"), golden!("config_diff_absent")],
+        ),
+        Route::post(
+            "/v1/namespaces/{namespace}/rollback/{key}",
+            "rollBackConfig",
+            "Roll back a config item to an earlier revision",
+        )
+        .about("A rollback writes a new version, so it can itself be rolled back.")
+        .heeds(&[Heeded::IfMatch, Heeded::IfNoneMatch, Heeded::Guard, Heeded::ManagedBy])
+        .takes::<RollbackRequest>(sent(&RollbackRequest { to_revision: 1 }))
+        .adds_data()
+        .replays()
+        .refuses(&[
+            ErrorCode::KeyNotFound,
+            ErrorCode::RevisionMismatch,
+            ErrorCode::StaleToken,
+            ErrorCode::FutureRevision,
+            ErrorCode::RevisionCompacted,
+        ])
+        .gives::<ConfigWrite>(200, "The version that was written.", &[golden!("config_write")])
+        .with_headers(200, &["ETag"]),
+    ]
+}

@@ -1,0 +1,193 @@
+//! Locks, claims and lock sets in words.
+
+use holdfast_api::ErrorCode;
+use holdfast_api::claims::{ClaimRequest, ClaimView};
+use holdfast_api::lock_sets::{LockSetRequest, LockSetView, SetLock};
+use holdfast_api::locks::{ForceReleaseRequest, ForceReleaseView, LockList, LockView};
+use holdfast_api::query::{EventsQuery, ListQuery};
+use holdfast_api::watch::{LockChange, LockStateEvent};
+
+use super::{golden, sent, stream};
+use crate::openapi::route::Route;
+
+const CLAIMS: &str = "/v1/namespaces/{namespace}/locks/{lock}/claims";
+const CLAIM: &str = "/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}";
+const SET: &str = "/v1/namespaces/{namespace}/lock-sets/{claim}";
+
+/// How events of a lock look.
+pub(super) const EVENTS: &str = "id: 1f03a9-812\nevent: change\ndata: {\"revision\":812,\"changes\":[{\"op\":\"granted\",\
+    \"claim\":\"worker-1\",\"session\":\"c-812\",\"mode\":\"exclusive\",\"fencing_token\":812}]}\n\n";
+
+/// A claim that brings its own session.
+pub(super) fn request() -> ClaimRequest {
+    ClaimRequest { ttl_ms: Some(30_000), label: Some("host-a".to_owned()), ..ClaimRequest::default() }
+}
+
+/// What claims of every kind are refused with.
+pub(super) fn refusals(route: Route) -> Route {
+    route.adds_data().refuses(&[
+        ErrorCode::SessionNotFound,
+        ErrorCode::SessionExpired,
+        ErrorCode::ClaimEnded,
+        ErrorCode::LockHeld,
+        ErrorCode::WouldDeadlock,
+        ErrorCode::WaitTimeout,
+        ErrorCode::OutOfRange,
+        ErrorCode::QueueFull,
+    ])
+}
+
+/// How a claim of one lock, or a candidate, is answered.
+pub(super) fn claims(route: Route) -> Route {
+    refusals(route)
+        .takes::<ClaimRequest>(sent(&request()))
+        .gives::<ClaimView>(
+            201,
+            "The claim was granted. Send the fencing token with every operation on the protected resource.",
+            &[golden!("claim_held")],
+        )
+        .gives::<ClaimView>(
+            200,
+            "The claim was already granted. The fencing token is unchanged.",
+            &[golden!("claim_held")],
+        )
+        .gives::<ClaimView>(
+            202,
+            "The claim is still queued, because `keep_waiting` was set.",
+            &[golden!("claim_queued")],
+        )
+}
+
+/// Where a claim is whose id the server chose.
+pub(super) fn located(route: Route) -> Route {
+    let location = ["Location"];
+    route.with_headers(201, &location).with_headers(200, &location).with_headers(202, &location)
+}
+
+/// How a claim is looked at.
+pub(super) fn claim(route: Route) -> Route {
+    route.reads().refuses(&[ErrorCode::ClaimNotFound]).gives::<ClaimView>(
+        200,
+        "The state of the claim. An ended claim is `released` if its owner ended it, and `lost` otherwise.",
+        &[golden!("claim_held"), golden!("claim_queued"), golden!("claim_released"), golden!("claim_lost")],
+    )
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let mut routes = claim_routes();
+    routes.extend(set_routes());
+    routes.extend(lock_routes());
+    routes
+}
+
+fn claim_routes() -> Vec<Route> {
+    let create = Route::post(CLAIMS, "claimLock", "Acquire a lock")
+        .about(
+            "With `wait_ms`, the request blocks until the lock is granted or the wait times out. Without \
+             `session`, the server creates a session for the claim with a TTL of `ttl_ms`. It can be \
+             renewed like any other session.",
+        )
+        .replays();
+    let take = Route::put(CLAIM, "claimLockAs", "Acquire a lock with a client-chosen claim id")
+        .about(
+            "Safe to retry if the response is lost: a claim is never granted twice, and it keeps its \
+             position in the queue.",
+        )
+        .refuses(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
+    vec![
+        located(claims(create).refuses(&[ErrorCode::LockModeConflict])),
+        claims(take),
+        claim(Route::get(CLAIM, "getClaim", "Get a claim")),
+        Route::delete(CLAIM, "releaseClaim", "Release a lock, or leave its queue")
+            .about(
+                "Ends only this claim. An unknown claim id is recorded as ended, so a delayed request with \
+                 that id cannot acquire the lock.",
+            )
+            .asks_the_leader()
+            .gives_nothing(204, "The claim was ended, or had already ended."),
+    ]
+}
+
+fn set_routes() -> Vec<Route> {
+    let lock = |name: &str| SetLock { name: name.to_owned(), ..SetLock::default() };
+    let request = LockSetRequest {
+        session: "worker-7".to_owned(),
+        locks: vec![lock("accounts/a"), lock("accounts/b")],
+        ..LockSetRequest::default()
+    };
+    let take = Route::put(SET, "claimLockSet", "Acquire several locks atomically")
+        .about(
+            "A waiting set is queued on each of its locks and holds none of them until it can acquire all \
+             of them. Each lock gets its own fencing token.",
+        )
+        .refuses(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
+    vec![
+        refusals(take)
+            .takes::<LockSetRequest>(sent(&request))
+            .gives::<LockSetView>(201, "All locks were granted.", &[golden!("lock_set_held")])
+            .gives::<LockSetView>(
+                200,
+                "The set was already granted. The fencing tokens are unchanged.",
+                &[golden!("lock_set_held")],
+            )
+            .gives::<LockSetView>(
+                202,
+                "The claim is still queued, because `keep_waiting` was set.",
+                &[golden!("lock_set_queued")],
+            ),
+        Route::get(SET, "getLockSet", "Get a lock set")
+            .reads()
+            .refuses(&[ErrorCode::ClaimNotFound])
+            .gives::<LockSetView>(
+            200,
+            "The state of the lock set.",
+            &[golden!("lock_set_held"), golden!("lock_set_queued"), golden!("lock_set_lost")],
+        ),
+        Route::delete(SET, "releaseLockSet", "Release a lock set, or leave its queues")
+            .asks_the_leader()
+            .gives_nothing(204, "The claim was ended, or had already ended."),
+    ]
+}
+
+fn lock_routes() -> Vec<Route> {
+    let lock = "/v1/namespaces/{namespace}/locks/{lock}";
+    let force = ForceReleaseRequest { fencing_token: 812, reason: "the holder hangs".to_owned() };
+    let events = Route::get("/v1/namespaces/{namespace}/locks/{lock}/events", "watchLock", "Watch a lock")
+        .about("Streams an event whenever a claim on the lock is queued, is granted or ends.")
+        .queries::<EventsQuery>(&[]);
+    vec![
+        Route::get(lock, "getLock", "Get a lock with its holders and waiters")
+            .about("A lock that was never used is reported as free, not as missing.")
+            .reads()
+            .gives::<LockView>(
+                200,
+                "The lock.",
+                &[golden!("lock"), golden!("lock_semaphore"), golden!("lock_idle")],
+            ),
+        Route::get(
+            "/v1/namespaces/{namespace}/locks",
+            "listLocks",
+            "List locks that are in use or were used recently",
+        )
+        .queries::<ListQuery>(&["at_revision", "values"])
+        .reads_as_asked()
+        .refuses(&[ErrorCode::OutOfRange])
+        .gives::<LockList>(200, "A page of locks, sorted by name.", &[golden!("lock_list")]),
+        Route::post(
+            "/v1/namespaces/{namespace}/locks/{lock}/force-release",
+            "forceRelease",
+            "Force-release a lock",
+        )
+        .about(
+            "For administrators, when a holder is stuck. The fencing token identifies one grant, so a later \
+             holder is never released by mistake.",
+        )
+        .administers()
+        .takes::<ForceReleaseRequest>(sent(&force))
+        .asks_the_leader()
+        .replays()
+        .refuses(&[ErrorCode::TokenMismatch])
+        .gives::<ForceReleaseView>(200, "The holder's claim was ended.", &[golden!("force_release")]),
+        stream::<LockStateEvent, LockChange>(events, EVENTS),
+    ]
+}

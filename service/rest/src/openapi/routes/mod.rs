@@ -1,0 +1,80 @@
+//! Every route in words, in the order in which a newcomer meets them.
+
+mod cluster;
+mod config;
+mod elections;
+mod locks;
+mod namespaces;
+mod pages;
+mod sessions;
+
+use holdfast_api::watch::Progress;
+use holdfast_api::{ErrorCode, Problem};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use crate::openapi::Group;
+use crate::openapi::parameters::Heeded;
+use crate::openapi::route::{Route, Schemas, reference};
+
+/// A golden file of a body: an example that is certainly one.
+// `api-examples` is a link to `api/tests/golden`, whose own folder belongs to another package.
+macro_rules! golden {
+    ($name:literal) => {
+        ($name, include_str!(concat!("../../../api-examples/", $name, ".json")))
+    };
+}
+use golden;
+
+/// All routes.
+pub(super) fn all() -> Vec<Group> {
+    let group = |name, about, routes| Group { name, about, routes };
+    vec![
+        group("Locks", "Acquire, wait for and release locks.", locks::routes()),
+        group("Sessions", "Sessions own locks and keys, and are renewed by keepalives.", sessions::routes()),
+        group(
+            "Elections",
+            "Leader elections: exclusive locks whose holder can publish a value.",
+            elections::routes(),
+        ),
+        group("Configuration", "Versioned key-value store with transactions and watches.", config::routes()),
+        group(
+            "Namespaces",
+            "Namespaces separate the locks and keys of different teams.",
+            namespaces::routes(),
+        ),
+        group("Cluster", "Cluster status, membership, leadership and backups.", cluster::routes()),
+        group("Documentation", "Error code reference and API documentation.", pages::routes()),
+    ]
+}
+
+/// What all streams of events have in common: their first event has a `state`, and each later one all changes of a revision.
+fn stream<S: ToSchema, C: ToSchema>(route: Route, example: &str) -> Route {
+    let mut schemas = Schemas::new();
+    let change = reference::<C>(&mut schemas);
+    let data = json!({
+        "state": reference::<S>(&mut schemas),
+        "change": {
+            "type": "object",
+            "required": ["revision", "changes"],
+            "properties": {
+                "revision": { "type": "integer", "minimum": 0 },
+                "changes": { "type": "array", "minItems": 1, "items": change },
+            },
+        },
+        "progress": reference::<Progress>(&mut schemas),
+        "error": reference::<Problem>(&mut schemas),
+    });
+    let mut route = route
+        .heeds(&[Heeded::LastEventId])
+        .reads_as_asked()
+        .refuses(&[ErrorCode::FutureRevision, ErrorCode::RevisionCompacted, ErrorCode::HistoryChanged])
+        .streams(data, example);
+    route.schemas.extend(schemas);
+    route
+}
+
+/// An example of a body that clients send.
+fn sent(value: &impl serde::Serialize) -> Value {
+    serde_json::to_value(value).expect("a body is plain data")
+}

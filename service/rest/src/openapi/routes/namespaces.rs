@@ -1,0 +1,45 @@
+//! Namespaces in words.
+
+use holdfast_api::ErrorCode;
+use holdfast_api::namespaces::{NamespaceList, NamespaceView};
+use holdfast_api::query::ListQuery;
+use serde_json::json;
+
+use super::golden;
+use crate::namespaces::NoFields;
+use crate::openapi::route::Route;
+
+const ONE: &str = "/v1/namespaces/{namespace}";
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::get("/v1/namespaces", "listNamespaces", "List namespaces")
+            .queries::<ListQuery>(&["at_revision", "values"])
+            .reads_as_asked()
+            .refuses(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
+            .gives::<NamespaceList>(
+                200,
+                "A page of namespaces, sorted by name.",
+                &[golden!("namespace_list")],
+            ),
+        Route::get(ONE, "getNamespace", "Get a namespace")
+            .reads()
+            .refuses(&[ErrorCode::NamespaceNotFound])
+            .gives::<NamespaceView>(200, "The namespace.", &[golden!("namespace")]),
+        Route::put(ONE, "createNamespace", "Create a namespace")
+            .may_take::<NoFields>(json!({}))
+            .adds_data()
+            .replays()
+            .gives::<NamespaceView>(201, "The namespace was created.", &[golden!("namespace")])
+            .gives::<NamespaceView>(200, "The namespace already existed.", &[golden!("namespace")]),
+        Route::delete(ONE, "deleteNamespace", "Delete an empty namespace")
+            .about(
+                "A namespace that has keys, claims or active lock delays cannot be deleted. Neither can \
+                 `default`.",
+            )
+            .asks_the_leader()
+            .replays()
+            .refuses(&[ErrorCode::NamespaceNotFound, ErrorCode::NamespaceNotEmpty])
+            .gives_nothing(204, "The namespace was deleted."),
+    ]
+}

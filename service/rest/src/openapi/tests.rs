@@ -1,0 +1,127 @@
+//! The description is what is in the repository, and holds together.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::text;
+
+fn document() -> Value {
+    serde_json::from_str(text()).unwrap()
+}
+
+/// Every value of a member of this name, wherever it is.
+fn members<'a>(value: &'a Value, name: &str, found: &mut Vec<&'a Value>) {
+    match value {
+        Value::Object(members_of) => {
+            found.extend(members_of.get(name));
+            members_of.values().for_each(|value| members(value, name, found));
+        }
+        Value::Array(items) => items.iter().for_each(|value| members(value, name, found)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+fn found<'a>(value: &'a Value, name: &str) -> Vec<&'a Value> {
+    let mut found = Vec::new();
+    members(value, name, &mut found);
+    found
+}
+
+/// `docs/openapi.json` is what people read and compare: a difference is a change of the API. Run with `HOLDFAST_BLESS=1` to
+/// accept it, and say so in the commit.
+#[test]
+fn the_description_in_the_repository_is_the_one_that_is_served() {
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
+    let path = Path::new(&package).join("../docs/openapi.json");
+    if std::env::var_os("HOLDFAST_BLESS").is_some() {
+        std::fs::write(&path, text()).unwrap();
+    }
+    let golden = std::fs::read_to_string(&path).unwrap_or_default();
+    let differs = golden.lines().zip(text().lines()).position(|(golden, served)| golden != served);
+    assert!(
+        golden == text(),
+        "docs/openapi.json differs from line {:?} on: `holdfast openapi` prints what is served",
+        differs.map(|line| line + 1)
+    );
+}
+
+#[test]
+fn every_reference_leads_somewhere_and_nothing_is_there_for_nobody() {
+    let document = document();
+    let references: BTreeSet<&str> = found(&document, "$ref").iter().filter_map(|to| to.as_str()).collect();
+    for reference in &references {
+        let pointer = reference.strip_prefix('#').unwrap();
+        assert!(document.pointer(pointer).is_some(), "{reference} leads nowhere");
+    }
+    for (kind, parts) in document["components"].as_object().unwrap() {
+        for name in parts.as_object().unwrap().keys() {
+            let reference = format!("#/components/{kind}/{name}");
+            // Codes that no route answers yet are on the closed list, and so are their examples.
+            let is_named = match kind.as_str() {
+                "examples" => true,
+                "securitySchemes" => found(&document["paths"], name).iter().any(|scopes| scopes.is_array()),
+                _ => references.contains(reference.as_str()),
+            };
+            assert!(is_named, "nobody names {reference}");
+        }
+    }
+}
+
+#[test]
+fn the_description_has_the_paths_of_the_router_and_no_other() {
+    let document = document();
+    let described: BTreeSet<String> = document["paths"].as_object().unwrap().keys().cloned().collect();
+    let routed = crate::routes().into_iter().map(|(path, _)| path.replace("{*", "{"));
+    assert_eq!(described, routed.collect());
+}
+
+#[test]
+fn every_operation_can_be_tried_as_it_is_shown() {
+    let document = document();
+    let mut ids = BTreeSet::new();
+    for (path, operations) in document["paths"].as_object().unwrap() {
+        for (method, operation) in operations.as_object().unwrap() {
+            let shown = format!("{method} {path}");
+            assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{shown}: its id is another's");
+            assert!(operation["summary"].is_string() && operation["tags"].is_array(), "{shown}");
+            for parameter in operation["parameters"].as_array().into_iter().flatten() {
+                let name = &parameter["name"];
+                assert!(parameter["description"].is_string(), "{shown}: {name} is not explained");
+                let optional = parameter["required"] == false;
+                assert!(optional || !parameter["example"].is_null(), "{shown}: {name} has no example");
+            }
+            for body in found(&operation["requestBody"], "application/json") {
+                assert!(body["example"].is_object(), "{shown}: its body has no example");
+            }
+            for (status, response) in operation["responses"].as_object().unwrap() {
+                let is_shared = response["$ref"].is_string();
+                assert!(is_shared || response["description"].is_string(), "{shown}: {status}");
+            }
+        }
+    }
+}
+
+#[test]
+fn no_request_body_narrows_an_enum_that_the_server_accepts_in_full() {
+    let document = document();
+    for properties in found(&document["components"]["schemas"], "properties") {
+        for (name, property) in properties.as_object().unwrap() {
+            assert!(property["$ref"].is_null() || property["enum"].is_null(), "{name}: {property}");
+        }
+    }
+}
+
+#[test]
+fn nothing_in_the_description_speaks_of_the_source() {
+    let document = document();
+    for description in found(&document, "description") {
+        let text = description.as_str().unwrap_or_default();
+        for sign in ["crate::", "Self::", "[`", "::new", "serde"] {
+            // Links to the pages of error codes look alike.
+            let is_code = sign == "[`" && text.contains("](../errors/");
+            assert!(is_code || !text.contains(sign), "{text:?} has {sign}");
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The ops port: health checks and metrics, plain HTTP.
+//!
+//! It has a thread of its own, and answers before anything else of the node is there. Whoever watches a node that opens a large
+//! log, or that has more to do than its processors can, must not take it for dead and kill it: it would begin anew.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use holdfast_node::config::Hosts;
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::App;
+use crate::browser;
+use crate::connections::Connections;
+use crate::server::serve;
+
+/// How long the threads of the node may carry out nothing at all, not even this question. A busy node answers it in milliseconds.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
+
+/// The port of a node that starts. It is served from its making on.
+#[must_use = "it reports a starting node until the node is attached"]
+pub struct OpsPort {
+    app: Arc<OnceLock<Arc<App>>>,
+    ended: oneshot::Receiver<()>,
+}
+
+/// What the port knows.
+#[derive(Clone)]
+struct Told {
+    /// The node, once it runs.
+    app: Arc<OnceLock<Arc<App>>>,
+    /// The threads that the node runs on.
+    threads: Handle,
+    /// The `Host` headers that the port accepts.
+    hosts: Hosts,
+}
+
+impl OpsPort {
+    /// Serves the port until `stop` fires. Needs the tokio runtime of the node.
+    ///
+    /// # Errors
+    /// The system gives no thread.
+    pub fn open(listener: TcpListener, hosts: Hosts, stop: CancellationToken) -> io::Result<Self> {
+        let listener = listener.into_std()?;
+        let app = Arc::<OnceLock<Arc<App>>>::default();
+        let told = Told { app: Arc::clone(&app), threads: Handle::current(), hosts };
+        let (serving, ended) = oneshot::channel::<()>();
+        std::thread::Builder::new().name("ops".to_owned()).spawn(move || {
+            if let Err(error) = serve_here(listener, told, stop) {
+                tracing::error!(%error, "failed to serve the ops port");
+            }
+            // The thread has nothing of the node any more, whose databases can be closed.
+            drop(serving);
+        })?;
+        Ok(Self { app, ended })
+    }
+
+    /// The node runs: from now on the port tells of it. Returns what completes when the port is closed.
+    pub fn tell_of(self, app: &Arc<App>) -> impl Future<Output = ()> + Send + use<> {
+        let Self { app: told, ended } = self;
+        told.get_or_init(|| Arc::clone(app));
+        // The other end is only ever dropped.
+        async { drop(ended.await) }
+    }
+}
+
+/// Serves the port on this thread.
+fn serve_here(listener: std::net::TcpListener, told: Told, stop: CancellationToken) -> io::Result<()> {
+    // One thread for what reads the disk: more of them would wait for the same one.
+    let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(1).build()?;
+    let listener = {
+        let _context = runtime.enter();
+        TcpListener::from_std(listener)?
+    };
+    runtime.block_on(serve(listener, router(told), Connections::of_ops(), stop));
+    Ok(())
+}
+
+fn router(told: Told) -> Router {
+    Router::new()
+        .route("/livez", get(livez))
+        .route("/readyz", get(readyz))
+        .route("/metrics", get(metrics))
+        .layer(axum::middleware::from_fn_with_state(told.hosts, browser::guard))
+        .with_state(told)
+}
+
+/// Whether the process works. Never about the quorum: killing nodes in an outage makes it worse.
+async fn livez(State(told): State<Told>) -> Response {
+    let Some(app) = told.app.get() else { return (StatusCode::OK, "ok\n").into_response() };
+    if let Some(fatal) = &app.raft.status().fatal {
+        return (StatusCode::INTERNAL_SERVER_ERROR, format!("{fatal}\n")).into_response();
+    }
+    let question = told.threads.spawn(std::future::ready(()));
+    match tokio::time::timeout(STUCK_AFTER, question).await {
+        Ok(_) => (StatusCode::OK, "ok\n").into_response(),
+        Err(_) => {
+            (StatusCode::INTERNAL_SERVER_ERROR, "all worker threads are unresponsive\n").into_response()
+        }
+    }
+}
+
+/// Whether this node should get requests.
+async fn readyz(State(told): State<Told>) -> Response {
+    let Some(app) = told.app.get() else { return starting() };
+    let status = app.raft.status();
+    let unready = app.sight(&status).unready(&app.drain);
+    if unready.is_empty() {
+        return (StatusCode::OK, "ok\n").into_response();
+    }
+    let lines: String = unready.iter().map(|reason| format!("{reason}\n")).collect();
+    (StatusCode::SERVICE_UNAVAILABLE, lines).into_response()
+}
+
+async fn metrics(State(told): State<Told>) -> Response {
+    let Some(app) = told.app.get().cloned() else { return starting() };
+    // Some of it is read from the state. Whoever asks meanwhile whether the node lives must not wait for its disk.
+    let observed = tokio::task::spawn_blocking(move || {
+        let load = holdfast_node::metrics::Load {
+            connections: app.connections.open(),
+            waiting: app.admission.waiting(),
+            request_bytes: app.admission.body_bytes(),
+            response_bytes: app.admission.answer_bytes(),
+            refused: crate::Scarce::ALL.map(|scarce| (scarce.name(), app.admission.refused(scarce))),
+        };
+        app.metrics.observe(&app.service, &load);
+        app.metrics.encode()
+    });
+    match observed.await {
+        Ok(text) => {
+            let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+            ([(header::CONTENT_TYPE, content_type)], text).into_response()
+        }
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
+    }
+}
+
+fn starting() -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, "the node is starting: opening the data directory\n").into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{SocketAddr, TcpStream};
+
+    use tokio_util::sync::CancellationToken;
+
+    use super::{Hosts, OpsPort};
+
+    /// Asks without the runtime of the test, which stands still meanwhile.
+    fn ask(address: SocketAddr, path: &str) -> String {
+        let mut stream = TcpStream::connect(address).unwrap();
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        answer
+    }
+
+    #[tokio::test]
+    async fn a_node_that_starts_is_live_and_not_ready_whatever_its_threads_do() {
+        let listener = holdfast_runtime::socket::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap();
+        let stop = CancellationToken::new();
+        let port = OpsPort::open(listener, Hosts::Any, stop.clone()).unwrap();
+        for (path, status) in [("/livez", "200"), ("/readyz", "503"), ("/metrics", "503")] {
+            let answer = ask(address, path);
+            assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {answer}");
+        }
+        stop.cancel();
+        assert!(port.ended.await.is_err(), "nobody says anything in the end");
+        assert!(TcpStream::connect(address).is_err());
+    }
+}

@@ -1,0 +1,322 @@
+//! Reading requests: bodies within their limits, and headers and names as validated types.
+
+pub(super) mod conditions;
+mod json;
+pub(super) mod target;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use bytes::Bytes;
+use holdfast_api::config::WriteGuard;
+use holdfast_api::{ErrorCode, Problem, header};
+use holdfast_core::domain::{Guard, ReplayKey};
+use holdfast_core::{FencingToken, NamespaceName, Revision, limits};
+use holdfast_node::auth::Identity;
+use http::header::{AUTHORIZATION, CONTENT_ENCODING};
+use http::{HeaderMap, HeaderValue, Method, Uri};
+pub(crate) use json::{json, json_up_to};
+use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+
+use crate::admission::Pass;
+use crate::contest;
+use crate::error::{self, ApiError};
+
+/// What a value without a media type is, and what `curl -d` calls everything.
+pub(crate) const OCTETS: &str = "application/octet-stream";
+const FORM: &str = "application/x-www-form-urlencoded";
+
+/// The largest JSON body, but for that of a transaction: no request comes near it.
+const JSON_BYTES_MAX: usize = 64 << 10;
+/// The largest body of a request that takes none: some clients always send one.
+const PLACEHOLDER_BYTES_MAX: usize = 256;
+/// How long a client may take to send a body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(20);
+/// A body that takes longer than this is waited for without a place among the requests that are carried out.
+const BODY_QUICK: Duration = Duration::from_millis(250);
+/// The largest idempotency key: a UUID with a prefix is far shorter.
+pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
+
+/// What every handler knows of its request, besides path and body.
+#[derive(Debug, Clone)]
+pub(crate) struct Context {
+    /// Who asks.
+    pub identity: Identity,
+    /// The method.
+    pub(crate) method: Method,
+    /// Path and query, as sent.
+    pub(crate) uri: Uri,
+    /// The headers.
+    pub(crate) headers: HeaderMap,
+    /// Whether another node sent it on: then it is not sent on again.
+    pub(crate) forwarded: bool,
+    /// Its room on this node.
+    pub(crate) pass: Arc<Pass>,
+}
+
+impl Context {
+    /// The context of a request, and its body.
+    pub(crate) fn split(request: Request) -> (Self, Body) {
+        let (mut parts, body) = request.into_parts();
+        let identity = identity(&mut parts.headers);
+        let pass =
+            parts.extensions.remove::<Arc<Pass>>().expect("every request is admitted before it is handled");
+        let forwarded = parts.headers.contains_key(header::FORWARDED);
+        let context =
+            Self { identity, method: parts.method, uri: parts.uri, headers: parts.headers, forwarded, pass };
+        (context, body)
+    }
+
+    /// The context of a request that takes no query parameters, and its body.
+    ///
+    /// A parameter that is ignored is a misunderstanding: somebody who writes `?ttl_ms=1000` means it.
+    pub(crate) fn without_query(request: Request) -> Result<(Self, Body), ApiError> {
+        let (context, body) = Self::split(request);
+        match context.uri.query() {
+            None | Some("") => Ok((context, body)),
+            Some(query) => {
+                let why = format!("this request does not accept query parameters, got {query:?}");
+                Err(ApiError::new(ErrorCode::InvalidField, why))
+            }
+        }
+    }
+
+    /// The value of a header that may be sent at most once.
+    fn single_header(&self, name: &str) -> Result<Option<&HeaderValue>, ApiError> {
+        let mut values = self.headers.get_all(name).iter();
+        match (values.next(), values.next()) {
+            (value, None) => Ok(value),
+            (_, Some(_)) => Err(invalid_header(name, "must not be sent more than once")),
+        }
+    }
+
+    /// The text of an ASCII header, if it is there.
+    pub(crate) fn header(&self, name: &str) -> Result<Option<&str>, ApiError> {
+        let text = self.single_header(name)?.map(HeaderValue::to_str).transpose();
+        text.map_err(|_| invalid_header(name, "must contain only visible ASCII characters"))
+    }
+
+    /// A header of free text, in UTF-8 (curl, Go) or else in Latin-1 (Python, JavaScript).
+    fn text_header(&self, name: &str) -> Result<Option<String>, ApiError> {
+        let Some(bytes) = self.single_header(name)?.map(HeaderValue::as_bytes) else { return Ok(None) };
+        let latin_1 = |_| bytes.iter().copied().map(char::from).collect();
+        let text: String = std::str::from_utf8(bytes).map_or_else(latin_1, str::to_owned);
+        if text.chars().any(|c| c.is_control() && c != '\t') {
+            return Err(invalid_header(name, "must be UTF-8 or Latin-1 text without control characters"));
+        }
+        Ok(Some(text))
+    }
+
+    /// The `Idempotency-Key`, if one was sent.
+    pub(crate) fn idempotency_key(&self) -> Result<Option<String>, ApiError> {
+        let Some(key) = self.text_header(header::IDEMPOTENCY_KEY)? else { return Ok(None) };
+        let key = key.trim().trim_matches('"').trim();
+        if key.is_empty() || IDEMPOTENCY_KEY_BYTES_MAX < key.len() {
+            return Err(invalid_header(
+                header::IDEMPOTENCY_KEY,
+                &format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
+            ));
+        }
+        Ok(Some(key.to_owned()))
+    }
+
+    /// The replay key of this request, if it carries an `Idempotency-Key`.
+    ///
+    /// The scope names the request's place, the fingerprint everything that decides what it does.
+    pub(crate) fn replay_key(&self, namespace: &str, body: &[u8]) -> Result<Option<ReplayKey>, ApiError> {
+        let Some(key) = self.idempotency_key()? else { return Ok(None) };
+        let scope = digest(&[
+            self.identity.scope().as_bytes(),
+            namespace.as_bytes(),
+            self.method.as_str().as_bytes(),
+            self.uri.path().as_bytes(),
+            key.as_bytes(),
+        ]);
+        let mut parts: Vec<&[u8]> = vec![self.uri.query().unwrap_or("").as_bytes(), body];
+        for name in ["content-type", "if-match", "if-none-match", header::GUARD, header::MANAGED_BY] {
+            parts.push(self.headers.get(name).map_or(b"", |value| value.as_bytes()));
+        }
+        Ok(Some(ReplayKey { scope, fingerprint: digest(&parts) }))
+    }
+
+    /// Who manages the key that is written, by `Holdfast-Managed-By`; empty for nobody.
+    pub(crate) fn managed_by(&self) -> Result<String, ApiError> {
+        let Some(text) = self.text_header(header::MANAGED_BY)? else { return Ok(String::new()) };
+        let text = text.trim();
+        if limits::MANAGED_BY_BYTES_MAX < text.len() {
+            let why = format!("must be at most {} bytes long", limits::MANAGED_BY_BYTES_MAX);
+            return Err(invalid_header(header::MANAGED_BY, &why));
+        }
+        Ok(text.to_owned())
+    }
+
+    /// The guard of a write.
+    pub(crate) fn guard(&self) -> Result<Option<Guard>, ApiError> {
+        let Some(text) = self.header(header::GUARD)? else { return Ok(None) };
+        let WriteGuard { kind, name, token } = text
+            .parse::<WriteGuard>()
+            .map_err(|invalid| invalid_header(header::GUARD, &invalid.to_string()))?;
+        let token = FencingToken::of_grant(Revision::new(token));
+        Ok(Some(Guard { lock: contest::lock_name(kind, name)?, token }))
+    }
+
+    /// An id that the server chooses: random, or derived from the idempotency key, so that a replay names the same thing.
+    pub(crate) fn chosen_id(&self) -> Result<String, ApiError> {
+        let bytes: [u8; 32] = match self.idempotency_key()? {
+            Some(key) => digest(&[
+                self.identity.scope().as_bytes(),
+                self.method.as_str().as_bytes(),
+                self.uri.path().as_bytes(),
+                key.as_bytes(),
+            ]),
+            None => rand::random(),
+        };
+        Ok(bytes[..16].iter().map(|byte| format!("{byte:02x}")).collect())
+    }
+}
+
+/// Who asks, by the `Authorization` header. What is not one bearer token (RFC 6750) is none: a proxy may have left its own.
+fn identity(headers: &mut HeaderMap) -> Identity {
+    if !headers.contains_key(AUTHORIZATION) {
+        return Identity::Anonymous;
+    }
+    for (_, shown) in headers.iter_mut().filter(|(name, _)| *name == AUTHORIZATION) {
+        // It goes on to the leader, and never into a log.
+        shown.set_sensitive(true);
+    }
+    let mut shown = headers.get_all(AUTHORIZATION).iter();
+    let (Some(only), None) = (shown.next(), shown.next()) else { return Identity::Anonymous };
+    match only.as_bytes().split_first_chunk::<7>() {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"Bearer ") => {
+            Identity::bearer(token.trim_ascii())
+        }
+        Some(_) | None => Identity::Anonymous,
+    }
+}
+
+/// SHA-256 over the parts, each with its length, so that no two lists of parts look alike.
+fn digest(parts: &[&[u8]]) -> [u8; 32] {
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    hash.finalize().into()
+}
+
+/// The problem of a header.
+pub(crate) fn invalid_header(name: &str, why: &str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidHeader, format!("header {name}: {why}"))
+}
+
+/// The body, which must not be compressed: the encoding would be lost when it is stored.
+pub(crate) async fn body(context: &Context, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    let bytes = receive(context, body, bytes_max).await?;
+    let is_identity =
+        |coding: &HeaderValue| coding.is_empty() || coding.as_bytes().eq_ignore_ascii_case(b"identity");
+    if bytes.is_empty() || context.headers.get_all(CONTENT_ENCODING).iter().all(is_identity) {
+        return Ok(bytes);
+    }
+    let detail = "Content-Encoding is not supported; send the body uncompressed";
+    Err(ApiError::new(ErrorCode::UnsupportedMediaType, detail))
+}
+
+/// Returns whether a request that takes no body has one that may carry parameters: a JSON object with a field, or anything
+/// longer than a placeholder such as `{}`.
+pub(crate) async fn has_parameters(context: &Context, body: Body) -> Result<bool, ApiError> {
+    match receive(context, body, PLACEHOLDER_BYTES_MAX).await {
+        Ok(bytes) => {
+            Ok(serde_json::from_slice(&bytes).is_ok_and(|fields: Map<String, Value>| !fields.is_empty()))
+        }
+        Err(failure) if failure.code() == ErrorCode::Overloaded => Err(failure),
+        Err(_) => Ok(true),
+    }
+}
+
+/// The body, refused before more than `bytes_max` is buffered.
+async fn receive(context: &Context, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    let too_large = || {
+        ApiError::new(ErrorCode::TooLarge, format!("the request body exceeds the limit of {bytes_max} bytes"))
+    };
+    if let Some(length) = context.header("content-length")? {
+        let length: usize =
+            length.parse().map_err(|_| invalid_header("Content-Length", "must be a non-negative integer"))?;
+        if bytes_max < length {
+            return Err(too_large());
+        }
+    }
+    let until = Instant::now() + BODY_TIMEOUT;
+    let collecting = http_body_util::BodyExt::collect(http_body_util::Limited::new(body, bytes_max));
+    tokio::pin!(collecting);
+    let collected = match tokio::time::timeout(BODY_QUICK, &mut collecting).await {
+        Ok(collected) => collected,
+        Err(_) => {
+            let rest = context.pass.outside(tokio::time::timeout_at(until, collecting)).await?;
+            let late = |_| error::overloaded("timed out reading the request body; nothing was changed");
+            rest.map_err(late)?
+        }
+    };
+    match collected {
+        Ok(collected) => Ok(collected.to_bytes()),
+        Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(too_large()),
+        Err(error) => {
+            Err(ApiError::new(ErrorCode::InvalidJson, format!("failed to read the request body: {error}")))
+        }
+    }
+}
+
+/// The body of a config value.
+pub(crate) async fn value_body(context: &Context, raw: Body) -> Result<Bytes, ApiError> {
+    body(context, raw, limits::VALUE_BYTES_MAX).await
+}
+
+pub(crate) fn content_type(context: &Context) -> Result<String, ApiError> {
+    match context.header("content-type")? {
+        None => Ok(OCTETS.to_owned()),
+        Some(text) if text.trim().is_empty() || text.trim().eq_ignore_ascii_case(FORM) => {
+            Ok(OCTETS.to_owned())
+        }
+        Some(text) if limits::CONTENT_TYPE_BYTES_MAX < text.len() => {
+            Err(invalid_header("Content-Type", "the media type is too long"))
+        }
+        Some(text) => Ok(text.to_owned()),
+    }
+}
+
+/// The problem of a field of a JSON body.
+pub(crate) fn invalid_field(pointer: &str, why: impl Into<String>) -> ApiError {
+    Problem::new(ErrorCode::InvalidField, why).with_pointer(pointer).into()
+}
+
+/// A number within its range.
+pub(crate) fn in_range(pointer: &str, number: u64, min: u64, max: u64) -> Result<u64, ApiError> {
+    if min <= number && number <= max {
+        return Ok(number);
+    }
+    Err(Problem::new(
+        ErrorCode::OutOfRange,
+        format!("{} must be between {min} and {max}, got {number}", &pointer[1..]),
+    )
+    .with_pointer(pointer)
+    .into())
+}
+
+/// A text for people, within its bound.
+pub(crate) fn short_text(pointer: &str, text: String, bytes_max: usize) -> Result<String, ApiError> {
+    if text.len() <= bytes_max && !text.chars().any(char::is_control) {
+        return Ok(text);
+    }
+    Err(invalid_field(
+        pointer,
+        format!("{} must be at most {bytes_max} bytes long and contain no control characters", &pointer[1..]),
+    ))
+}
+
+/// A namespace in a path.
+pub(crate) fn namespace(text: String) -> Result<NamespaceName, ApiError> {
+    Ok(NamespaceName::new(text)?)
+}

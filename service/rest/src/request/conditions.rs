@@ -1,0 +1,196 @@
+//! Conditions of requests. A route either evaluates a condition or rejects the request; it never ignores one.
+
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{MatchedPath, Request};
+use axum::middleware::Next;
+use axum::response::Response;
+use headers::{HeaderMapExt as _, IfNoneMatch};
+use holdfast_api::ErrorCode;
+use holdfast_api::config::ETag;
+use holdfast_core::domain::{Precondition, Rejection};
+use holdfast_core::{ConfigKey, NamespaceName, Revision};
+use http::{HeaderName, HeaderValue, Method};
+use percent_encoding::percent_decode_str;
+
+use crate::App;
+use crate::error::{self, ApiError};
+use crate::request::{Context, has_parameters, invalid_header};
+
+/// Middleware of every route: rejects the parts of a request that its handler would ignore or misread.
+///
+/// It runs on the node that received the request, so it does not depend on which headers are forwarded.
+pub(crate) async fn reject_unsupported(request: Request, next: Next) -> Result<Response, ApiError> {
+    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+    for (name, value) in request.headers() {
+        if let Some(why) = unsupported(request.method(), route, name, value) {
+            return Err(invalid_header(name.as_str(), why));
+        }
+    }
+    if !route.starts_with("/v1/") {
+        return Ok(next.run(request).await);
+    }
+    // The query parser would replace invalid bytes, and so select other keys.
+    if percent_decode_str(request.uri().query().unwrap_or_default()).decode_utf8().is_err() {
+        return Err(ApiError::new(ErrorCode::InvalidField, "the percent-decoded query is not valid UTF-8"));
+    }
+    let takes_no_body =
+        request.method().is_safe() || request.method() == Method::DELETE || route.ends_with("/rebuild");
+    if !takes_no_body || request.body().is_end_stream() {
+        return Ok(next.run(request).await);
+    }
+    let (parts, body) = request.into_parts();
+    let (context, body) = Context::split(Request::from_parts(parts.clone(), body));
+    if has_parameters(&context, body).await? {
+        return Err(ApiError::new(ErrorCode::InvalidField, "this request takes no parameters in its body"));
+    }
+    Ok(next.run(Request::from_parts(parts, Body::empty())).await)
+}
+
+/// Returns why a route cannot honour a header, if it cannot.
+fn unsupported(method: &Method, route: &str, name: &HeaderName, value: &HeaderValue) -> Option<&'static str> {
+    const ETAG_ONLY: &str = "only reads, writes, deletes and rollbacks of one config key support it; in a \
+                             transaction, use `compare`";
+    let is_read = method.is_safe();
+    let has_etag = route.ends_with("/config/{*key}") || route.ends_with("/rollback/{*key}");
+    let is_fenced = !is_read && (has_etag || route.ends_with("/txn") || route.ends_with("/value"));
+    match name.as_str() {
+        "if-match" => (!has_etag).then_some(ETAG_ONLY),
+        // A resource without an entity tag matches no tag, so a complete response is correct.
+        "if-none-match" => (!has_etag && (!is_read || value == "*")).then_some(ETAG_ONLY),
+        "holdfast-guard" => (!is_fenced).then_some(
+            "only writes of config keys, rollbacks, transactions and election values support a guard",
+        ),
+        // These only offer to shorten a response, so a complete one is correct.
+        "if-modified-since" | "if-range" | "range" if is_read => None,
+        "range" | "content-range" => Some("partial writes are not supported; send the whole value"),
+        "transfer-encoding" => {
+            (!value.as_bytes().eq_ignore_ascii_case(b"chunked")).then_some("only `chunked` is supported")
+        }
+        "x-http-method-override" => Some("not supported; send the request with that method"),
+        // `target::restore` removes it if it agrees with the request line.
+        "holdfast-path" => Some("differs from the path that arrived; a proxy may have changed the path"),
+        "holdfast-managed-by" => None,
+        name if name.starts_with("holdfast-forwarded") => None,
+        name if name.starts_with("holdfast-") => Some("this version of Holdfast has no such header"),
+        name if name == "if" || name.starts_with("if-") => {
+            Some("this condition is not supported; use If-Match with the ETag of a config key")
+        }
+        _ => None,
+    }
+}
+
+/// The `If-Match` header.
+///
+/// An entity tag is a revision, which identifies the value exactly. So a tag that a compressing proxy has marked as
+/// weak still matches, unlike in `headers::IfMatch`.
+#[derive(Debug, PartialEq, Eq)]
+enum IfMatch {
+    Any,
+    OneOf(Vec<Revision>),
+}
+
+impl IfMatch {
+    fn of(context: &Context) -> Result<Option<Self>, ApiError> {
+        context.header("if-match")?.map(Self::parse).transpose()
+    }
+
+    fn parse(text: &str) -> Result<Self, ApiError> {
+        if text == "*" {
+            return Ok(Self::Any);
+        }
+        let revisions =
+            text.split(',').map(str::trim).map(|tag| match tag.strip_prefix("W/").unwrap_or(tag).parse() {
+                Ok(ETag(revision)) => Ok(Revision::new(revision)),
+                Err(invalid) => Err(invalid_header("If-Match", &invalid.to_string())),
+            });
+        revisions.collect::<Result<_, _>>().map(Self::OneOf)
+    }
+}
+
+/// `If-Match` or `If-None-Match` of a write.
+#[derive(Debug)]
+pub(crate) enum WriteCondition {
+    /// A condition that the state machine evaluates.
+    Single(Precondition),
+    /// Several entity tags, of which a log entry can carry only one.
+    OneOf(Vec<Revision>),
+}
+
+impl WriteCondition {
+    /// Parses the headers of a write.
+    pub(crate) fn of(context: &Context) -> Result<Self, ApiError> {
+        Ok(Self::Single(match (IfMatch::of(context)?, context.header("if-none-match")?) {
+            (None, None) => Precondition::None,
+            (Some(IfMatch::Any), None) => Precondition::Exists,
+            (Some(IfMatch::OneOf(revisions)), None) => match revisions[..] {
+                [revision] => Precondition::ModRevision(revision),
+                _ => return Ok(Self::OneOf(revisions)),
+            },
+            (None, Some("*")) => Precondition::Absent,
+            (None, Some(_)) => {
+                let why = "a write supports only `*` (the key must not exist)";
+                return Err(invalid_header("If-None-Match", why));
+            }
+            (Some(_), Some(_)) => {
+                return Err(invalid_header("If-None-Match", "cannot be combined with If-Match on a write"));
+            }
+        }))
+    }
+
+    /// Returns the precondition for the log entry. Runs on the leader.
+    ///
+    /// Of several tags it selects the key's current one, or else the newest. The state machine checks the selected tag, so a
+    /// concurrent write can make the request fail, but never succeed wrongly.
+    pub(crate) async fn precondition(
+        &self,
+        app: &App,
+        namespace: &NamespaceName,
+        key: &ConfigKey,
+    ) -> Result<Precondition, ApiError> {
+        let revisions = match self {
+            Self::Single(precondition) => return Ok(*precondition),
+            Self::OneOf(revisions) => revisions,
+        };
+        app.raft.confirm_leadership().await.map_err(error::from_read)?;
+        let item = app.raft.look(|store| store.config_get(namespace, key)).map_err(error::from_read)?;
+        let current = item.map(|item| item.mod_revision).filter(|current| revisions.contains(current));
+        let selected = current.or_else(|| revisions.iter().copied().max());
+        Ok(Precondition::ModRevision(selected.unwrap_or(Revision::ZERO)))
+    }
+}
+
+/// `If-Match` and `If-None-Match` of a read.
+#[derive(Debug)]
+pub(crate) struct ReadCondition {
+    if_match: Option<IfMatch>,
+    if_none_match: Option<IfNoneMatch>,
+}
+
+impl ReadCondition {
+    /// Parses the headers of a read. A malformed `If-None-Match` matches nothing.
+    pub(crate) fn of(context: &Context) -> Result<Self, ApiError> {
+        // A debug assertion in `headers` panics on whitespace inside a tag.
+        let has_blank_in_tag =
+            |tags: &str| tags.split('"').skip(1).step_by(2).any(|tag| tag.contains([' ', '\t']));
+        let tags = context.header("if-none-match")?.filter(|tags| !has_blank_in_tag(tags));
+        Ok(Self {
+            if_match: IfMatch::of(context)?,
+            if_none_match: tags.and_then(|_| context.headers.typed_get()),
+        })
+    }
+
+    /// Returns whether the client needs the value at this revision, or has it already (304).
+    ///
+    /// # Errors
+    /// `revision-mismatch` if `If-Match` fails.
+    pub(crate) fn needs_value(&self, revision: Revision) -> Result<bool, ApiError> {
+        if matches!(&self.if_match, Some(IfMatch::OneOf(revisions)) if !revisions.contains(&revision)) {
+            return Err(error::from_rejection(Rejection::RevisionMismatch { current: Some(revision) }));
+        }
+        Ok(self.if_none_match.as_ref().is_none_or(|tags| {
+            let current =
+                ETag(revision.as_u64()).to_string().parse().expect("a quoted number is an entity tag");
+            tags.precondition_passes(&current)
+        }))
+    }
+}

@@ -1,0 +1,206 @@
+//! JSON request bodies, in the forms that common HTTP clients send, with errors that name the field.
+
+use axum::body::Body;
+use bytes::Bytes;
+use holdfast_api::{ErrorCode, Problem, header};
+use http::header::ORIGIN;
+use serde::de::DeserializeOwned;
+
+use crate::error::ApiError;
+use crate::explain::public_prefix;
+use crate::request::{Context, FORM, JSON_BYTES_MAX, body, invalid_field};
+
+/// The UTF-8 byte order mark, which Windows tools write at the start of a file.
+const BOM: &[u8] = b"\xEF\xBB\xBF";
+/// 2^53. From here on, a float does not identify one integer.
+const EXACT_FLOAT_LIMIT: f64 = 9_007_199_254_740_992.0;
+
+/// A JSON body. An empty one is `{}` where every field has a default.
+pub(crate) async fn json<T: DeserializeOwned>(context: &Context, raw: Body) -> Result<(T, Bytes), ApiError> {
+    json_up_to(context, raw, JSON_BYTES_MAX).await
+}
+
+/// A JSON body that may be larger than others. Also returns its normalized text, for forwarding.
+pub(crate) async fn json_up_to<T: DeserializeOwned>(
+    context: &Context,
+    raw: Body,
+    bytes_max: usize,
+) -> Result<(T, Bytes), ApiError> {
+    let bytes = body(context, raw, bytes_max).await?;
+    let bytes = if bytes.starts_with(BOM) { bytes.slice(BOM.len()..) } else { bytes };
+    if !bytes.is_empty() {
+        require_json(context, &bytes)?;
+    }
+    if let Err(invalid) = std::str::from_utf8(&bytes) {
+        let detail = format!("the body must be encoded as UTF-8: {invalid}");
+        return Err(ApiError::new(ErrorCode::InvalidJson, detail));
+    }
+    let bytes = with_plain_integers(bytes);
+    let text: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
+    let mut deserializer = serde_json::Deserializer::from_slice(text);
+    let value = serde_path_to_error::deserialize(&mut deserializer).map_err(|error| {
+        let pointer = json_pointer(error.path());
+        invalid_json(error.inner(), pointer)
+    })?;
+    deserializer.end().map_err(|error| invalid_json(&error, String::new()))?;
+    // A list would be taken for the fields in their order.
+    if text.iter().find(|byte| !byte.is_ascii_whitespace()) != Some(&b'{') {
+        return Err(invalid_field("", "the body must be a JSON object"));
+    }
+    Ok((value, bytes))
+}
+
+/// Rewrites whole numbers such as `30000.0` and `3e4` as integers, which they are in JSON Schema.
+///
+/// It works on the text, because `serde_json::Value` would hide duplicate fields and the positions of errors.
+fn with_plain_integers(text: Bytes) -> Bytes {
+    let mut rewritten = Vec::new();
+    let (mut at, mut copied, mut in_string) = (0, 0, false);
+    while let Some(byte) = text.get(at) {
+        let mut length = 1;
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => length = 2,
+            b'-' | b'0'..=b'9' if !in_string => {
+                length = text[at..].iter().take_while(|byte| b"0123456789+-.eE".contains(byte)).count();
+                if let Some(number) = whole_float(&text[at..at + length]) {
+                    rewritten.extend_from_slice(&text[copied..at]);
+                    rewritten.extend_from_slice(format!("{number:<length$.0}").as_bytes());
+                    copied = at + length;
+                }
+            }
+            _ => {}
+        }
+        at += length;
+    }
+    if rewritten.is_empty() {
+        return text;
+    }
+    rewritten.extend_from_slice(&text[copied..]);
+    rewritten.into()
+}
+
+/// Returns the value of a JSON number that is written as a float and is a non-negative integer.
+fn whole_float(token: &[u8]) -> Option<f64> {
+    serde_json::from_slice::<serde_json::Number>(token).ok().filter(serde_json::Number::is_f64)?;
+    // serde_json checks the syntax, but does not always round to the nearest float.
+    let number: f64 = std::str::from_utf8(token).ok()?.parse().ok()?;
+    (number.is_sign_positive() && number < EXACT_FLOAT_LIMIT && number.fract() == 0.0).then_some(number)
+}
+
+fn invalid_json(error: &serde_json::Error, pointer: String) -> ApiError {
+    match error.classify() {
+        serde_json::error::Category::Data => {
+            Problem::new(ErrorCode::InvalidField, error.to_string()).with_pointer(pointer).into()
+        }
+        serde_json::error::Category::Syntax
+        | serde_json::error::Category::Eof
+        | serde_json::error::Category::Io => ApiError::new(ErrorCode::InvalidJson, error.to_string()),
+    }
+}
+
+/// The JSON pointer (RFC 6901) of a path within a body.
+fn json_pointer(path: &serde_path_to_error::Path) -> String {
+    use serde_path_to_error::Segment;
+    path.iter()
+        .map(|segment| match segment {
+            Segment::Seq { index } => format!("/{index}"),
+            Segment::Map { key } => format!("/{}", key.replace('~', "~0").replace('/', "~1")),
+            Segment::Enum { variant } => format!("/{variant}"),
+            Segment::Unknown => String::new(),
+        })
+        .collect()
+}
+
+/// Accepts `application/json`, and the media types that HTTP clients send when the caller sets none.
+///
+/// A web page can send those to any origin without a preflight request, so browsers must declare JSON.
+fn require_json(context: &Context, body: &[u8]) -> Result<(), ApiError> {
+    let media_type = context.header("content-type")?.unwrap_or("");
+    let essence = media_type.split(';').next().unwrap_or("").trim();
+    let is_default = ["", "text/plain", FORM].iter().any(|default| essence.eq_ignore_ascii_case(default));
+    if essence.eq_ignore_ascii_case("application/json")
+        || (is_default && !context.headers.contains_key(ORIGIN))
+    {
+        return Ok(());
+    }
+    let given = if media_type.is_empty() { "none" } else { essence };
+    let detail = format!("Content-Type must be application/json, got {given}");
+    let problem = Problem::new(ErrorCode::UnsupportedMediaType, detail);
+    Err(match corrected_command(context, body) {
+        Some(command) => problem.with_hint(command),
+        None => problem,
+    }
+    .into())
+}
+
+/// The command line that sends the same request as JSON, if a shell can carry it. Everything in it was written by a
+/// stranger, so all of it is quoted.
+fn corrected_command(context: &Context, body: &[u8]) -> Option<String> {
+    let body = std::str::from_utf8(body).ok().filter(|body| !body.contains('\0'))?;
+    let host = context.header("host").ok().flatten().unwrap_or_default();
+    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | ':' | '-' | '[' | ']');
+    let host = if !host.is_empty() && host.chars().all(plain) { host } else { "127.0.0.1:7700" };
+    let is_tls = context.headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+    let scheme = if is_tls { "https" } else { "http" };
+    let prefix = public_prefix(&context.headers).unwrap_or_default();
+    let mut headers = String::new();
+    for name in [header::IDEMPOTENCY_KEY, "If-Match", "If-None-Match", header::GUARD, header::MANAGED_BY] {
+        if let Some(value) = context.text_header(name).ok()? {
+            headers.push_str(&format!(" -H {}", quoted(&format!("{name}: {value}"))));
+        }
+    }
+    Some(format!(
+        "curl -X {} --json {}{headers} {}",
+        quoted(context.method.as_str()),
+        quoted(body),
+        quoted(&format!("{scheme}://{host}{prefix}{}", context.uri)),
+    ))
+}
+
+/// A text as one word of a POSIX shell.
+fn quoted(text: &str) -> String {
+    let bare = |c: char| c.is_ascii_alphanumeric();
+    if !text.is_empty() && text.chars().all(bare) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', "'\\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_plain_integers;
+
+    fn rewritten(text: &'static str) -> String {
+        String::from_utf8(with_plain_integers(text.into()).into()).unwrap()
+    }
+
+    #[test]
+    fn whole_floats_become_integers() {
+        assert_eq!(
+            rewritten(r#"{"a":30000.0,"b":[3e4,1.5E1,0.0]}"#),
+            r#"{"a":30000  ,"b":[30000,15   ,0  ]}"#
+        );
+        assert_eq!(rewritten("9007199254740991.0"), "9007199254740991  ");
+        assert_eq!(rewritten(r#"["\\",1.0]"#), r#"["\\",1  ]"#);
+    }
+
+    #[test]
+    fn strings_fractions_and_malformed_numbers_are_unchanged() {
+        for text in [
+            r#""1.0""#,
+            r#""\" 1.0""#,
+            "1.5",
+            "-1.0",
+            "-0.0",
+            "1.",
+            "01.0",
+            "9007199254740993.0",
+            "7",
+            "\"\\",
+        ] {
+            assert_eq!(rewritten(text), text);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The way out: what a node that was told to stop still does, step by step. A node that is out of service although it goes on
+//! running is closed in the same way: while its state is known to be wrong, or for ever once it was removed from its cluster.
+//!
+//! An isolated node is not closed, because it still serves stale reads, but it sends its clients elsewhere too.
+
+use tokio::sync::watch;
+
+/// How far the node is on its way out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DrainStage {
+    /// It serves.
+    Serving,
+    /// It says that it is not ready and hands over the leadership; it still takes requests.
+    HandingOver,
+    /// It takes no new requests and ends those that wait.
+    Closing,
+}
+
+/// Reads the stage. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Drain {
+    stage: watch::Receiver<DrainStage>,
+    withdrawn: watch::Receiver<bool>,
+    removed: watch::Receiver<bool>,
+    isolated: watch::Receiver<bool>,
+}
+
+/// Moves the stage on.
+#[derive(Debug)]
+pub struct DrainControl {
+    stage: watch::Sender<DrainStage>,
+}
+
+/// A drain and its control, serving.
+pub fn drain() -> (DrainControl, Drain) {
+    let (sender, stage) = watch::channel(DrainStage::Serving);
+    // Nobody says so of a node without a consensus.
+    let never = watch::Sender::new(false).subscribe();
+    (
+        DrainControl { stage: sender },
+        Drain { stage, withdrawn: never.clone(), removed: never.clone(), isolated: never },
+    )
+}
+
+impl DrainControl {
+    /// Goes on to a later stage; never back.
+    pub fn advance(&self, to: DrainStage) {
+        self.stage.send_if_modified(|stage| {
+            let later = *stage < to;
+            *stage = (*stage).max(to);
+            later
+        });
+    }
+}
+
+impl Drain {
+    /// This drain of a node that is closed also while its state is known to be wrong.
+    pub fn with_withdrawal(self, withdrawn: watch::Receiver<bool>) -> Self {
+        Self { withdrawn, ..self }
+    }
+
+    /// This drain of a node that is closed also once it was removed from its cluster.
+    pub fn with_removal(self, removed: watch::Receiver<bool>) -> Self {
+        Self { removed, ..self }
+    }
+
+    /// Returns this drain with a channel that says whether the node is isolated.
+    pub fn with_isolation(self, isolated: watch::Receiver<bool>) -> Self {
+        Self { isolated, ..self }
+    }
+
+    /// Whether the node has had no contact with a leader, or as the leader with a quorum, for longer than an
+    /// election takes.
+    pub fn is_isolated(&self) -> bool {
+        *self.isolated.borrow()
+    }
+
+    /// Waits until the node is isolated.
+    pub async fn isolated(&self) {
+        holds(self.isolated.clone()).await;
+    }
+
+    /// Whether the node is out of service until it has another state.
+    pub fn is_withdrawn(&self) -> bool {
+        *self.withdrawn.borrow()
+    }
+
+    /// Whether the node is out of service for ever.
+    pub fn is_removed(&self) -> bool {
+        *self.removed.borrow()
+    }
+
+    /// Whether the node is on its way out.
+    pub fn is_leaving(&self) -> bool {
+        DrainStage::HandingOver <= *self.stage.borrow()
+    }
+
+    /// Whether the node takes no new requests.
+    pub fn is_closed(&self) -> bool {
+        DrainStage::Closing <= *self.stage.borrow() || self.is_withdrawn() || self.is_removed()
+    }
+
+    /// Waits until the node takes no new requests.
+    pub async fn closing(&self) {
+        let mut stage = self.stage.clone();
+        // A control that is gone means that the node ends.
+        let ending = async { drop(stage.wait_for(|stage| DrainStage::Closing <= *stage).await) };
+        tokio::select! {
+            () = ending => {}
+            () = holds(self.withdrawn.clone()) => {}
+            () = holds(self.removed.clone()) => {}
+        }
+    }
+}
+
+/// Waits until something is so; for ever when nobody is left who could say it.
+async fn holds(mut it: watch::Receiver<bool>) {
+    if it.wait_for(|is_so| *is_so).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::sync::watch;
+
+    use super::drain;
+
+    #[tokio::test]
+    async fn a_withdrawn_node_is_closed_until_it_is_back_and_a_removed_one_for_ever() {
+        let (withdrawn, removed) = (watch::Sender::new(false), watch::Sender::new(false));
+        let (_control, drain) = drain();
+        assert!(drain.closing().now_or_never().is_none(), "nobody said that it is out of service");
+        let drain = drain.with_withdrawal(withdrawn.subscribe()).with_removal(removed.subscribe());
+        assert!(!drain.is_closed());
+        withdrawn.send_replace(true);
+        drain.closing().await;
+        assert!(drain.is_closed() && drain.is_withdrawn() && !drain.is_leaving());
+        withdrawn.send_replace(false);
+        assert!(!drain.is_closed());
+        removed.send_replace(true);
+        drain.closing().await;
+        assert!(drain.is_closed() && drain.is_removed() && !drain.is_leaving());
+    }
+}

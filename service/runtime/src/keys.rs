@@ -1,0 +1,306 @@
+//! Secrets in files: keys by which nodes prove who they are or encrypt what they say, and tokens. A running node takes over a
+//! file that changes, so that secrets are exchanged without a restart.
+//!
+//! ```text
+//!   file ──(each second)──► changed, and the same twice? ──► usable? ──► Secret::current
+//!                                                              └──► no: a warning, and what was there stays
+//! ```
+//!
+//! A key is exchanged in three steps, each on all nodes before the next: the new key comes second, then first, then alone.
+//! No message and no `Debug` text has anything of a secret.
+
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use holdfast_api::text;
+use sha2::{Digest, Sha256};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::exit::{Ending, Fatal};
+
+/// Bytes of a key.
+const KEY_BYTES: usize = 32;
+/// Keys of a file: the one in use, and room for the one before it and the one after it.
+const KEYS_MAX: usize = 3;
+/// How often a file is looked at.
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Why a file has no usable secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SecretError {
+    /// The file cannot be read as text.
+    #[error("{reason}")]
+    Unreadable { reason: String },
+    /// No line has a secret.
+    #[error("file is empty, apart from blank lines and # comments")]
+    Empty,
+    /// A line is no key.
+    #[error(
+        "line {line} is not a base64-encoded {KEY_BYTES}-byte key; generate one with `openssl rand -base64 \
+         {KEY_BYTES}`"
+    )]
+    NotAKey { line: usize },
+    /// More keys than an exchange needs.
+    #[error("file contains more than {KEYS_MAX} keys")]
+    TooManyKeys,
+    /// A line is no token.
+    #[error("line {line} is not a token of {min} to {max} visible ASCII characters")]
+    NotAToken { line: usize, min: usize, max: usize },
+}
+
+/// A secret key.
+pub struct Key([u8; KEY_BYTES]);
+
+impl Key {
+    /// Its bytes.
+    pub const fn bytes(&self) -> &[u8; KEY_BYTES] {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Key")
+    }
+}
+
+/// The keys of a file, one a line in base64. There is at least one.
+#[derive(Debug)]
+pub struct Keys(Vec<Key>);
+
+impl Keys {
+    /// The key to prove or encrypt by.
+    pub fn first(&self) -> &Key {
+        &self.0[0]
+    }
+
+    /// The keys by which others may prove or encrypt, the first one first.
+    pub fn all(&self) -> &[Key] {
+        &self.0
+    }
+}
+
+impl FromStr for Keys {
+    type Err = SecretError;
+
+    fn from_str(text: &str) -> Result<Self, SecretError> {
+        let key = |(line, text): (usize, &str)| {
+            let bytes: Option<[u8; KEY_BYTES]> =
+                STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
+            bytes.map(Key).ok_or(SecretError::NotAKey { line })
+        };
+        let keys = text::entries(text).map(key).collect::<Result<Vec<_>, _>>()?;
+        match keys.len() {
+            0 => Err(SecretError::Empty),
+            1..=KEYS_MAX => Ok(Self(keys)),
+            _ => Err(SecretError::TooManyKeys),
+        }
+    }
+}
+
+/// What a file says, or said when it was last usable. Clones see the same.
+pub struct Secret<T> {
+    current: watch::Receiver<Arc<T>>,
+}
+
+impl<T> Secret<T> {
+    /// The secret as it is at this moment.
+    pub fn current(&self) -> Arc<T> {
+        Arc::clone(&self.current.borrow())
+    }
+
+    /// A secret that is in no file.
+    pub fn fixed(secret: T) -> Self {
+        Self { current: watch::channel(Arc::new(secret)).1 }
+    }
+}
+
+impl<T> Clone for Secret<T> {
+    fn clone(&self) -> Self {
+        Self { current: self.current.clone() }
+    }
+}
+
+impl<T> fmt::Debug for Secret<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// Reads the file that a flag names, if it names one, and from then on whenever it changes, in one of `tasks`.
+///
+/// # Errors
+/// [`Fatal`] names the flag, the file and what is wrong with it.
+pub async fn follow<T>(
+    flag: &'static str,
+    path: Option<&Path>,
+    tasks: &mut JoinSet<()>,
+) -> Result<Option<Secret<T>>, Fatal>
+where
+    T: FromStr<Err = SecretError> + Send + Sync + 'static,
+{
+    let Some(path) = path else { return Ok(None) };
+    let (file, secret) = SecretFile::open(flag, path)
+        .await
+        .map_err(|error| Fatal::new(Ending::Usage, format!("--{flag} {}: {error}", path.display())))?;
+    tasks.spawn(file.follow());
+    Ok(Some(secret))
+}
+
+/// What a look at a file showed: a digest of its text, so that no copy of the secret is kept, or why there is none.
+type Look = Result<[u8; 32], SecretError>;
+
+/// A file that is looked at for as long as the node runs.
+struct SecretFile<T> {
+    flag: &'static str,
+    path: PathBuf,
+    taken: watch::Sender<Arc<T>>,
+    /// What the last look showed.
+    seen: Look,
+    /// What was taken over or refused last.
+    settled: Look,
+}
+
+impl<T: FromStr<Err = SecretError>> SecretFile<T> {
+    async fn open(flag: &'static str, path: &Path) -> Result<(Self, Secret<T>), SecretError> {
+        let text = read(path).await?;
+        let (taken, current) = watch::channel(Arc::new(text.parse::<T>()?));
+        let seen: Look = Ok(digest(&text));
+        let file = Self { flag, path: path.to_owned(), taken, settled: seen.clone(), seen };
+        Ok((file, Secret { current }))
+    }
+
+    async fn follow(mut self) {
+        loop {
+            tokio::time::sleep(LOOK_PERIOD).await;
+            self.look().await;
+        }
+    }
+
+    /// Takes over a change that was there at the last look too: before that, somebody may be in the middle of writing it.
+    async fn look(&mut self) {
+        let text = read(&self.path).await;
+        let look = text.as_ref().map(|text| digest(text)).map_err(Clone::clone);
+        if look != self.seen {
+            self.seen = look;
+        } else if look != self.settled {
+            self.settled = look;
+            self.take_over(text);
+        }
+    }
+
+    fn take_over(&self, text: Result<String, SecretError>) {
+        let (flag, path) = (self.flag, self.path.display());
+        match text.and_then(|text| text.parse::<T>()) {
+            Ok(secret) => {
+                self.taken.send_replace(Arc::new(secret));
+                tracing::info!(flag, %path, "reloaded secret file");
+            }
+            Err(error) => {
+                tracing::warn!(
+                    flag,
+                    %path,
+                    %error,
+                    "failed to reload secret file; keeping the previous contents"
+                );
+            }
+        }
+    }
+}
+
+async fn read(path: &Path) -> Result<String, SecretError> {
+    let path = path.to_owned();
+    let read = move || text::read(std::fs::File::open(path)?, text::SECRET_BYTES_MAX);
+    let text =
+        tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(io::Error::from(error).into()));
+    text.map_err(|error| SecretError::Unreadable { reason: error.to_string() })
+}
+
+fn digest(text: &str) -> [u8; 32] {
+    Sha256::digest(text).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::task::JoinSet;
+
+    use super::{Keys, Secret, SecretError, SecretFile, follow};
+    use crate::exit::Ending;
+
+    /// The base64 of 32 bytes that are all the same.
+    const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
+    const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
+
+    fn bytes(keys: &Keys) -> Vec<u8> {
+        keys.all().iter().map(|key| key.bytes()[0]).collect()
+    }
+
+    #[test]
+    fn a_file_has_one_to_three_keys_a_line_each_and_the_first_is_used() {
+        let keys: Keys = format!("\n  {TWOS}\r\n{ONES}\n\n").parse().unwrap();
+        assert_eq!((keys.first().bytes(), bytes(&keys)), (&[2; 32], vec![2, 1]));
+        let refused = |text: &str| text.parse::<Keys>().unwrap_err();
+        assert_eq!(refused(" \n\n"), SecretError::Empty);
+        assert_eq!(refused(&[ONES; 4].join("\n")), SecretError::TooManyKeys);
+        let twice = format!("{ONES}{ONES}");
+        for bad in ["AQEB", &ONES[1..], "not base64", twice.as_str()] {
+            let error = refused(&format!("{ONES}\n\n{bad}"));
+            assert_eq!(error, SecretError::NotAKey { line: 3 }, "{bad}");
+            assert!(!error.to_string().contains(bad), "{error}");
+        }
+        assert_eq!(format!("{keys:?}"), "Keys([Key, Key])");
+    }
+
+    #[tokio::test]
+    async fn a_file_that_cannot_be_used_is_named_with_its_flag() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("peer.key");
+        let mut tasks = JoinSet::new();
+        for text in [None, Some(String::new()), Some("\u{0}".repeat(20_000))] {
+            if let Some(text) = text {
+                std::fs::write(&path, text).unwrap();
+            }
+            let fatal = follow::<Keys>("peer-key-file", Some(&path), &mut tasks).await.unwrap_err();
+            assert_eq!(fatal.ending, Ending::Usage);
+            let named = format!("--peer-key-file {}: ", path.display());
+            assert!(fatal.reason.starts_with(&named), "{fatal}");
+        }
+        assert!(follow::<Keys>("peer-key-file", None, &mut tasks).await.unwrap().is_none());
+        assert!(tasks.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_changed_file_is_taken_over_once_it_stands_and_a_broken_one_never() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("peer.key");
+        std::fs::write(&path, ONES).unwrap();
+        let (mut file, secret): (SecretFile<Keys>, Secret<Keys>) =
+            SecretFile::open("peer-key-file", &path).await.unwrap();
+        let first = secret.current();
+        assert_eq!(bytes(&first), [1]);
+        for broken in [Some("broken"), Some(""), None] {
+            match broken {
+                Some(text) => std::fs::write(&path, text).unwrap(),
+                None => std::fs::remove_file(&path).unwrap(),
+            }
+            for _ in 0..3 {
+                file.look().await;
+                assert!(Arc::ptr_eq(&first, &secret.current()), "{broken:?}");
+            }
+        }
+        std::fs::write(&path, format!("{ONES}\n{TWOS}\n")).unwrap();
+        file.look().await;
+        assert_eq!(bytes(&secret.current()), [1], "it may be half of what is to come");
+        file.look().await;
+        assert_eq!(bytes(&secret.current()), [1, 2]);
+    }
+}

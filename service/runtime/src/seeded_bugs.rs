@@ -1,0 +1,145 @@
+//! Known bugs that can be put back, one at a time, to show that the checkers notice them.
+//!
+//! Only the test program `holdfast-seeded` calls [`choose_seeded_bug`], so `holdfast` has no way to enable one. In a release
+//! build [`active`] is the constant `false`.
+
+use std::sync::OnceLock;
+
+/// A bug that some version of some lock service really had.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SeededBug {
+    /// The vote's row is written outside the write-ahead log: a crash forgets for whom this node voted.
+    VoteNotFsynced,
+    /// An append is reported durable before it is.
+    AnswerBeforeFsync,
+    /// A claim is granted without a look at its session.
+    SessionCheckDropped,
+    /// An expiry counts although another node leads.
+    ExpiryWithoutLeaderCheck,
+    /// A queue is ordered by the arrival of requests instead of by the log.
+    FifoByArrival,
+    /// A release names the lock instead of the claim.
+    ReleaseByLockName,
+    /// A replayed request is evaluated again instead of answered from its record.
+    ReplayReevaluated,
+    /// A guard is checked when its request is proposed instead of when it is applied.
+    GuardBeforePropose,
+    /// A keepalive is answered from the leader's memory, without a leadership round.
+    KeepaliveFromMemory,
+    /// The guard of `lock run` lets the command run on whatever becomes of the lease.
+    GuardIgnoresDeadline,
+    /// A stream that is behind the ring goes on with the oldest revision in it.
+    WatchPastSkipped,
+    /// A stream that is resumed is told its last event again.
+    WatchResumeInclusive,
+    /// Nothing is written while the membership changes.
+    ChangeStopsWrites,
+    /// No bug but an ill-timed death: that of a leader between the two entries of a change that it makes.
+    ChangeLeftHalfDone,
+    /// The log is dropped below each new snapshot, also while a member installs the one before.
+    LogDroppedUnderJoin,
+    /// No bug but a bad disk: every sync of the log takes 400 ms.
+    SlowDisk,
+    /// A row that an entry writes is missing on one node, as after an applied index that was stored without its rows.
+    RowLost,
+    /// A row that was written is not on the disk of one node.
+    RowUnwritten,
+    /// A restored store goes on from the revision of its backup.
+    RestoreKeepsRevision,
+    /// A leader answers for the cluster without asking whether it still leads, however long no majority has answered it.
+    LeadershipUnconfirmed,
+    /// The compaction task panics once its node leads.
+    TaskPanics,
+}
+
+impl SeededBug {
+    const ALL: [Self; 21] = [
+        Self::VoteNotFsynced,
+        Self::AnswerBeforeFsync,
+        Self::SessionCheckDropped,
+        Self::ExpiryWithoutLeaderCheck,
+        Self::FifoByArrival,
+        Self::ReleaseByLockName,
+        Self::ReplayReevaluated,
+        Self::GuardBeforePropose,
+        Self::KeepaliveFromMemory,
+        Self::GuardIgnoresDeadline,
+        Self::WatchPastSkipped,
+        Self::WatchResumeInclusive,
+        Self::ChangeStopsWrites,
+        Self::ChangeLeftHalfDone,
+        Self::LogDroppedUnderJoin,
+        Self::SlowDisk,
+        Self::RowLost,
+        Self::RowUnwritten,
+        Self::RestoreKeepsRevision,
+        Self::LeadershipUnconfirmed,
+        Self::TaskPanics,
+    ];
+
+    /// The value of `HOLDFAST_SEEDED_BUG` that chooses it.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::VoteNotFsynced => "vote-not-fsynced",
+            Self::AnswerBeforeFsync => "answer-before-fsync",
+            Self::SessionCheckDropped => "session-check-dropped",
+            Self::ExpiryWithoutLeaderCheck => "expiry-without-leader-check",
+            Self::FifoByArrival => "fifo-by-arrival",
+            Self::ReleaseByLockName => "release-by-lock-name",
+            Self::ReplayReevaluated => "replay-reevaluated",
+            Self::GuardBeforePropose => "guard-before-propose",
+            Self::KeepaliveFromMemory => "keepalive-from-memory",
+            Self::GuardIgnoresDeadline => "guard-ignores-deadline",
+            Self::WatchPastSkipped => "watch-past-skipped",
+            Self::WatchResumeInclusive => "watch-resume-inclusive",
+            Self::ChangeStopsWrites => "change-stops-writes",
+            Self::ChangeLeftHalfDone => "change-left-half-done",
+            Self::LogDroppedUnderJoin => "log-dropped-under-join",
+            Self::SlowDisk => "slow-disk",
+            Self::RowLost => "row-lost",
+            Self::RowUnwritten => "row-unwritten",
+            Self::RestoreKeepsRevision => "restore-keeps-revision",
+            Self::LeadershipUnconfirmed => "leadership-unconfirmed",
+            Self::TaskPanics => "task-panics",
+        }
+    }
+
+    fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|bug| bug.name() == name)
+    }
+}
+
+static CHOSEN: OnceLock<SeededBug> = OnceLock::new();
+
+/// Enables the bug of this name for the rest of the process.
+///
+/// # Panics
+/// If no bug has the name, or one was chosen before: a checker's test must not pass because of a typing error.
+pub fn choose_seeded_bug(name: &str) {
+    let bug = SeededBug::named(name).unwrap_or_else(|| panic!("there is no seeded bug {name:?}"));
+    CHOSEN.set(bug).expect("a process has one seeded bug");
+}
+
+/// Whether `bug` is enabled in this process.
+pub fn active(bug: SeededBug) -> bool {
+    cfg!(debug_assertions) && CHOSEN.get() == Some(&bug)
+}
+
+/// Ends this process as a crash does.
+pub fn die() {
+    use rustix::process::{Signal, getpid, kill_process};
+    kill_process(getpid(), Signal::KILL).expect("a process may kill itself");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SeededBug;
+
+    #[test]
+    fn every_bug_has_a_name_of_its_own() {
+        for bug in SeededBug::ALL {
+            assert_eq!(SeededBug::named(bug.name()), Some(bug));
+        }
+        assert_eq!(SeededBug::named("vote-fsynced"), None);
+    }
+}

@@ -1,0 +1,365 @@
+//! A data directory that is made of a backup: whole and durable before anybody can start it.
+//!
+//! ```text
+//!   no data there        made in its place, as a first start is: cut off, it counts as empty
+//!   a node's data there  made beside it; then both change places in one step, so that one of the two is always there
+//! ```
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, RenameFlags};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    DataDir, FIRST_START, IDENTITY, Identity, OpenError, RESTORED, STATE, check_empty, clear, complete,
+    io_error, lay_out, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
+};
+use crate::durable;
+use crate::record::Kind;
+use crate::reserve::RESERVE;
+
+const RESTORED_RECORD: Kind = Kind { what: "restore record", version: 1 };
+
+/// What a directory was made of, as it says until its node first starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// The SHA-256 of the backup.
+    pub backup: [u8; 32],
+    /// Where its history begins.
+    pub revision: u64,
+}
+
+/// Whose data is in a directory.
+#[derive(Debug)]
+pub enum Occupant {
+    /// A node's that was made of a backup and never started.
+    Restored(Identity, Restored),
+    /// A node's.
+    Node(Identity),
+    /// A node's that cannot start on it.
+    Unusable(OpenError),
+}
+
+/// A directory that a backup is to be restored into.
+#[derive(Debug)]
+pub enum Place {
+    /// It can be.
+    Free(NewDirectory),
+    /// It holds data, which is not to be replaced.
+    Taken(Occupant),
+}
+
+/// A data directory in the making. Dropped before it is complete, it leaves nothing.
+#[derive(Debug)]
+pub struct NewDirectory {
+    /// Where it is made.
+    root: PathBuf,
+    /// The name of its state.
+    state: String,
+    /// The directory whose place it takes, when that holds data.
+    replaces: Option<PathBuf>,
+    /// Whether it stays.
+    complete: bool,
+    /// Of this directory and of the one that it replaces. Held, not read.
+    _locks: Vec<super::DirLock>,
+}
+
+impl NewDirectory {
+    /// Begins a data directory at `target`. Data that is there stays as it is until the new directory is complete; it is
+    /// only to be replaced when `replace` says so.
+    ///
+    /// # Errors
+    /// As [`DataDir::open`]; also when the directory cannot change places because it is a mount point.
+    pub fn begin(target: &Path, replace: bool) -> Result<Place, OpenError> {
+        // In what is to stay not even the lock's file is made.
+        if target.is_dir()
+            && let Some(occupant) = occupant(target)?
+            && !replace
+        {
+            return Ok(Place::Taken(occupant));
+        }
+        let held = lock(target)?;
+        let target = fs::canonicalize(target).map_err(|source| io_error("resolve", target, source))?;
+        match occupant(&target)? {
+            None => Self::make(target, None, vec![held]).map(Place::Free),
+            Some(_) if replace => {
+                let beside = free_name_beside(&target)?;
+                let locks = vec![held, lock(&beside)?];
+                Self::make(beside, Some(target), locks).map(Place::Free)
+            }
+            // Somebody was faster.
+            Some(occupant) => Ok(Place::Taken(occupant)),
+        }
+    }
+
+    fn make(root: PathBuf, replaces: Option<PathBuf>, locks: Vec<super::DirLock>) -> Result<Self, OpenError> {
+        let mut new = Self { root, state: String::new(), replaces, complete: false, _locks: locks };
+        new.state = lay_out(&new.root)?;
+        Ok(new)
+    }
+
+    /// The directory of its state, which is empty and closed.
+    pub fn state_dir(&self) -> PathBuf {
+        self.root.join(STATE).join(&self.state)
+    }
+
+    /// Puts the directory in its place, durably, as that of the node `identity`. Returns where the data is now that was there
+    /// before.
+    ///
+    /// # Errors
+    /// [`OpenError`]; then what was there before is still there.
+    pub fn complete(
+        mut self,
+        identity: &Identity,
+        restored: &Restored,
+    ) -> Result<Option<PathBuf>, OpenError> {
+        let payload = postcard::to_stdvec(restored).expect("it is a few numbers");
+        let record = RESTORED_RECORD.seal(RESTORED.as_bytes(), |out| out.extend_from_slice(&payload));
+        write(&self.root, RESTORED, &record)?;
+        complete(&self.root, &self.state, identity)?;
+        let Some(target) = self.replaces.clone() else {
+            self.complete = true;
+            return Ok(None);
+        };
+        rustix::fs::renameat_with(CWD, &self.root, CWD, &target, RenameFlags::EXCHANGE)
+            .map_err(|error| io_error("replace", &target, error.into()))?;
+        // The old directory is what has that name now.
+        self.complete = true;
+        sync_parent(&target)?;
+        // Data that is only kept keeps no room back; a node that starts on it takes some anew.
+        let _ = fs::remove_file(self.root.join(RESERVE));
+        Ok(Some(self.root.clone()))
+    }
+
+    /// Removes everything but the directory itself, in an order that a crash may interrupt.
+    fn empty(&self) -> Result<(), OpenError> {
+        if !self.root.join(FIRST_START).exists() {
+            write(&self.root, FIRST_START, &[])?;
+        }
+        clear(&self.root)?;
+        remove(&self.root.join(FIRST_START))
+    }
+}
+
+impl Drop for NewDirectory {
+    fn drop(&mut self) {
+        if self.complete {
+            return;
+        }
+        let removed = if self.replaces.is_some() { remove(&self.root) } else { self.empty() };
+        // What stays behind counts as a first start that was cut off.
+        if let Err(error) = removed {
+            tracing::warn!(%error, "failed to remove an incomplete data directory");
+        }
+    }
+}
+
+impl DataDir {
+    /// What the directory was made of, if its node never started.
+    ///
+    /// # Errors
+    /// When that cannot be read.
+    pub fn restored(&self) -> Result<Option<Restored>, OpenError> {
+        read_restored(&self.root)
+    }
+
+    /// Makes the directory one like any other: its node starts.
+    ///
+    /// # Errors
+    /// [`OpenError::Io`].
+    pub fn forget_restore(&self) -> Result<(), OpenError> {
+        remove(&self.root.join(RESTORED))?;
+        durable::sync_dir(&self.root).map_err(|source| io_error("sync", &self.root, source))
+    }
+}
+
+impl Identity {
+    /// A node that never was, the first of the cluster `cluster_id`. Without a name it takes that of its first start.
+    pub fn new_founder(name: Option<String>, cluster_id: &str) -> Self {
+        let (name, cluster_id) = (name.unwrap_or_default(), Some(cluster_id.to_owned()));
+        Self { node_id: new_node_id(), name, cluster_id, founder: true }
+    }
+}
+
+/// Whose data is in a directory; none where nothing was ever used.
+fn occupant(root: &Path) -> Result<Option<Occupant>, OpenError> {
+    let names = names_in(root)?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    if has(FIRST_START) {
+        return Ok(None);
+    }
+    if !has(IDENTITY) {
+        return match check_empty(root, &names) {
+            Ok(()) => Ok(None),
+            Err(missing @ OpenError::Missing { .. }) => Ok(Some(Occupant::Unusable(missing))),
+            Err(error) => Err(error),
+        };
+    }
+    let read = read_identity(root).and_then(|identity| Ok((identity, read_restored(root)?)));
+    Ok(Some(match read {
+        Ok((identity, Some(restored))) => Occupant::Restored(identity, restored),
+        Ok((identity, None)) => Occupant::Node(identity),
+        Err(error) => Occupant::Unusable(error),
+    }))
+}
+
+fn read_restored(root: &Path) -> Result<Option<Restored>, OpenError> {
+    match read(root, RESTORED, RESTORED_RECORD) {
+        Ok((_, payload)) => {
+            let damaged =
+                || OpenError::Damaged { path: root.join(RESTORED), reason: "invalid restore record" };
+            postcard::from_bytes(&payload).map(Some).map_err(|_| damaged())
+        }
+        Err(OpenError::Missing { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// A name beside `target` for the directory that takes its place, and then for the one that was there.
+fn free_name_beside(target: &Path) -> Result<PathBuf, OpenError> {
+    let device = |path: &Path| {
+        fs::metadata(path).map(|file| file.dev()).map_err(|source| io_error("stat", path, source))
+    };
+    let is_mounted = match target.parent() {
+        Some(parent) => device(parent)? != device(target)?,
+        None => true,
+    };
+    if is_mounted {
+        let why = "it is a mount point; move its contents elsewhere, or restore into another directory";
+        return Err(io_error("replace", target, io::Error::other(why)));
+    }
+    let mut number = 1_u64;
+    loop {
+        let mut name = target.as_os_str().to_owned();
+        name.push(format!(".before-restore-{number}"));
+        let path = PathBuf::from(name);
+        // A restore that was cut off left it.
+        if path.join(FIRST_START).exists() {
+            remove(&path)?;
+        }
+        if fs::symlink_metadata(&path).is_err() {
+            return Ok(path);
+        }
+        number += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
+    use tempfile::TempDir;
+
+    use super::super::Expected;
+    use super::{
+        DataDir, FIRST_START, Identity, NewDirectory, Occupant, OpenError, Place, RESERVE, Restored, names_in,
+    };
+
+    const RESTORED: Restored = Restored { backup: [7; 32], revision: 1 << 40 };
+
+    fn open(root: &Path) -> Result<DataDir, OpenError> {
+        DataDir::open(root, "node-0", &Expected::default())
+    }
+
+    fn begin(root: &Path, replace: bool) -> NewDirectory {
+        match NewDirectory::begin(root, replace).unwrap() {
+            Place::Free(new) => new,
+            Place::Taken(occupant) => panic!("{occupant:?}"),
+        }
+    }
+
+    fn identity() -> Identity {
+        Identity::new_founder(None, "restored")
+    }
+
+    fn root() -> (TempDir, PathBuf) {
+        let dir = TempDir::new().unwrap();
+        let root = dir.path().join("data");
+        (dir, root)
+    }
+
+    #[test]
+    fn a_complete_directory_starts_and_has_the_name_of_its_first_start() {
+        let (_dir, root) = root();
+        let new = begin(&root, false);
+        assert!(new.state_dir().is_dir());
+        assert!(matches!(open(&root), Err(OpenError::InUse { .. })));
+        let identity = identity();
+        assert_eq!(new.complete(&identity, &RESTORED).unwrap(), None);
+        let data = open(&root).unwrap();
+        assert_eq!(data.identity(), Identity { name: "node-0".to_owned(), ..identity });
+        assert_eq!(data.restored().unwrap(), Some(RESTORED));
+        data.forget_restore().unwrap();
+        assert_eq!(data.restored().unwrap(), None);
+        drop(data);
+        assert!(open(&root).is_ok());
+        let another = DataDir::open(&root, "node-1", &Expected::default());
+        assert!(matches!(another, Err(OpenError::AnotherNode { .. })));
+    }
+
+    #[test]
+    fn an_incomplete_directory_leaves_nothing() {
+        let (_dir, root) = root();
+        drop(begin(&root, false));
+        assert_eq!(names_in(&root).unwrap(), ["LOCK"]);
+        // As a crash leaves it.
+        let mut cut_off = begin(&root, false);
+        cut_off.complete = true;
+        drop(cut_off);
+        assert!(root.join(FIRST_START).exists());
+        drop(begin(&root, false));
+        assert_eq!(names_in(&root).unwrap(), ["LOCK"]);
+    }
+
+    #[test]
+    fn data_is_replaced_only_on_demand_and_kept_beside() {
+        let (dir, root) = root();
+        let old = open(&root).unwrap().identity();
+        fs::write(root.join(RESERVE), [0; 512]).unwrap();
+        let before = names_in(&root).unwrap();
+        let taken = NewDirectory::begin(&root, false).unwrap();
+        assert!(matches!(taken, Place::Taken(Occupant::Node(node)) if node == old));
+        drop(begin(&root, true));
+        assert_eq!(names_in(dir.path()).unwrap(), ["data"]);
+        assert_eq!(names_in(&root).unwrap(), before);
+        for number in 1..=2 {
+            let identity = identity();
+            let kept = begin(&root, true).complete(&identity, &RESTORED).unwrap().unwrap();
+            assert!(kept.ends_with(format!("data.before-restore-{number}")), "{}", kept.display());
+            assert!(!kept.join(RESERVE).exists(), "it has no use for the room");
+            let taken = NewDirectory::begin(&root, false).unwrap();
+            assert!(matches!(taken, Place::Taken(Occupant::Restored(node, RESTORED)) if node == identity));
+        }
+        assert_eq!(open(&dir.path().join("data.before-restore-1")).unwrap().identity(), old);
+    }
+
+    #[test]
+    fn a_directory_in_use_is_not_replaced() {
+        let (dir, root) = root();
+        let _used = open(&root).unwrap();
+        assert!(matches!(NewDirectory::begin(&root, true), Err(OpenError::InUse { .. })));
+        assert_eq!(names_in(dir.path()).unwrap(), ["data"]);
+    }
+
+    #[test]
+    fn what_is_not_a_nodes_is_never_replaced_and_damage_is() {
+        let (_dir, root) = root();
+        fs::create_dir(&root).unwrap();
+        fs::write(root.join("notes"), "mine").unwrap();
+        for replace in [false, true] {
+            assert!(matches!(NewDirectory::begin(&root, replace), Err(OpenError::NotOurs { .. })));
+        }
+        assert_eq!(names_in(&root).unwrap(), ["notes"]);
+        fs::remove_file(root.join("notes")).unwrap();
+        drop(open(&root).unwrap());
+        fs::write(root.join("identity"), "no more").unwrap();
+        let taken = NewDirectory::begin(&root, false).unwrap();
+        assert!(matches!(taken, Place::Taken(Occupant::Unusable(OpenError::Damaged { .. }))));
+        assert!(begin(&root, true).complete(&identity(), &RESTORED).unwrap().is_some());
+        assert!(open(&root).is_ok());
+    }
+}

@@ -1,0 +1,163 @@
+//! The first failure of a disk, kept for ever.
+//!
+//! After a failed fsync the kernel may have dropped the dirty pages, so that a second fsync succeeds although the data is
+//! gone. Hence nothing is retried: whoever comes after the first failure gets the same error, and the process ends.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use crate::record::{Finding, RecordError};
+
+/// How RocksDB says that a file is not there.
+const GONE: [&str; 2] = ["No such file or directory", "does not exist (create_if_missing is false)"];
+
+/// Why a database of this node can no longer be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StorageError {
+    /// RocksDB or the file system refused.
+    #[error("cannot {action} in {}: {detail}", path.display())]
+    Failed {
+        /// What was tried.
+        action: &'static str,
+        /// The database's directory, or the file.
+        path: PathBuf,
+        /// What the system said.
+        detail: String,
+    },
+    /// A file of the database is damaged.
+    #[error("{detail}")]
+    Damaged {
+        /// The file, the offset and what is wrong there.
+        detail: String,
+    },
+    /// A row is damaged or newer than this build.
+    #[error("in {}: {source}", path.display())]
+    Record {
+        /// The database's directory.
+        path: PathBuf,
+        /// Which record.
+        source: RecordError,
+    },
+    /// The log has no entry where one must be.
+    #[error("in {}: log entry {index} is missing", path.display())]
+    Missing {
+        /// The database's directory.
+        path: PathBuf,
+        /// The index of the hole.
+        index: u64,
+    },
+    /// The log has gone back behind what a leader was told of it.
+    #[error(
+        "in {}: log entry {index} is missing although this node acknowledged it: the disk was rolled back to \
+         an older copy, or lost synced writes",
+        path.display()
+    )]
+    Reverted {
+        /// The database's directory.
+        path: PathBuf,
+        /// The last entry that was acknowledged.
+        index: u64,
+    },
+    /// An append that would leave a hole or overwrite an entry.
+    #[error("in {}: cannot append log entry {found}: the next index is {expected}", path.display())]
+    NotNext {
+        /// The database's directory.
+        path: PathBuf,
+        /// The index after the last one.
+        expected: u64,
+        /// The index of the first row to append.
+        found: u64,
+    },
+    /// The thread that makes writes durable has ended.
+    #[error("the log sync thread for {} has stopped", path.display())]
+    Stopped {
+        /// The database's directory.
+        path: PathBuf,
+    },
+}
+
+impl StorageError {
+    pub(super) fn failed(action: &'static str, path: &Path, error: &impl ToString) -> Self {
+        Self::Failed { action, path: path.to_owned(), detail: error.to_string() }
+    }
+
+    /// What it says of the data when a node starts.
+    pub fn finding(&self) -> Finding {
+        match self {
+            // Its directory was there a moment ago, so the disk is not away: what is missing is lost.
+            Self::Failed { detail, .. } if GONE.iter().any(|gone| detail.contains(gone)) => Finding::Damaged,
+            Self::Failed { detail, .. } => Finding::of_text(detail),
+            Self::Record { source, .. } => source.finding(),
+            Self::Damaged { .. } | Self::Missing { .. } | Self::Reverted { .. } => Finding::Damaged,
+            Self::NotNext { .. } | Self::Stopped { .. } => Finding::Nothing,
+        }
+    }
+}
+
+impl From<StorageError> for std::io::Error {
+    fn from(error: StorageError) -> Self {
+        Self::other(error)
+    }
+}
+
+/// Holds the first [`StorageError`]; clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Latch(Arc<OnceLock<StorageError>>);
+
+impl Latch {
+    /// The failure, if there was one.
+    pub fn error(&self) -> Option<&StorageError> {
+        self.0.get()
+    }
+
+    /// Refuses when there was a failure.
+    pub fn check(&self) -> Result<(), StorageError> {
+        self.error().map_or(Ok(()), |error| Err(error.clone()))
+    }
+
+    /// Keeps `error` unless there was one before, and returns the first.
+    pub fn fail(&self, error: StorageError) -> StorageError {
+        self.0.get_or_init(|| error).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::{Latch, StorageError};
+    use crate::record::{Finding, RecordError};
+
+    #[test]
+    fn the_first_failure_stays() {
+        let latch = Latch::default();
+        assert_eq!(latch.check(), Ok(()));
+        let first = StorageError::failed("flush", Path::new("/log"), &"input/output error");
+        assert_eq!(latch.fail(first.clone()), first);
+        let second = StorageError::Stopped { path: "/log".into() };
+        assert_eq!(latch.fail(second), first);
+        assert_eq!(latch.check().unwrap_err().to_string(), "cannot flush in /log: input/output error");
+    }
+
+    #[test]
+    fn only_what_is_gone_or_changed_is_damage() {
+        let failed = |detail: &str| StorageError::failed("open the state", Path::new("/state"), &detail);
+        let record = |source| StorageError::Record { path: "/log".into(), source };
+        for (error, finding) in [
+            (failed("Corruption: block checksum mismatch in 000007.sst"), Finding::Damaged),
+            (failed("Corruption: Can't access /000007.sst: IO error: Input/output error"), Finding::Nothing),
+            (failed("Corruption: IO error: No such file or directory: /000007.sst"), Finding::Damaged),
+            (
+                failed("Invalid argument: /CURRENT: does not exist (create_if_missing is false)"),
+                Finding::Damaged,
+            ),
+            (failed("IO error: No space left on device: While appending to file"), Finding::Nothing),
+            (record(RecordError::Damaged { what: "log entry", index: Some(7) }), Finding::Damaged),
+            (record(RecordError::Newer { what: "log entry", found: 9, known: 1 }), Finding::Newer),
+            (StorageError::Missing { path: "/log".into(), index: 7 }, Finding::Damaged),
+            (StorageError::Stopped { path: "/log".into() }, Finding::Nothing),
+        ] {
+            assert_eq!(error.finding(), finding, "{error}");
+        }
+    }
+}

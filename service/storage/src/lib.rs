@@ -1,0 +1,44 @@
+//! What is on the disk: the data directory, the Raft log, the state and its snapshots.
+//!
+//! Only this module names RocksDB, and it knows nothing of Raft or of the domain: rows are bytes, and the record kinds and
+//! metadata are the callers'. What it promises:
+//!
+//! - A row reported as flushed survives a power cut; a failed flush is final ([`latch`]), never retried.
+//! - Damage is refused with the file or index named; only a write that was cut off at the end is cut away ([`wal_check`]).
+//! - The state on disk is a prefix of what was applied, and is replaced as a whole or not at all.
+//!
+//! ```text
+//! data directory
+//! ├── LOCK            held while a process uses the directory
+//! ├── identity        node id, name, cluster id
+//! ├── FIRST_START     only while a first start is under way
+//! ├── RESTORED        only until the first start on a restored backup
+//! ├── CURRENT_STATE   the name of the live directory below state/
+//! ├── reserve         room that is kept back for what must go on when the disk is full
+//! ├── repair/         only after `holdfast repair`: copies of what it cut off
+//! ├── log/            RocksDB: the Raft log, the vote
+//! ├── state/<number>/ RocksDB: the applied state
+//! └── snapshots/
+//!     ├── <number>/{manifest, db/}
+//!     └── incoming/{manifest, db/}    what has come of another node's, to be gone on with
+//! ```
+
+pub mod data_dir;
+mod durable;
+pub mod latch;
+pub mod log_db;
+pub mod log_sync;
+pub mod record;
+mod record_file;
+pub mod reserve;
+pub mod snapshot_store;
+pub mod space;
+pub mod state_db;
+#[cfg(test)]
+pub mod testing;
+pub mod upkeep;
+pub mod wal_check;
+
+/// RocksDB's format of table files. Snapshots are sent to other members as these files, so an upgrade of RocksDB must not
+/// change it: a member of an older release could not read them.
+const TABLE_FORMAT_VERSION: i32 = 7;

@@ -1,0 +1,101 @@
+//! The reserve: a file that nobody reads. It keeps blocks of the disk from everybody else, to be given to what must go on when
+//! there are no others.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::fs::FallocateFlags;
+
+/// Its name in the data directory.
+pub(super) const RESERVE: &str = "reserve";
+/// In which `st_blocks` counts, whatever the size of the disk's own blocks (stat(2)).
+const STAT_BLOCK_BYTES: u64 = 512;
+
+/// The reserve of one data directory.
+#[derive(Debug)]
+pub struct ReserveFile {
+    file: File,
+    bytes: u64,
+}
+
+impl ReserveFile {
+    /// The reserve in the data directory `dir`; a new one is empty.
+    ///
+    /// # Errors
+    /// When the file cannot be made or looked at.
+    pub fn open(dir: &Path) -> io::Result<Self> {
+        let path = dir.join(RESERVE);
+        let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+        let found = file.metadata()?;
+        // A copy of a directory has a file of this length, and perhaps no block behind it.
+        let is_whole = found.len() <= found.blocks() * STAT_BLOCK_BYTES;
+        let mut reserve = Self { file, bytes: found.len() };
+        if !is_whole {
+            reserve.resize(0)?;
+        }
+        Ok(reserve)
+    }
+
+    /// Bytes of the disk that it has.
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Gives blocks back, or takes some more.
+    ///
+    /// # Errors
+    /// When there are no more to take, or the file system takes none ahead of what is written. It has what it had then.
+    pub fn resize(&mut self, bytes: u64) -> io::Result<()> {
+        if self.bytes < bytes {
+            let taken = rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, bytes);
+            if let Err(error) = taken {
+                // It may have taken all that there was before it failed.
+                self.file.set_len(self.bytes)?;
+                return Err(error.into());
+            }
+        } else {
+            self.file.set_len(bytes)?;
+        }
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use tempfile::TempDir;
+
+    use super::{RESERVE, ReserveFile};
+
+    #[test]
+    fn a_reserve_has_blocks_and_gives_them_back() {
+        let dir = TempDir::new().unwrap();
+        let mut reserve = ReserveFile::open(dir.path()).unwrap();
+        assert_eq!(reserve.bytes(), 0);
+        if reserve.resize(1 << 20).is_err() {
+            // Not every file system can; the node then goes by what is free alone.
+            assert_eq!(reserve.bytes(), 0);
+            return;
+        }
+        let kilobytes = || std::fs::metadata(dir.path().join(RESERVE)).unwrap().blocks() / 2;
+        assert!(1_024 <= kilobytes());
+        assert!(reserve.resize(u64::MAX).is_err(), "no file is so long");
+        assert_eq!(reserve.bytes(), 1 << 20);
+        drop(reserve);
+        let mut reserve = ReserveFile::open(dir.path()).unwrap();
+        assert_eq!(reserve.bytes(), 1 << 20);
+        reserve.resize(4_096).unwrap();
+        assert!(kilobytes() < 100);
+    }
+
+    #[test]
+    fn a_length_without_blocks_is_no_reserve() {
+        let dir = TempDir::new().unwrap();
+        std::fs::File::create(dir.path().join(RESERVE)).unwrap().set_len(1 << 20).unwrap();
+        assert_eq!(ReserveFile::open(dir.path()).unwrap().bytes(), 0);
+    }
+}

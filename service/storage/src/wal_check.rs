@@ -1,0 +1,291 @@
+//! Checks the MANIFEST and the write-ahead logs of a database before RocksDB opens it, and cuts off a torn last write.
+//!
+//! RocksDB cannot be left to decide. It takes some damage for the end of a file (a length that was flipped upwards, a type
+//! that was flipped to a "recyclable" one) and drops acknowledged entries without a message. And it rejects a last write of
+//! which only some sectors reached the disk.
+//!
+//! | Finding ([`super::record_file`]) | In the newest write-ahead log or the MANIFEST | Elsewhere |
+//! |---|---|---|
+//! | Torn | Cut off, with a warning | Damage |
+//! | Anything else | Damage that `holdfast repair` cuts off on request | Damage |
+//!
+//! Older write-ahead logs cannot be torn, because each is synced before the next one is started.
+
+use std::fs::{self, OpenOptions};
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use rocksdb::{WriteBatch, WriteBatchIterator};
+
+use crate::durable;
+use crate::latch::StorageError;
+use crate::log_db::{MetaRow, index_of};
+use crate::record_file::{Flaw, RecordFile, Rules};
+
+/// The log ends each write with a nonzero byte, and never syncs for the commit index alone.
+const WAL: Rules = Rules { ends_nonzero: true, is_passive: |record| Rows::of([record]).is_commit_index() };
+const MANIFEST: Rules = Rules { ends_nonzero: false, is_passive: |_| false };
+
+const REPAIR_ADVICE: &str = "; after a power failure this can be an incomplete write, and `holdfast repair` \
+                             shows what cutting it off would lose";
+
+/// One of the two databases of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Database {
+    /// The Raft log.
+    Log,
+    /// The state, which writes nothing to its write-ahead log.
+    State,
+}
+
+/// Why a database must not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum WalError {
+    /// A file cannot be read or cut.
+    #[error("cannot {action} {}: {source}", path.display())]
+    Io {
+        /// What was tried.
+        action: &'static str,
+        /// The file or directory.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// A file is invalid in a way that a torn write does not explain, or not with certainty.
+    #[error(
+        "{} is damaged at offset {offset}: {reason}{}",
+        path.display(),
+        if *is_repairable { REPAIR_ADVICE } else { "" }
+    )]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// Where its first invalid fragment starts.
+        offset: usize,
+        /// What is wrong there.
+        reason: &'static str,
+        /// Whether `holdfast repair` can cut it off.
+        is_repairable: bool,
+    },
+}
+
+impl From<WalError> for StorageError {
+    fn from(error: WalError) -> Self {
+        match error {
+            WalError::Io { action, path, source } => Self::failed(action, &path, &source),
+            WalError::Damaged { .. } => Self::Damaged { detail: error.to_string() },
+        }
+    }
+}
+
+/// The end of a file, from its first invalid record on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tail {
+    /// The file.
+    pub path: PathBuf,
+    /// The length of the file without the tail.
+    pub offset: usize,
+    /// The tail.
+    pub bytes: Vec<u8>,
+    /// Where and why it does not count as a torn write; `None` if it does.
+    pub damage: Option<(usize, &'static str)>,
+    /// What the tail of a write-ahead log contains. A MANIFEST lists files and contains no data.
+    pub loss: Option<Loss>,
+}
+
+impl Tail {
+    fn new(path: PathBuf, bytes: &[u8], flaw: Flaw, loss: Option<Loss>) -> Self {
+        let damage = flaw.damage.map(|reason| (flaw.offset, reason));
+        Self { path, offset: flaw.valid_len, bytes: bytes[flaw.valid_len..].to_vec(), damage, loss }
+    }
+
+    /// Removes the tail from its file, durably.
+    pub(super) fn cut(&self) -> Result<(), WalError> {
+        let cut = || {
+            let file = OpenOptions::new().write(true).open(&self.path)?;
+            file.set_len(self.offset as u64)?;
+            file.sync_all()
+        };
+        cut().map_err(|source| io_error("truncate", &self.path, source))
+    }
+}
+
+/// What is lost with the tail of a write-ahead log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Loss {
+    /// The last entry that the file has before the tail.
+    last_kept: Option<u64>,
+    readable: Rows,
+    unreadable_bytes: usize,
+}
+
+impl Loss {
+    fn of(bytes: &[u8], offset: usize) -> Self {
+        let kept = Rows::of(RecordFile(&bytes[..offset]).records(0).map(|record| record.payload));
+        let mut unreadable_bytes = bytes.len() - offset;
+        let readable = Rows::of(RecordFile(bytes).records(offset).map(|record| {
+            unreadable_bytes -= record.span.len();
+            record.payload
+        }));
+        Self { last_kept: kept.entries.map(|(_, last)| last), readable, unreadable_bytes }
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.last_kept {
+            Some(last) => write!(f, "everything written after log entry {last}: ")?,
+            None => f.write_str("every log entry in this file: ")?,
+        }
+        if let Some((first, last)) = self.readable.entries {
+            write!(f, "readable entries from {first} to {last}, ")?;
+        }
+        if self.readable.has_vote {
+            f.write_str("a vote, ")?;
+        }
+        write!(f, "{} unreadable bytes that may hold entries or a vote", self.unreadable_bytes)
+    }
+}
+
+/// A summary of the rows that some records of a write-ahead log write.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Rows {
+    /// The entries that were written first and last.
+    entries: Option<(u64, u64)>,
+    has_vote: bool,
+    has_commit_index: bool,
+}
+
+impl Rows {
+    fn of(records: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        let mut rows = Self::default();
+        for record in records {
+            WriteBatch::from_data(record.as_ref()).iterate(&mut rows);
+        }
+        rows
+    }
+
+    fn is_commit_index(self) -> bool {
+        self == Self { has_commit_index: true, ..Self::default() }
+    }
+}
+
+impl WriteBatchIterator for Rows {
+    fn put(&mut self, key: &[u8], _: &[u8]) {
+        if let Some(index) = index_of(key) {
+            self.entries.get_or_insert((index, index)).1 = index;
+        }
+        self.has_vote |= key == MetaRow::Vote.key();
+        self.has_commit_index |= key == MetaRow::Committed.key();
+    }
+
+    fn delete(&mut self, _: &[u8]) {}
+}
+
+/// Checks the closed database in `dir`, and cuts off torn writes. Changes nothing if there is any damage.
+///
+/// # Errors
+/// [`WalError::Damaged`] with file and offset; [`WalError::Io`].
+pub(crate) fn check_and_cut(dir: &Path, database: Database) -> Result<Vec<Tail>, WalError> {
+    let tails = find_tails(dir, database)?;
+    for tail in &tails {
+        if let Some((offset, reason)) = tail.damage {
+            return Err(WalError::Damaged { path: tail.path.clone(), offset, reason, is_repairable: true });
+        }
+    }
+    for tail in &tails {
+        tail.cut()?;
+        tracing::warn!(
+            path = %tail.path.display(),
+            offset = tail.offset,
+            bytes = tail.bytes.len(),
+            discarded = tail.loss.map(tracing::field::display),
+            "cut off an incomplete last write"
+        );
+    }
+    Ok(tails)
+}
+
+/// Finds what would have to be cut off for the closed database in `dir` to open. Changes nothing.
+///
+/// # Errors
+/// [`WalError::Damaged`] for damage that no cut repairs; [`WalError::Io`].
+pub(super) fn find_tails(dir: &Path, database: Database) -> Result<Vec<Tail>, WalError> {
+    let mut logs = Vec::new();
+    if database == Database::Log {
+        for name in durable::names_in(dir).map_err(|source| io_error("list", dir, source))? {
+            let number = name.strip_suffix(".log").and_then(|stem| stem.parse::<u64>().ok());
+            logs.extend(number.map(|number| (number, dir.join(&name))));
+        }
+    }
+    logs.sort_unstable();
+    let mut tails = Vec::from_iter(manifest_tail(dir, logs.first().map(|(number, _)| *number))?);
+    let newest = logs.last().map(|(number, _)| *number);
+    for (number, path) in logs {
+        let bytes = read(&path)?;
+        let Some(flaw) = RecordFile(&bytes).first_flaw(WAL) else { continue };
+        if Some(number) != newest {
+            return Err(damaged(path, flaw, "incomplete record in a write-ahead log that is not the newest"));
+        }
+        tails.push(Tail::new(path, &bytes, flaw, Some(Loss::of(&bytes, flaw.valid_len))));
+    }
+    Ok(tails)
+}
+
+/// RocksDB deletes a write-ahead log only after the edit that replaces it is synced. So if the valid edits are older than
+/// even the oldest write-ahead log, a synced edit is missing, and with it the entries of a deleted log.
+fn manifest_tail(dir: &Path, oldest_log: Option<u64>) -> Result<Option<Tail>, WalError> {
+    let current = dir.join("CURRENT");
+    let name = String::from_utf8_lossy(&read(&current)?).into_owned();
+    let named = name.strip_suffix('\n').filter(|name| name.starts_with("MANIFEST-") && !name.contains('/'));
+    let Some(name) = named else {
+        let reason = "invalid MANIFEST file name";
+        return Err(WalError::Damaged { path: current, offset: 0, reason, is_repairable: false });
+    };
+    let path = dir.join(name);
+    let bytes = read(&path)?;
+    let Some(flaw) = RecordFile(&bytes).first_flaw(MANIFEST) else { return Ok(None) };
+    let edits = RecordFile(&bytes[..flaw.valid_len]).records(0);
+    if edits.filter_map(|edit| next_file_number(&edit.payload)).max() <= oldest_log {
+        return Err(damaged(path, flaw, "a record that had been synced is incomplete"));
+    }
+    Ok(Some(Tail::new(path, &bytes, flaw, None)))
+}
+
+/// The first unused file number when a MANIFEST edit was written. An edit is a series of tagged fields
+/// (`db/version_edit.cc` of RocksDB), and in that of a flush or compaction only two log numbers precede this one.
+fn next_file_number(mut edit: &[u8]) -> Option<u64> {
+    const LOG_NUMBER: u8 = 2;
+    const NEXT_FILE_NUMBER: u8 = 3;
+    const PREVIOUS_LOG_NUMBER: u8 = 9;
+    loop {
+        // RocksDB and postcard encode variable-length integers alike.
+        let ((tag, number), rest) = postcard::take_from_bytes::<(u8, u64)>(edit).ok()?;
+        match tag {
+            NEXT_FILE_NUMBER => return Some(number),
+            LOG_NUMBER | PREVIOUS_LOG_NUMBER => edit = rest,
+            _ => return None,
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, WalError> {
+    fs::read(path).map_err(|source| io_error("read", path, source))
+}
+
+/// Damage that no cut repairs. `if_torn` is the reason for a flaw that would otherwise count as torn.
+fn damaged(path: PathBuf, flaw: Flaw, if_torn: &'static str) -> WalError {
+    WalError::Damaged {
+        path,
+        offset: flaw.offset,
+        reason: flaw.damage.unwrap_or(if_torn),
+        is_repairable: false,
+    }
+}
+
+fn io_error(action: &'static str, path: &Path, source: io::Error) -> WalError {
+    WalError::Io { action, path: path.to_owned(), source }
+}
+
+#[cfg(test)]
+mod wal_check_test;
