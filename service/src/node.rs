@@ -13,7 +13,7 @@ use holdfast_core::domain::Command;
 use holdfast_node::auth::Policy;
 use holdfast_node::compaction;
 use holdfast_node::config::NodeConfig;
-use holdfast_node::disk::{self, SpaceKeeper};
+use holdfast_node::disk::{self, SpaceMonitor};
 use holdfast_node::gossip::{self, Gossiper};
 use holdfast_node::leases::Leases;
 use holdfast_node::metrics::Metrics;
@@ -25,7 +25,7 @@ use holdfast_peer::{self as peer, PeerIdentity, PeerMetrics, PeerPool};
 use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, Started};
 use holdfast_rest::{self as http, App, Connections, OpsPort, Signature};
 use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
 use holdfast_storage::data_dir::{DataDir, Expected, OpenError};
 use holdfast_storage::record::Finding;
@@ -80,7 +80,10 @@ impl Node {
         // A start that fails closes the port.
         let starting = stop_http.clone().drop_guard();
         let ops = OpsPort::open(ops, config.hosts, stop_http.clone()).map_err(|error| {
-            Fatal::new(Ending::ConsensusStopped, format!("cannot start the thread for the ops port: {error}"))
+            Fatal::new(
+                ExitReason::ConsensusStopped,
+                format!("cannot start the thread for the ops port: {error}"),
+            )
         })?;
         let mut loops = JoinSet::new();
         let peer_keys = keys::follow("peer-key-file", config.peer_key_file.as_deref(), &mut loops).await?;
@@ -89,7 +92,7 @@ impl Node {
         let gossip_keys =
             keys::follow("gossip-key-file", config.gossip_key_file.as_deref(), &mut loops).await?;
         let data = open_data(&config).await?;
-        let space = SpaceKeeper::open(Arc::clone(&data), config.disk_reserve_bytes).await?;
+        let space = SpaceMonitor::open(Arc::clone(&data), config.disk_reserve_bytes).await?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
         let own = PeerIdentity {
@@ -98,11 +101,11 @@ impl Node {
             keys: peer_keys.clone(),
         };
         let pool = PeerPool::new(own, Arc::clone(&peer_metrics));
-        pool.pace_files(config.snapshot_bytes_per_second);
-        let heard_at = watch::Sender::clone(pool.whereabouts());
-        let whereabouts = heard_at.subscribe();
+        pool.limit_transfer_rate(config.snapshot_bytes_per_second);
+        let heard_at = watch::Sender::clone(pool.address_book());
+        let address_book = heard_at.subscribe();
         if let Some(cluster) = &identity.cluster_id {
-            pool.join_cluster(cluster).map_err(|other| Fatal::new(Ending::DataForeign, other))?;
+            pool.join_cluster(cluster).map_err(|other| Fatal::new(ExitReason::DataForeign, other))?;
         }
         settle_restored(&config, &data).await?;
         let counters = Arc::new(RaftCounters::default());
@@ -134,9 +137,9 @@ impl Node {
             data: Arc::clone(&data),
             drain: drain.clone(),
             metrics: Arc::clone(&metrics),
-            whereabouts: heard_at,
+            address_book: heard_at,
         };
-        let (gossiper, hearsay) = Gossiper::new(&config, parts);
+        let (gossiper, gossip_snapshot) = Gossiper::new(&config, parts);
         loops.spawn(gossiper.run());
         let service = Arc::new(Service {
             node_id: identity.node_id,
@@ -149,8 +152,8 @@ impl Node {
             drain,
             policy: admin_tokens.map_or(Policy::Open, Policy::Administered),
             metrics,
-            hearsay,
-            whereabouts,
+            gossip_snapshot,
+            address_book,
             peers: pool,
         });
         let app = Arc::new(App {
@@ -162,7 +165,7 @@ impl Node {
         });
         loops.spawn(leases.follow(handle.clone(), waits, feed, notices));
         loops.spawn(space.run(handle.clone()));
-        loops.spawn(disk::make_room(handle, Arc::clone(&app.data), kept));
+        loops.spawn(disk::reclaim_space(handle, Arc::clone(&app.data), kept));
         loops.spawn(async { drop(watcher.await) });
         loops.spawn(async { drop(rounds.await) });
         look_after(&app, &mut loops);
@@ -205,20 +208,20 @@ impl Node {
                 }
             }
         };
-        if let Some(reversion) = self.app.raft.reversion() {
+        if let Some(log_regression) = self.app.raft.log_regression() {
             return Fatal::new(
-                Ending::DataDamaged,
-                format!("node stopped on a fatal error: {reversion}; {REPLACE_ADVICE}"),
+                ExitReason::DataDamaged,
+                format!("node stopped on a fatal error: {log_regression}; {REPLACE_ADVICE}"),
             );
         }
         // The consensus stops when its storage fails, and the storage knows better why.
         let (ending, reason) = match self.app.raft.storage_failure() {
             Some(reason) => match Finding::of_text(&reason) {
-                Finding::Damaged => (Ending::DataDamaged, reason),
-                Finding::Newer => (Ending::DataNewer, reason),
-                Finding::Nothing => (Ending::StorageFailed, reason),
+                Finding::Damaged => (ExitReason::DataDamaged, reason),
+                Finding::Newer => (ExitReason::DataNewer, reason),
+                Finding::Nothing => (ExitReason::StorageFailed, reason),
             },
-            None => (Ending::ConsensusStopped, stopped),
+            None => (ExitReason::ConsensusStopped, stopped),
         };
         Fatal::new(ending, format!("node stopped on a fatal error: {reason}; no acknowledged write is lost"))
     }
@@ -316,7 +319,7 @@ fn listen_for_gossip(config: &NodeConfig) -> Result<Option<gossip::Sockets>, Lis
 fn not_listening(error: &ListenError) -> Fatal {
     let ListenError { field, address, source } = error;
     Fatal::new(
-        Ending::AddressInUse,
+        ExitReason::AddressInUse,
         format!(
             "cannot listen on {address} (--{field}): {source}; stop the process that uses this address, or \
              choose another one"
@@ -326,7 +329,7 @@ fn not_listening(error: &ListenError) -> Fatal {
 
 fn disk_is_full(config: &NodeConfig) -> Fatal {
     Fatal::new(
-        Ending::DiskFull,
+        ExitReason::DiskFull,
         format!(
             "the disk of {} is full and the disk reserve is exhausted; free up space or expand the volume, \
              then restart the node; no acknowledged write is lost",
@@ -342,7 +345,7 @@ async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
     match opened {
         Ok(Ok(data)) => Ok(Arc::new(data)),
         Ok(Err(error)) => Err(data_refused(&error)),
-        Err(error) => Err(Fatal::new(Ending::StorageFailed, error.to_string())),
+        Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
 }
 
@@ -351,21 +354,23 @@ async fn settle_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(),
     let (data, member) = (Arc::clone(data), config.member());
     match tokio::task::spawn_blocking(move || raft::settle_restored(&data, member)).await {
         Ok(settled) => settled.map_err(|error| start_failed(config, &error)),
-        Err(error) => Err(Fatal::new(Ending::StorageFailed, error.to_string())),
+        Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
 }
 
 /// Why a data directory cannot be used, as the process ends with it.
 pub(crate) fn data_refused(error: &OpenError) -> Fatal {
     let ending = match error {
-        OpenError::InUse { .. } => Ending::DataInUse,
-        OpenError::Unwritable { .. } | OpenError::Io { .. } | OpenError::Create(_) => Ending::DataUnwritable,
-        OpenError::AnotherCluster { .. } | OpenError::AnotherNode { .. } | OpenError::NotOurs { .. } => {
-            Ending::DataForeign
+        OpenError::InUse { .. } => ExitReason::DataInUse,
+        OpenError::Unwritable { .. } | OpenError::Io { .. } | OpenError::Create(_) => {
+            ExitReason::DataUnwritable
         }
-        OpenError::Newer { .. } => Ending::DataNewer,
-        OpenError::Older { .. } => Ending::DataOlder,
-        OpenError::Damaged { .. } | OpenError::Missing { .. } => Ending::DataDamaged,
+        OpenError::AnotherCluster { .. } | OpenError::AnotherNode { .. } | OpenError::NotOurs { .. } => {
+            ExitReason::DataForeign
+        }
+        OpenError::Newer { .. } => ExitReason::DataNewer,
+        OpenError::Older { .. } => ExitReason::DataOlder,
+        OpenError::Damaged { .. } | OpenError::Missing { .. } => ExitReason::DataDamaged,
     };
     Fatal::new(ending, format!("{error}; the data directory was not changed"))
 }
@@ -375,10 +380,10 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
         return data_refused(error);
     }
     let (ending, advice) = match error.finding() {
-        Finding::Damaged => (Ending::DataDamaged, REPLACE_ADVICE),
-        Finding::Newer => (Ending::DataNewer, "run the version that wrote the data, or a later one"),
+        Finding::Damaged => (ExitReason::DataDamaged, REPLACE_ADVICE),
+        Finding::Newer => (ExitReason::DataNewer, "run the version that wrote the data, or a later one"),
         Finding::Nothing => (
-            Ending::StorageFailed,
+            ExitReason::StorageFailed,
             "the data may be intact: check the disk, its free space and its mount, then restart the node",
         ),
     };
@@ -398,8 +403,8 @@ fn look_after(app: &Arc<App>, loops: &mut JoinSet<()>) {
     loops.spawn(found(handle.clone(), Arc::clone(app)));
 
     let silence_max = silence_max(settings.election_ms_max);
-    loops.spawn(handle.clone().watch_majority(silence_max));
-    loops.spawn(handle.clone().finish_left_changes());
+    loops.spawn(handle.clone().watch_quorum(silence_max));
+    loops.spawn(handle.clone().finish_joint_changes());
     loops.spawn(handle.clone().learn_removal(peers.clone(), silence_max));
     loops.spawn(forget_removed(handle.clone(), peers.clone()));
     loops.spawn(handle.clone().follow_addresses(app.config.member()));
@@ -407,9 +412,9 @@ fn look_after(app: &Arc<App>, loops: &mut JoinSet<()>) {
     loops.spawn(handle.clone().bound_log(*settings));
     loops.spawn(handle.clone().scan_state());
     loops.spawn(handle.clone().compare_states(peers.clone()));
-    loops.spawn(handle.clone().stand_aside(settings.election_ms_max));
+    loops.spawn(handle.clone().avoid_leading_while_withdrawn(settings.election_ms_max));
     let slow = Duration::from_millis(settings.election_ms_min / 2);
-    loops.spawn(disk::look_after_leadership(handle.clone(), peers.clone(), slow));
+    loops.spawn(disk::transfer_on_bad_disk(handle.clone(), peers.clone(), slow));
 }
 
 /// Closes the connections to nodes that are no longer members. Runs for the life of the node.
@@ -435,7 +440,7 @@ async fn found(handle: Handle, app: Arc<App>) {
         if status.wait_for(|status| status.leading.is_some()).await.is_err() {
             return;
         }
-        let founded = handle.look(|view| Ok(view.meta()?.is_founded()));
+        let founded = handle.read(|view| Ok(view.meta()?.is_founded()));
         if !matches!(founded, Ok(false)) {
             return;
         }

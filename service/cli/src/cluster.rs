@@ -7,7 +7,7 @@ use holdfast_api::cluster::{
 };
 use holdfast_api::duration;
 use holdfast_api::gossip::{GossipNode, GossipView};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::health;
 use crate::membership::{Cluster, Goal, Joining};
@@ -158,7 +158,7 @@ pub async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> {
     let ClusterArgs { command } = args;
     if matches!(command, Command::Bootstrap { .. }) && target.endpoint_count() != 1 {
         return Err(Fatal::new(
-            Ending::Usage,
+            ExitReason::Usage,
             "`cluster bootstrap` takes exactly one --endpoint; add the other nodes with `cluster add`",
         ));
     }
@@ -322,7 +322,7 @@ async fn add(
             theirs.cluster_id.as_deref().unwrap_or("none")
         );
         return Err(cluster.refused(
-            Ending::Conflict,
+            ExitReason::Conflict,
             &what,
             &why,
             "restart the node on an empty data directory, then add it",

@@ -11,7 +11,7 @@ use holdfast_api::locks::HolderView;
 use holdfast_api::query::{EventsQuery, Initial, ReadQuery};
 use holdfast_api::terminal::printable;
 use holdfast_api::watch::LockChange;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::lock_run::{self, RunArgs, ShareArgs};
 use crate::target::Target;
@@ -129,7 +129,7 @@ async fn leader(target: &Target, name: &str) -> Result<(), Fatal> {
         (waiting, None) => format!("no leader; candidates waiting: {waiting}"),
     };
     let advice = "wait for a leader with --watch, or campaign with `holdfast elect run NAME -- CMD`";
-    Err(target.refused(Ending::NotFound, &look_at(target, name), &why, advice))
+    Err(target.refused(ExitReason::NotFound, &look_at(target, name), &why, advice))
 }
 
 /// A published value for people.

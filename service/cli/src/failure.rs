@@ -5,12 +5,12 @@ use std::error::Error;
 use holdfast_api::client::{AttemptError, ClientError, InvalidRequest};
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode, Problem, duration};
-use holdfast_runtime::exit::Ending;
+use holdfast_runtime::exit::ExitReason;
 
 /// The exit codes of client commands, for the help.
 pub fn exit_codes() -> String {
     let mut text = "Exit codes:\n  0  success\n".to_owned();
-    for ending in Ending::OF_CLIENT_COMMANDS {
+    for ending in ExitReason::OF_CLIENT_COMMANDS {
         text.push_str(&format!("  {}  {}\n", ending.code(), meaning(ending)));
     }
     text.push_str(
@@ -22,58 +22,60 @@ pub fn exit_codes() -> String {
 }
 
 /// What an exit code tells a script. Only client commands end in these ways.
-const fn meaning(ending: Ending) -> &'static str {
+const fn meaning(ending: ExitReason) -> &'static str {
     match ending {
-        Ending::Refused => "negative result (`config diff`, `cluster health`), or an error not listed below",
-        Ending::Usage => "invalid command line",
-        Ending::NotFound => "not found, or no longer exists",
-        Ending::Conflict => "conflict with the current state, or a precondition failed",
-        Ending::Unavailable => "cluster unavailable, timeout, or outcome unknown",
-        Ending::Denied => "permission denied",
-        Ending::Held => "the lock is held by another client",
-        Ending::ReaderGone
-        | Ending::DataInUse
-        | Ending::DataUnwritable
-        | Ending::DataForeign
-        | Ending::DataNewer
-        | Ending::DataOlder
-        | Ending::DataDamaged
-        | Ending::AddressInUse
-        | Ending::StorageFailed
-        | Ending::ConsensusStopped
-        | Ending::DiskFull => "",
+        ExitReason::Refused => {
+            "negative result (`config diff`, `cluster health`), or an error not listed below"
+        }
+        ExitReason::Usage => "invalid command line",
+        ExitReason::NotFound => "not found, or no longer exists",
+        ExitReason::Conflict => "conflict with the current state, or a precondition failed",
+        ExitReason::Unavailable => "cluster unavailable, timeout, or outcome unknown",
+        ExitReason::Denied => "permission denied",
+        ExitReason::Held => "the lock is held by another client",
+        ExitReason::ReaderGone
+        | ExitReason::DataInUse
+        | ExitReason::DataUnwritable
+        | ExitReason::DataForeign
+        | ExitReason::DataNewer
+        | ExitReason::DataOlder
+        | ExitReason::DataDamaged
+        | ExitReason::AddressInUse
+        | ExitReason::StorageFailed
+        | ExitReason::ConsensusStopped
+        | ExitReason::DiskFull => "",
     }
 }
 
 /// How a client command ends after this.
-pub fn ending(error: &ClientError) -> Ending {
+pub fn ending(error: &ClientError) -> ExitReason {
     match error {
         ClientError::Problem(problem) => ending_of(problem.code()),
         // What answers is not this service, so the service was not reached.
         ClientError::OutcomeUnknown { .. }
         | ClientError::Unreachable { .. }
-        | ClientError::Protocol { .. } => Ending::Unavailable,
-        ClientError::InvalidRequest(_) => Ending::Usage,
+        | ClientError::Protocol { .. } => ExitReason::Unavailable,
+        ClientError::InvalidRequest(_) => ExitReason::Usage,
     }
 }
 
 /// How a client command ends that was refused with this code.
-const fn ending_of(code: ErrorCode) -> Ending {
+const fn ending_of(code: ErrorCode) -> ExitReason {
     match code {
         ErrorCode::InvalidJson
         | ErrorCode::InvalidField
         | ErrorCode::InvalidName
         | ErrorCode::InvalidHeader
-        | ErrorCode::OutOfRange => Ending::Usage,
-        ErrorCode::Unauthenticated | ErrorCode::Forbidden => Ending::Denied,
+        | ErrorCode::OutOfRange => ExitReason::Usage,
+        ErrorCode::Unauthenticated | ErrorCode::Forbidden => ExitReason::Denied,
         ErrorCode::NamespaceNotFound
         | ErrorCode::SessionNotFound
         | ErrorCode::ClaimNotFound
         | ErrorCode::KeyNotFound
         | ErrorCode::MemberNotFound
         | ErrorCode::ClaimEnded
-        | ErrorCode::SessionExpired => Ending::NotFound,
-        ErrorCode::LockHeld => Ending::Held,
+        | ErrorCode::SessionExpired => ExitReason::NotFound,
+        ErrorCode::LockHeld => ExitReason::Held,
         ErrorCode::SessionExists
         | ErrorCode::ClaimConflict
         | ErrorCode::LockModeConflict
@@ -89,7 +91,7 @@ const fn ending_of(code: ErrorCode) -> Ending {
         | ErrorCode::RevisionMismatch
         | ErrorCode::StaleToken
         | ErrorCode::TokenMismatch
-        | ErrorCode::MembershipChanged => Ending::Conflict,
+        | ErrorCode::MembershipChanged => ExitReason::Conflict,
         ErrorCode::WaitTimeout
         | ErrorCode::QueueFull
         | ErrorCode::Overloaded
@@ -98,7 +100,7 @@ const fn ending_of(code: ErrorCode) -> Ending {
         | ErrorCode::NotBootstrapped
         | ErrorCode::RevisionNotReached
         | ErrorCode::OutcomeUnknown
-        | ErrorCode::DiskReserve => Ending::Unavailable,
+        | ErrorCode::DiskReserve => ExitReason::Unavailable,
         // A revision that cannot be read is not an absent key: a script must be able to tell the two apart.
         ErrorCode::FutureRevision
         | ErrorCode::RevisionCompacted
@@ -106,7 +108,7 @@ const fn ending_of(code: ErrorCode) -> Ending {
         | ErrorCode::TooLarge
         | ErrorCode::RouteNotFound
         | ErrorCode::MethodNotAllowed
-        | ErrorCode::UnsupportedMediaType => Ending::Refused,
+        | ErrorCode::UnsupportedMediaType => ExitReason::Refused,
     }
 }
 

@@ -5,7 +5,7 @@ use holdfast_api::gossip::{GossipNode, NodeStatus};
 use holdfast_api::query::ReadQuery;
 use holdfast_api::terminal::printable;
 use holdfast_core::NamespaceName;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
 use crate::membership::Cluster;
@@ -29,7 +29,7 @@ pub(crate) async fn run(cluster: &Cluster, format: Format) -> Result<(), Fatal> 
         Ok(problems) => {
             let reason = "the cluster has a quorum but is degraded\n  \
                           next:  `holdfast cluster status` and `holdfast cluster gossip` show each member";
-            (Report { status: "degraded", problems }, Err(Fatal::new(Ending::Refused, reason)))
+            (Report { status: "degraded", problems }, Err(Fatal::new(ExitReason::Refused, reason)))
         }
         Err(fatal) => {
             let problems = fatal.reason.lines().take(1).map(str::to_owned).collect();

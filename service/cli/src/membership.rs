@@ -11,7 +11,7 @@ use holdfast_api::cluster::{
     AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, MembershipView, NodeId, NodeView,
     PromoteRequest, SnapshotProgress,
 };
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::target::Endpoints;
 
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     /// As [`Endpoints::refused`].
-    pub fn refused(&self, ending: Ending, what: &str, why: &str, advice: &str) -> Fatal {
+    pub fn refused(&self, ending: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
         self.endpoints.refused(ending, what, why, advice)
     }
 
@@ -148,7 +148,7 @@ impl Cluster {
         match view.membership_log_id.clone() {
             Some(expected) => Ok((view, expected)),
             None => Err(self.refused(
-                Ending::Unavailable,
+                ExitReason::Unavailable,
                 what,
                 &format!("node {} ({}) is not in a cluster yet", view.name, view.node_id),
                 "create a cluster with `holdfast cluster bootstrap`, or point --endpoint at a member of an \
@@ -177,13 +177,13 @@ impl Cluster {
         match (by_id, by_name.next(), by_name.next()) {
             (Some(member), _, _) | (None, Some(member), None) => Ok(member),
             (None, None, _) => Err(self.refused(
-                Ending::NotFound,
+                ExitReason::NotFound,
                 what,
                 &format!("no member has the ID or name {named}"),
                 &format!("specify one of the members: {}", members()),
             )),
             (None, Some(_), Some(_)) => Err(self.refused(
-                Ending::Usage,
+                ExitReason::Usage,
                 what,
                 &format!("several members are named {named}"),
                 &format!("specify the member by ID: {}", members()),
@@ -216,7 +216,7 @@ impl Cluster {
             let (view, expected) = self.membership(&what).await?;
             if view.removed.contains(&node.id) {
                 return Err(self.refused(
-                    Ending::Conflict,
+                    ExitReason::Conflict,
                     &what,
                     "the node was permanently removed from this cluster",
                     "restart it on an empty data directory, then add it as a new node",
@@ -227,7 +227,7 @@ impl Cluster {
             let step = match member {
                 Some(member) if goal == Goal::Observer && member.role != MemberRole::Observer => {
                     return Err(self.refused(
-                        Ending::Conflict,
+                        ExitReason::Conflict,
                         &what,
                         "the node is already a voter or learner",
                         "remove it, then add a node with an empty data directory as the observer",
@@ -258,7 +258,7 @@ impl Cluster {
                 let why = format!("no progress for {} s: {now}", JOIN_PATIENCE.as_secs());
                 let advice = "check the node's log: it and the leader must be able to reach each other's \
                               peer address; run this command again to resume";
-                return Err(self.refused(Ending::Unavailable, &what, &why, advice));
+                return Err(self.refused(ExitReason::Unavailable, &what, &why, advice));
             }
             tokio::time::sleep(JOIN_LOOK_PERIOD).await;
         }

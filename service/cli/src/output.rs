@@ -7,7 +7,7 @@ use std::io::{ErrorKind, IsTerminal, Stdin, Write};
 
 use clap::ValueEnum;
 use holdfast_api::terminal;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
 /// The form of a command's output.
@@ -29,9 +29,9 @@ pub fn bytes(bytes: &[u8]) -> Result<(), Fatal> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            Fatal::new(Ending::ReaderGone, "standard output was closed")
+            Fatal::new(ExitReason::ReaderGone, "standard output was closed")
         } else {
-            Fatal::new(Ending::Refused, format!("cannot write the output: {error}"))
+            Fatal::new(ExitReason::Refused, format!("cannot write the output: {error}"))
         }
     })
 }

@@ -2,7 +2,7 @@
 
 use std::process::{ExitCode, Termination};
 
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::runtime::Runtime;
 
 use crate::output;
@@ -10,7 +10,9 @@ use crate::target::{GlobalArgs, Target};
 
 pub fn runtime() -> Result<Runtime, Fatal> {
     let built = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    built.map_err(|error| Fatal::new(Ending::ConsensusStopped, format!("cannot start the runtime: {error}")))
+    built.map_err(|error| {
+        Fatal::new(ExitReason::ConsensusStopped, format!("cannot start the runtime: {error}"))
+    })
 }
 
 /// The exit code of a command that has ended. One that has more to say than "done" gives a code itself.
@@ -33,8 +35,8 @@ pub fn ask<T: Termination>(
 
 /// Says to the person at the terminal why a command failed.
 fn explain(fatal: &Fatal) -> ExitCode {
-    if fatal.ending != Ending::ReaderGone {
+    if fatal.exit != ExitReason::ReaderGone {
         output::complaint(&format!("error: {fatal}"));
     }
-    ExitCode::from(fatal.ending.code())
+    ExitCode::from(fatal.exit.code())
 }

@@ -1,6 +1,6 @@
 //! The signals that stop a command.
 
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The signals to stop: Ctrl-C, or SIGTERM as Kubernetes sends it. From its making on, a signal no longer kills the
@@ -17,7 +17,7 @@ impl StopSignal {
     /// [`Fatal`] when signals cannot be caught.
     pub fn catch() -> Result<Self, Fatal> {
         let failed = |error: std::io::Error| {
-            Fatal::new(Ending::ConsensusStopped, format!("cannot install signal handlers: {error}"))
+            Fatal::new(ExitReason::ConsensusStopped, format!("cannot install signal handlers: {error}"))
         };
         Ok(Self {
             terminate: signal(SignalKind::terminate()).map_err(failed)?,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_api::client::{Client, ClientBuilder, ClientError, WatchError};
 use holdfast_api::duration;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::failure;
 use crate::output::Format;
@@ -108,7 +108,7 @@ impl Endpoints {
             client = client.on_retry(move |endpoint, error| warnings.report(endpoint, error));
         }
         let client = token.into_iter().fold(client, ClientBuilder::admin_token);
-        let base = client.build().map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+        let base = client.build().map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
         let count = endpoints.len();
         let client = limited(&base, retries.timeout.unwrap_or(CALL_DEADLINE), count);
         Ok(Self {
@@ -148,7 +148,7 @@ impl Endpoints {
     }
 
     /// A refusal that needs no request.
-    pub fn refused(&self, ending: Ending, what: &str, why: &str, advice: &str) -> Fatal {
+    pub fn refused(&self, ending: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
         Fatal::new(ending, format!("cannot {what}: {why}\n  tried: {}\n  next:  {advice}", self.listed))
     }
 }
@@ -165,7 +165,10 @@ fn parse_timeout(text: &str) -> Result<Duration, Fatal> {
         Ok(timeout) => return Ok(timeout),
         Err(error) => error.to_string(),
     };
-    Err(Fatal::new(Ending::Usage, format!("invalid value {text:?} for --timeout or HOLDFAST_TIMEOUT: {why}")))
+    Err(Fatal::new(
+        ExitReason::Usage,
+        format!("invalid value {text:?} for --timeout or HOLDFAST_TIMEOUT: {why}"),
+    ))
 }
 
 /// What a client command works on.
@@ -190,7 +193,7 @@ impl Target {
             Some(path) => Some(first_token(&path)?),
             // The variable is often a whole file, from a Secret or `$(cat FILE)`.
             None => holdfast_api::text::first_entry(std::env::var(TOKEN_ENV).unwrap_or_default().as_bytes())
-                .map_err(|error| Fatal::new(Ending::Usage, format!("{TOKEN_ENV}: {error}")))?,
+                .map_err(|error| Fatal::new(ExitReason::Usage, format!("{TOKEN_ENV}: {error}")))?,
         };
         let endpoints = Endpoints::asked(
             &endpoint,
@@ -251,19 +254,20 @@ impl Target {
             | WatchError::HistoryChanged(problem)
             | WatchError::Gone(problem) => self.failed(what, &ClientError::Problem(problem)),
             WatchError::Failed(error) => self.failed(what, &error),
-            WatchError::Ended => Fatal::new(Ending::NotFound, format!("cannot {what}: {error}")),
+            WatchError::Ended => Fatal::new(ExitReason::NotFound, format!("cannot {what}: {error}")),
         }
     }
 
     /// As [`Endpoints::refused`].
-    pub fn refused(&self, ending: Ending, what: &str, why: &str, advice: &str) -> Fatal {
+    pub fn refused(&self, ending: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
         self.endpoints.refused(ending, what, why, advice)
     }
 }
 
 /// The token that a client shows of a file that may be the nodes' own: the first, as with keys.
 fn first_token(path: &Path) -> Result<String, Fatal> {
-    let unusable = |why: String| Fatal::new(Ending::Usage, format!("--token-file {}: {why}", path.display()));
+    let unusable =
+        |why: String| Fatal::new(ExitReason::Usage, format!("--token-file {}: {why}", path.display()));
     let file = std::fs::File::open(path).map_err(|error| unusable(error.to_string()))?;
     let first = holdfast_api::text::first_entry(file).map_err(|error| unusable(error.to_string()))?;
     first.ok_or_else(|| unusable("the file is empty, apart from blank lines and # comments".to_owned()))

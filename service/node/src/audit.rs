@@ -18,7 +18,7 @@ pub struct ForceRelease<'a> {
 impl<'a> ForceRelease<'a> {
     /// Looks up the holder, whose label is gone after the release.
     pub fn prepare(raft: &Handle, lock: &LockRef, token: FencingToken, reason: &'a str) -> Self {
-        let holders = raft.look(|view| view.lock(lock, 0)).map(|lock| lock.holders).unwrap_or_default();
+        let holders = raft.read(|view| view.lock(lock, 0)).map(|lock| lock.holders).unwrap_or_default();
         let holder = holders.into_iter().find(|holder| holder.token == token);
         let holder = holder
             .and_then(|holder| [holder.label, holder.session_name].into_iter().find(|name| !name.is_empty()));

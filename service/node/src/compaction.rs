@@ -44,7 +44,7 @@ pub async fn run(handle: Handle, metrics: Arc<Metrics>, period: Duration) {
             continue;
         }
         assert!(!active(SeededBug::TaskPanics), "seeded panic in the compaction task");
-        match handle.look(|view| view.compaction_due(handle.log_time())) {
+        match handle.read(|view| view.compaction_due(handle.log_time())) {
             Ok(Some(due)) => compact(&handle, &metrics, due).await,
             Ok(None) => {}
             Err(error) => tracing::error!(%error, "failed to check whether compaction is due"),

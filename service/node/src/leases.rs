@@ -163,7 +163,7 @@ impl Leases {
     fn lead(&self, handle: &Handle, leadership: Option<LeaderId>) {
         let rebuilt = leadership.map(|leader| {
             let now_ms = self.now_ms();
-            handle.look(|view| Ok((leader, view.meta()?.revision, Deadlines::rebuild(view, now_ms)?)))
+            handle.read(|view| Ok((leader, view.meta()?.revision, Deadlines::rebuild(view, now_ms)?)))
         });
         let mut current = self.current();
         *current = match rebuilt {
@@ -220,7 +220,7 @@ impl Leases {
                 // A round that began after the keepalive came: only a leader that still leads may promise more time.
                 handle.confirm_unbroken_leadership().await?;
             }
-            let (state, claims, revision) = handle.look(|view| {
+            let (state, claims, revision) = handle.read(|view| {
                 Ok((view.session(session)?, view.session_claims(session)?, view.meta()?.revision))
             })?;
             if !matches!(state, Some(SessionState::Live(_))) {
@@ -381,7 +381,7 @@ impl Leases {
     }
 
     fn lock_delay_is_over(&self, handle: &Handle) -> bool {
-        match handle.look(|view| view.next_lock_delay()) {
+        match handle.read(|view| view.next_lock_delay()) {
             Ok(Some(due)) => due <= handle.log_time(),
             Ok(None) => false,
             Err(error) => {

@@ -278,7 +278,7 @@ impl Metrics {
         self.agreement.observe(service, &self.counters);
         self.gossip.observe(service);
         self.store.waiting_requests.set(i64::try_from(service.waits.count()).unwrap_or(i64::MAX));
-        if let Ok(meta) = service.raft.look(|view| view.meta()) {
+        if let Ok(meta) = service.raft.read(|view| view.meta()) {
             let counters = &meta.counters;
             self.store.revision.set(meta.revision.as_u64());
             self.store.sessions.set(counters.sessions);

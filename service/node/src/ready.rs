@@ -31,7 +31,7 @@ pub async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: wa
     let mut silence = Duration::ZERO;
     loop {
         let status = changes.borrow_and_update().clone();
-        silence = if handle.is_cut_off() {
+        silence = if handle.has_lost_quorum() {
             limit
         } else if status.leading.is_some() || status.membership.members.is_empty() {
             Duration::ZERO
@@ -49,17 +49,17 @@ pub async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: wa
 }
 
 /// What a node knows of its place in the cluster.
-pub struct Sight<'a> {
+pub struct Readiness<'a> {
     status: &'a Status,
     /// Whether its state was proved wrong.
     is_withdrawn: bool,
     leader_silence: Option<Duration>,
     silence_max: Duration,
-    is_cut_off: bool,
+    has_lost_quorum: bool,
     is_removed: bool,
 }
 
-impl<'a> Sight<'a> {
+impl<'a> Readiness<'a> {
     /// The sight of a node at one moment; `election_ms_max` is the lease of a leader.
     pub fn new(handle: &Handle, status: &'a Status, election_ms_max: u64) -> Self {
         Self {
@@ -67,7 +67,7 @@ impl<'a> Sight<'a> {
             is_withdrawn: handle.is_withdrawn(),
             leader_silence: handle.leader_silence(),
             silence_max: silence_max(election_ms_max),
-            is_cut_off: handle.is_cut_off(),
+            has_lost_quorum: handle.has_lost_quorum(),
             is_removed: handle.is_removed(),
         }
     }
@@ -90,7 +90,7 @@ impl<'a> Sight<'a> {
         }
         match (status.role, self.leader()) {
             (Role::Leader, _) if status.leading.is_none() => Phase::Synchronizing,
-            (Role::Leader, _) if self.is_cut_off => Phase::NoQuorum,
+            (Role::Leader, _) if self.has_lost_quorum => Phase::NoQuorum,
             (Role::Leader, _) => Phase::Serving,
             (Role::Follower | Role::Learner, Some(_)) if LAG_MAX < self.lag() => Phase::Synchronizing,
             (Role::Follower | Role::Learner, Some(_)) => Phase::Serving,
@@ -148,7 +148,7 @@ mod tests {
     use holdfast_core::{LeaderId, Member, NodeId, Term};
     use holdfast_raft::{Membership, Role, Status};
 
-    use super::{LAG_MAX, Sight};
+    use super::{LAG_MAX, Readiness};
 
     fn node(id: u64) -> NodeId {
         NodeId::new(id).unwrap()
@@ -157,18 +157,18 @@ mod tests {
     /// A member of a cluster of two.
     fn member() -> Status {
         let members = BTreeMap::from([1, 2].map(|id| (node(id), Member::default())));
-        Status { membership: Membership { members, ..Membership::default() }, ..Status::unheard(node(1)) }
+        Status { membership: Membership { members, ..Membership::default() }, ..Status::initial(node(1)) }
     }
 
-    fn phase(status: &Status, is_cut_off: bool) -> Phase {
+    fn phase(status: &Status, has_lost_quorum: bool) -> Phase {
         let heard = Some(Duration::ZERO);
         let silence_max = Duration::from_secs(1);
-        Sight {
+        Readiness {
             status,
             is_withdrawn: false,
             leader_silence: heard,
             silence_max,
-            is_cut_off,
+            has_lost_quorum,
             is_removed: false,
         }
         .phase()

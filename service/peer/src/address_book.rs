@@ -28,9 +28,9 @@ pub enum Source {
 
 /// The last address of each peer from each source, the most recent first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Whereabouts(BTreeMap<NodeId, Vec<(Source, SocketAddr)>>);
+pub struct AddressBook(BTreeMap<NodeId, Vec<(Source, SocketAddr)>>);
 
-impl Whereabouts {
+impl AddressBook {
     /// Records an address, and returns whether anything changed. A repeated hint does not count as more recent; a repeated
     /// handshake does.
     pub fn note(&mut self, node: NodeId, source: Source, at: SocketAddr) -> bool {
@@ -121,7 +121,7 @@ mod tests {
 
     use holdfast_core::NodeId;
 
-    use super::{Source, Whereabouts};
+    use super::{AddressBook, Source};
 
     const NAME: &str = "db-2.db.svc:7701";
 
@@ -132,9 +132,9 @@ mod tests {
     #[test]
     fn a_node_is_where_it_was_heard_unless_its_address_is_no_name() {
         let [two, three] = [2, 3].map(|id| NodeId::new(id).unwrap());
-        let mut whereabouts = Whereabouts::default();
-        whereabouts.note(two, Source::Gossip, at("[::ffff:10.0.0.7]:7702"));
-        whereabouts.note(three, Source::Gossip, at("[fd00::3]:7702"));
+        let mut address_book = AddressBook::default();
+        address_book.note(two, Source::Gossip, at("[::ffff:10.0.0.7]:7702"));
+        address_book.note(three, Source::Gossip, at("[fd00::3]:7702"));
         for (node, address, found) in [
             (two, NAME, Some("10.0.0.7:7701")),
             (three, "db-3.db.svc:7700", Some("[fd00::3]:7700")),
@@ -143,33 +143,39 @@ mod tests {
             (two, "db-2.db.svc", None),
             (NodeId::new(4).unwrap(), "db-4.db.svc:7701", None),
         ] {
-            assert_eq!(whereabouts.find(node, address), found.map(at), "{address}");
+            assert_eq!(address_book.find(node, address), found.map(at), "{address}");
         }
     }
 
     #[test]
     fn a_hint_is_dialed_first_and_gets_requests_only_after_a_handshake() {
-        let (node, mut whereabouts) = (NodeId::new(2).unwrap(), Whereabouts::default());
+        let (node, mut address_book) = (NodeId::new(2).unwrap(), AddressBook::default());
         let (old, new) = (at("10.0.0.1:7701"), at("10.0.0.2:7701"));
-        whereabouts.note(node, Source::Dialed, old);
-        whereabouts.note(node, Source::Reported, old);
-        assert!(whereabouts.note(node, Source::Inbound, at("10.0.0.2:40001")));
-        assert!(!whereabouts.note(node, Source::Inbound, at("10.0.0.2:40002")));
-        assert!(!whereabouts.note(node, Source::Reported, old));
-        assert_eq!(whereabouts.candidates(node, NAME), [new, old]);
-        assert_eq!((whereabouts.find(node, NAME), whereabouts.confirmed(node, NAME)), (Some(old), Some(old)));
-        whereabouts.note(node, Source::Dialed, new);
-        assert_eq!((whereabouts.find(node, NAME), whereabouts.confirmed(node, NAME)), (Some(new), Some(new)));
+        address_book.note(node, Source::Dialed, old);
+        address_book.note(node, Source::Reported, old);
+        assert!(address_book.note(node, Source::Inbound, at("10.0.0.2:40001")));
+        assert!(!address_book.note(node, Source::Inbound, at("10.0.0.2:40002")));
+        assert!(!address_book.note(node, Source::Reported, old));
+        assert_eq!(address_book.candidates(node, NAME), [new, old]);
+        assert_eq!(
+            (address_book.find(node, NAME), address_book.confirmed(node, NAME)),
+            (Some(old), Some(old))
+        );
+        address_book.note(node, Source::Dialed, new);
+        assert_eq!(
+            (address_book.find(node, NAME), address_book.confirmed(node, NAME)),
+            (Some(new), Some(new))
+        );
     }
 
     #[test]
     fn only_an_administrator_overrides_an_ip_address() {
-        let (node, mut whereabouts) = (NodeId::new(2).unwrap(), Whereabouts::default());
+        let (node, mut address_book) = (NodeId::new(2).unwrap(), AddressBook::default());
         for source in [Source::Dialed, Source::Gossip, Source::Inbound, Source::Reported] {
-            whereabouts.note(node, source, at("10.0.0.2:7701"));
+            address_book.note(node, source, at("10.0.0.2:7701"));
         }
-        assert_eq!(whereabouts.candidates(node, "10.0.0.1:7701"), []);
-        whereabouts.note(node, Source::Admin, at("10.0.0.3:8801"));
-        assert_eq!(whereabouts.candidates(node, "10.0.0.1:7701"), [at("10.0.0.3:8801")]);
+        assert_eq!(address_book.candidates(node, "10.0.0.1:7701"), []);
+        address_book.note(node, Source::Admin, at("10.0.0.3:8801"));
+        assert_eq!(address_book.candidates(node, "10.0.0.1:7701"), [at("10.0.0.3:8801")]);
     }
 }

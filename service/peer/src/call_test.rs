@@ -283,11 +283,11 @@ async fn a_node_that_knocks_learns_what_the_peer_runs_and_that_it_was_removed() 
     let node = TestNode::start(id(2)).await;
     let address = node.address.to_string();
     let (pool, _) = pool(id(1));
-    pool.knock(id(2), &address).await;
+    pool.probe(id(2), &address).await;
     assert_eq!(pool.software_of(id(2)).as_deref(), Some(SOFTWARE));
     assert!(pool.removed().now_or_never().is_none(), "it was taken for a member");
     *node.service.refuse.lock().unwrap() = Some(Refusal::Removed);
-    pool.knock(id(2), &address).await;
+    pool.probe(id(2), &address).await;
     assert!(pool.removed().now_or_never().is_some());
     pool.retain(|_| false);
     assert_eq!(pool.software_of(id(2)), None);

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::address_book::{Source, Whereabouts};
+use crate::address_book::{AddressBook, Source};
 use crate::frame::{FrameError, Link};
 use crate::handshake::{self, CallChannel, Channel, GreetError, Hello, Refusal, RefusalReason};
 use crate::limits::{CONNECT_TIMEOUT, HEARD_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
@@ -94,7 +94,7 @@ struct PoolShared {
     identity: PeerIdentity,
     cluster_id: OnceLock<String>,
     /// The addresses at which the peers were last seen.
-    whereabouts: watch::Sender<Whereabouts>,
+    address_book: watch::Sender<AddressBook>,
     /// What the peers said that they run, when this node last greeted them.
     software: Mutex<HashMap<NodeId, String>>,
     /// Cancelled once a peer said that this node was removed from the cluster.
@@ -112,7 +112,7 @@ impl PeerPool {
         let shared = PoolShared {
             identity,
             cluster_id: OnceLock::new(),
-            whereabouts: watch::Sender::default(),
+            address_book: watch::Sender::default(),
             software: Mutex::default(),
             removed: CancellationToken::new(),
             pace: OnceLock::new(),
@@ -133,13 +133,13 @@ impl PeerPool {
     }
 
     /// From now on files go at this rate, to all peers together. Only the first call counts.
-    pub fn pace_files(&self, bytes_per_second: NonZeroU64) {
+    pub fn limit_transfer_rate(&self, bytes_per_second: NonZeroU64) {
         self.shared.pace.get_or_init(|| Pace::new(bytes_per_second));
     }
 
     /// The addresses at which peers were last seen. They are dialed before the peers' names.
-    pub fn whereabouts(&self) -> &watch::Sender<Whereabouts> {
-        &self.shared.whereabouts
+    pub fn address_book(&self) -> &watch::Sender<AddressBook> {
+        &self.shared.address_book
     }
 
     /// Records an address at which a peer was seen.
@@ -166,7 +166,7 @@ impl PeerPool {
     }
 
     /// Checks by a handshake that a node of this cluster is at exactly this address, and returns the resolved address. Like
-    /// [`PeerPool::knock`], it displaces this node's append connection to that process.
+    /// [`PeerPool::probe`], it displaces this node's append connection to that process.
     ///
     /// # Errors
     /// See [`DialError`].
@@ -183,7 +183,7 @@ impl PeerPool {
 
     /// Greets a peer and hangs up, to learn whether it still takes this node for a member: see [`PeerPool::removed`]. Only for
     /// a node that does not lead: it takes the place of the connection that carries entries.
-    pub async fn knock(&self, id: NodeId, address: &str) {
+    pub async fn probe(&self, id: NodeId, address: &str) {
         let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
         let dialed = self.shared.stop.run_until_cancelled(dialer.dial(Channel::Append)).await;
         if let Some(Err(error)) = dialed {
@@ -204,7 +204,7 @@ impl PeerPool {
     /// Whether the host of a peer answers that nobody listens there: then no process of ours runs behind it.
     pub async fn is_refused_by(&self, id: NodeId, address: &str) -> bool {
         // The name may still lead to a host that the peer has left, and that says nothing of it.
-        let heard_at = self.whereabouts().borrow().confirmed(id, address).map(|place| place.to_string());
+        let heard_at = self.address_book().borrow().confirmed(id, address).map(|place| place.to_string());
         let address = heard_at.as_deref().unwrap_or(address);
         for _ in 0..DROPS_MAX {
             let mut connected = match stream::connect(address, CONNECT_TIMEOUT, WRITE_STALL).await {
@@ -238,7 +238,7 @@ impl PeerPool {
 
 impl PoolShared {
     fn note(&self, peer: NodeId, source: Source, at: SocketAddr) {
-        self.whereabouts.send_if_modified(|known| known.note(peer, source, at));
+        self.address_book.send_if_modified(|known| known.note(peer, source, at));
     }
 
     fn software(&self) -> MutexGuard<'_, HashMap<NodeId, String>> {
@@ -388,16 +388,16 @@ impl Dialer {
 
     /// Greets the peer, and starts over as soon as it is seen at a new address.
     async fn greet(&self, channel: Channel) -> Result<Greeted, DialError> {
-        let mut whereabouts = self.shared.whereabouts.subscribe();
+        let mut address_book = self.shared.address_book.subscribe();
         loop {
-            let known = whereabouts.borrow().candidates(self.peer, &self.address);
-            let has_moved = |now: &Whereabouts| {
+            let known = address_book.borrow().candidates(self.peer, &self.address);
+            let has_moved = |now: &AddressBook| {
                 now.candidates(self.peer, &self.address).iter().any(|at| !known.contains(at))
             };
             tokio::select! {
                 greeted = self.greet_first_at(&known, channel) => return greeted,
                 // It cannot fail while `shared` has the sender.
-                () = async { drop(whereabouts.wait_for(has_moved).await) } => {}
+                () = async { drop(address_book.wait_for(has_moved).await) } => {}
             }
         }
     }

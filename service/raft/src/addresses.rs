@@ -104,7 +104,7 @@ impl Handle {
         let at = pool.verify(id, peer).await.map_err(|error| {
             MembershipError::Unverified(format!("cannot verify that node {id} is at {peer}: {error}"))
         })?;
-        let is_same_socket = known.peer == peer || pool.whereabouts().borrow().dialed(id) == Some(at);
+        let is_same_socket = known.peer == peer || pool.address_book().borrow().dialed(id) == Some(at);
         if !is_same_socket && current.is_some_and(|Advertised(current)| current != peer) {
             return Err(MembershipError::Unverified(format!(
                 "node {id} is still running at its old address {}; stop that process, or restart it so that it \
@@ -153,7 +153,7 @@ impl Handle {
                         warn_if_moved(own, member);
                     }
                 } else if old.is_some_and(|old| old.peer != member.peer) {
-                    pool.whereabouts().send_if_modified(|known| known.forget(*node));
+                    pool.address_book().send_if_modified(|known| known.forget(*node));
                     // Replication continues on the handle that the pool returned last.
                     pool.peer(*node, &member.peer);
                 }

@@ -92,7 +92,7 @@ async fn ask(peer: &Peer) -> Option<Said> {
 
 impl Handle {
     /// How the state of a member stands to the others', as far as this node could compare them.
-    pub fn standing(&self, node: NodeId) -> Option<Standing> {
+    pub fn consistency_of(&self, node: NodeId) -> Option<Standing> {
         self.agreement().standings().get(&node).copied()
     }
 
@@ -166,7 +166,7 @@ impl Handle {
     }
 
     /// Keeps this node from leading while it is out of service. Runs for the life of the node.
-    pub async fn stand_aside(self, election_ms_max: u64) {
+    pub async fn avoid_leading_while_withdrawn(self, election_ms_max: u64) {
         let leaderless_max = Duration::from_millis(LEADERLESS_LEASES * election_ms_max);
         let mut withdrawn = self.watch_withdrawn();
         while withdrawn.wait_for(|withdrawn| *withdrawn).await.is_ok() {

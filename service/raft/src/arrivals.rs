@@ -89,7 +89,7 @@ impl Arrivals {
         if !announced.eq(incoming.files().iter().map(|file| (file.name.as_str(), file.size))) {
             return Err("announced files do not match the snapshot manifest".to_owned());
         }
-        if !self.data.space().has_room_for(missing) {
+        if !self.data.space().has_space_for(missing) {
             tokio::time::sleep(FULL_PAUSE).await;
             return Err(format!(
                 "not enough free disk space for the remaining {missing} bytes of the snapshot"
@@ -151,7 +151,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::Arrivals;
-    use crate::counters::{ArrivingBytes, RaftCounters};
+    use crate::counters::{IncomingBytes, RaftCounters};
 
     struct Fixture {
         _dir: TempDir,
@@ -187,9 +187,9 @@ mod tests {
         let stop = CancellationToken::new();
         let dir = arrivals.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
         let total = sent.size();
-        assert_eq!(counters.arriving(), Some(ArrivingBytes { done: 0, total }));
+        assert_eq!(counters.arriving(), Some(IncomingBytes { done: 0, total }));
         arrivals.advance(7);
-        assert_eq!(counters.arriving(), Some(ArrivingBytes { done: 7, total }));
+        assert_eq!(counters.arriving(), Some(IncomingBytes { done: 7, total }));
         std::fs::create_dir(&dir).unwrap();
         std::fs::copy(sent.file_path(&sent.files()[0]), dir.join(&files[0].name)).unwrap();
 

@@ -13,7 +13,7 @@ pub struct RaftCounters {
     snapshots_built: AtomicU64,
     snapshots_installed: AtomicU64,
     snapshots_resumed: AtomicU64,
-    arriving: Mutex<Option<ArrivingBytes>>,
+    arriving: Mutex<Option<IncomingBytes>>,
     leader_changes: AtomicU64,
     apply_ns: AtomicU64,
     hash_ns: AtomicU64,
@@ -22,7 +22,7 @@ pub struct RaftCounters {
 
 /// How much of a snapshot from another node is here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ArrivingBytes {
+pub struct IncomingBytes {
     /// What is on this node's disk.
     pub done: u64,
     /// All of it.
@@ -60,7 +60,7 @@ impl RaftCounters {
 
     /// A snapshot of so many bytes begins to arrive.
     pub(super) fn snapshot_arrives(&self, total: u64) {
-        *self.lock_arriving() = Some(ArrivingBytes { done: 0, total });
+        *self.lock_arriving() = Some(IncomingBytes { done: 0, total });
     }
 
     /// So much of it is here.
@@ -75,7 +75,7 @@ impl RaftCounters {
         *self.lock_arriving() = None;
     }
 
-    fn lock_arriving(&self) -> MutexGuard<'_, Option<ArrivingBytes>> {
+    fn lock_arriving(&self) -> MutexGuard<'_, Option<IncomingBytes>> {
         self.arriving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -129,7 +129,7 @@ impl RaftCounters {
     }
 
     /// The snapshot that this node receives or installs.
-    pub fn arriving(&self) -> Option<ArrivingBytes> {
+    pub fn arriving(&self) -> Option<IncomingBytes> {
         *self.lock_arriving()
     }
 

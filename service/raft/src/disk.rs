@@ -103,7 +103,12 @@ impl Handle {
     }
 
     /// How the disk of another member does; nothing when it does not say.
-    pub async fn ask_disk(&self, peers: &PeerPool, node: NodeId, member: &Member) -> Option<DiskReport> {
+    pub async fn fetch_disk_report(
+        &self,
+        peers: &PeerPool,
+        node: NodeId,
+        member: &Member,
+    ) -> Option<DiskReport> {
         let peer = peers.peer(node, &member.peer);
         let asked = peer.call(CallChannel::Control, KIND_DISK, Bytes::new(), REPORT_TIMEOUT).await;
         decode_answer(&asked.ok()?).ok()
@@ -148,15 +153,15 @@ impl Handle {
     }
 
     fn is_there(&self, look: impl FnOnce(&View<'_, StateReader<'_>>) -> Result<bool, Fault>) -> bool {
-        self.look(look).unwrap_or(false)
+        self.read(look).unwrap_or(false)
     }
 
     /// Gives up what this node can do without: the log that a snapshot can stand for, and older snapshots. A member that lacks
     /// some of that log gets the snapshot instead.
-    pub async fn make_room(&self, snapshots: &Arc<SnapshotStore>) {
+    pub async fn reclaim_space(&self, snapshots: &Arc<SnapshotStore>) {
         let Some(applied) = self.status().applied_index else { return };
         let (log, _) = self.databases();
-        let held = log.upkeep().appetite();
+        let held = log.maintenance().space_demand();
         if held.files + held.owed < LOG_BYTES_MIN || self.raft.trigger().snapshot().await.is_err() {
             return;
         }

@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 
 use holdfast_core::domain::{Meta, View};
-use holdfast_storage::latch::StorageError;
 use holdfast_storage::state_db::StateView;
+use holdfast_storage::sticky_error::StorageError;
 
 use crate::state_machine::applied_row;
 use crate::tables::RAFT_ROWS;

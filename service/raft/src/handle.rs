@@ -8,9 +8,9 @@ use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_storage::data_dir::DataDir;
-use holdfast_storage::latch::Latch;
 use holdfast_storage::space::Fullness;
 use holdfast_storage::state_db::StateHandle;
+use holdfast_storage::sticky_error::StickyError;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::agreement::Agreement;
 use crate::applied::AppliedMark;
-use crate::counters::{ArrivingBytes, RaftCounters};
+use crate::counters::{IncomingBytes, RaftCounters};
 use crate::disk::Disks;
 use crate::log_store::LogStore;
 use crate::proposer::{Proposer, Turn};
@@ -276,7 +276,7 @@ impl Handle {
     }
 
     /// The snapshot that this node receives or installs.
-    pub fn arriving(&self) -> Option<ArrivingBytes> {
+    pub fn arriving(&self) -> Option<IncomingBytes> {
         self.inner.counters.arriving()
     }
 
@@ -353,7 +353,7 @@ impl Handle {
         }
         let mut proposed = self.inner.proposer.propose(&self.raft, bytes, turn);
         // Looked at after it was handed in: whoever refuses those that wait has seen it, or is seen here.
-        if self.is_cut_off() && proposed.take_back() {
+        if self.has_lost_quorum() && proposed.take_back() {
             return Err(ProposeError::NoQuorum);
         }
         let outcome = tokio::time::timeout(PROPOSE_TIMEOUT, proposed.outcome()).await;
@@ -391,7 +391,7 @@ impl Handle {
         if seeded_bugs::active(SeededBug::LeadershipUnconfirmed) {
             return Ok(());
         }
-        if self.is_cut_off() {
+        if self.has_lost_quorum() {
             return Err(ReadError::NoQuorum);
         }
         let confirmed = async {
@@ -431,8 +431,9 @@ impl Handle {
     /// The first failure of this node's storage: the node must end, whatever it could still do.
     pub fn storage_failure(&self) -> Option<String> {
         let state = self.inner.state.current();
-        let latches = [self.inner.log.latch(), state.latch(), self.inner.data.latch()];
-        if let Some(error) = latches.into_iter().find_map(Latch::error) {
+        let sticky_errors =
+            [self.inner.log.sticky_error(), state.sticky_error(), self.inner.data.sticky_error()];
+        if let Some(error) = sticky_errors.into_iter().find_map(StickyError::error) {
             return Some(error.to_string());
         }
         let metrics = self.raft.metrics();
@@ -460,15 +461,15 @@ impl Handle {
         }
     }
 
-    /// Looks at this node's state at one moment. `look` must not wait for anything.
+    /// Looks at this node's state at one moment. `reader` must not wait for anything.
     ///
     /// # Errors
     /// [`ReadError::Failed`] when the storage cannot answer.
-    pub fn look<T>(
+    pub fn read<T>(
         &self,
-        look: impl FnOnce(&View<'_, StateReader<'_>>) -> Result<T, Fault>,
+        reader: impl FnOnce(&View<'_, StateReader<'_>>) -> Result<T, Fault>,
     ) -> Result<T, ReadError> {
         let state = self.inner.state.current();
-        Ok(state.read(|rows| look(&View::new(&StateReader::new(rows))))?)
+        Ok(state.read(|rows| reader(&View::new(&StateReader::new(rows))))?)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use holdfast_core::NodeId;
-use holdfast_peer::address_book::{Source, Whereabouts, port_of_name};
+use holdfast_peer::address_book::{AddressBook, Source, port_of_name};
 use holdfast_peer::{CallChannel, Peer};
 use holdfast_storage::record::Kind;
 use tokio::task::JoinSet;
@@ -60,7 +60,7 @@ impl Handle {
     /// Calls all members whenever the membership or an address changes, and periodically while there is something to report.
     pub(super) async fn report_locations(&self) {
         let pool = &self.inner.pool;
-        let (mut watch, mut whereabouts) = (self.watch_status(), pool.whereabouts().subscribe());
+        let (mut watch, mut address_book) = (self.watch_status(), pool.address_book().subscribe());
         let mut calls = JoinSet::new();
         let mut has_changed = true;
         loop {
@@ -85,7 +85,7 @@ impl Handle {
                     }
                     true
                 }
-                _ = whereabouts.changed() => true,
+                _ = address_book.changed() => true,
                 () = tokio::time::sleep(REPORT_INTERVAL) => false,
             };
         }
@@ -99,17 +99,17 @@ impl Handle {
             return;
         };
         for (node, at) in locations {
-            let fill = |known: &mut Whereabouts| !known.knows(node) && known.note(node, Source::Reported, at);
-            self.inner.pool.whereabouts().send_if_modified(fill);
+            let fill = |known: &mut AddressBook| !known.knows(node) && known.note(node, Source::Reported, at);
+            self.inner.pool.address_book().send_if_modified(fill);
         }
     }
 
     fn locations(&self) -> Locations {
         let status = self.status();
-        let whereabouts = self.inner.pool.whereabouts().borrow();
+        let address_book = self.inner.pool.address_book().borrow();
         let named =
             status.membership.members.iter().filter(|(_, member)| port_of_name(&member.peer).is_some());
-        Locations(named.filter_map(|(node, _)| Some((*node, whereabouts.dialed(*node)?))).collect())
+        Locations(named.filter_map(|(node, _)| Some((*node, address_book.dialed(*node)?))).collect())
     }
 }
 

@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
-use holdfast_storage::latch::{Latch, StorageError};
 use holdfast_storage::log_db::{LogDb, LogOpenError, MetaRow, entry_key};
 use holdfast_storage::log_sync::{FlushCallback, SyncStats};
 use holdfast_storage::record::RecordError;
+use holdfast_storage::sticky_error::{StickyError, StorageError};
 use openraft::errors::LeaderChanged;
 use openraft::storage::{
     IOFlushed, LeaderBoundedStreamError, LeaderBoundedStreamResult, LogState, RaftLogStorage,
@@ -56,8 +56,8 @@ impl LogStore {
     }
 
     /// The first failure of the log's database, for ever.
-    pub(crate) fn latch(&self) -> &Latch {
-        self.db.latch()
+    pub(crate) fn sticky_error(&self) -> &StickyError {
+        self.db.sticky_error()
     }
 
     /// The database.
@@ -93,10 +93,10 @@ impl LogStore {
         if let Err(error) = self.db.put_meta(row, &codec::encode(row.key(), &acknowledged)) {
             return error;
         }
-        let (latch, reverted) = (self.latch().clone(), self.reverted(acknowledged));
+        let (sticky_error, reverted) = (self.sticky_error().clone(), self.reverted(acknowledged));
         let (done, failed) = callback();
         // Not before the sync: a log that has failed syncs nothing.
-        self.db.sync(Box::new(move |_| done(Err(latch.fail(reverted)))));
+        self.db.sync(Box::new(move |_| done(Err(sticky_error.fail(reverted)))));
         failed.await.ok().and_then(Result::err).unwrap_or_else(|| self.stopped())
     }
 
@@ -106,7 +106,7 @@ impl LogStore {
 
     /// A callback that is dropped uncalled can only mean that the sync thread is gone.
     fn stopped(&self) -> StorageError {
-        self.latch()
+        self.sticky_error()
             .check()
             .err()
             .unwrap_or_else(|| StorageError::Stopped { path: self.db.path().to_owned() })

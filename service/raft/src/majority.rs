@@ -15,12 +15,12 @@ const SECOND_LOOK: Duration = Duration::from_millis(200);
 
 impl Handle {
     /// Whether this node leads, and its majority has been silent for longer than an election takes.
-    pub fn is_cut_off(&self) -> bool {
+    pub fn has_lost_quorum(&self) -> bool {
         *self.inner.cut_off.borrow()
     }
 
-    /// Keeps what [`Handle::is_cut_off`] says. Runs for the life of the node.
-    pub async fn watch_majority(self, silence_max: Duration) {
+    /// Keeps what [`Handle::has_lost_quorum`] says. Runs for the life of the node.
+    pub async fn watch_quorum(self, silence_max: Duration) {
         let mut status = self.watch_status();
         loop {
             let elected = status.wait_for(|now| now.leading.is_some()).await.map(|now| now.leading);

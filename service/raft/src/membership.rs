@@ -196,7 +196,7 @@ impl Handle {
         let in_force = status.membership.log_id.as_deref().and_then(parse_log_id);
         // An id that was removed is remembered once the entry that removed it is applied.
         let is_applied = in_force.is_some_and(|id| Some(id.index()) <= applied);
-        let removed = self.look(|view| view.removed_nodes())?.into_iter().collect();
+        let removed = self.read(|view| view.removed_nodes())?.into_iter().collect();
         let heard = heard_of(status, since);
         Ok(Members { committed: heard.committed && is_applied, removed, ..heard })
     }
@@ -279,7 +279,7 @@ impl Handle {
     }
 
     /// Finishes a change whose leader died between its two entries. Runs for the life of the node.
-    pub async fn finish_left_changes(self) {
+    pub async fn finish_joint_changes(self) {
         let mut watch = self.watch_status();
         loop {
             let Ok(found) = watch.wait_for(|now| is_half_done(now)).await.map(|now| now.clone()) else {

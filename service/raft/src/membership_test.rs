@@ -45,7 +45,7 @@ async fn a_change_that_was_left_half_done_is_finished() {
     let half_done = status.wait_for(|now| now.membership.is_joint() && now.membership.committed);
     drop(tokio::time::timeout(PATIENCE, half_done).await.unwrap().unwrap());
 
-    let finishing = tokio::spawn(handle.clone().finish_left_changes());
+    let finishing = tokio::spawn(handle.clone().finish_joint_changes());
     let finished = status.wait_for(|now| now.membership.is_settled());
     let finished = tokio::time::timeout(PATIENCE, finished).await.unwrap().unwrap().clone();
     assert_eq!(finished.membership.voter_sets, [voters]);

@@ -21,12 +21,12 @@ use crate::arrivals::Arrivals;
 use crate::codec;
 use crate::disk::FULL_PAUSE;
 use crate::locations::KIND_LOCATIONS;
+use crate::log_regression::LogRegressionCheck;
 use crate::network::{
     KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, answer, refuse,
 };
 use crate::reach::KIND_REACH;
 use crate::rebuild::KIND_REBUILD;
-use crate::reversion::ReversionCheck;
 use crate::snapshot::{SnapshotFiles, meta_of};
 use crate::types::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StoredSnapshot};
 use crate::{Handle, HoldfastRaft};
@@ -38,7 +38,7 @@ pub struct RaftPeers {
     data: Arc<DataDir>,
     snapshots: Arc<SnapshotStore>,
     arrivals: Arrivals,
-    reversion: ReversionCheck,
+    log_regression: LogRegressionCheck,
 }
 
 impl RaftPeers {
@@ -46,8 +46,8 @@ impl RaftPeers {
     pub fn new(handle: Handle, pool: PeerPool, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) -> Self {
         let counters = Arc::clone(&handle.inner.counters);
         let arrivals = Arrivals::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
-        let reversion = ReversionCheck::new(handle.inner.log.clone());
-        Self { handle, pool, data, snapshots, arrivals, reversion }
+        let log_regression = LogRegressionCheck::new(handle.inner.log.clone());
+        Self { handle, pool, data, snapshots, arrivals, log_regression }
     }
 
     fn raft(&self) -> &HoldfastRaft {
@@ -78,7 +78,7 @@ impl RaftPeers {
                     return Ok(refuse(&"the Raft log is at its size limit"));
                 }
                 let answered = self.raft().append_entries(request).await?;
-                self.reversion.append(&answered).await;
+                self.log_regression.append(&answered).await;
                 answer(&answered)
             }
             KIND_VOTE | KIND_PRE_VOTE => {
@@ -134,7 +134,7 @@ impl RaftPeers {
             answered = &mut taken => answered?,
             follows = &mut follows => if follows { AppendEntriesResponse::Success } else { taken.await? },
         };
-        self.reversion.heartbeat(matching, &answered).await?;
+        self.log_regression.heartbeat(matching, &answered).await?;
         Ok(answer(&answered))
     }
 
@@ -175,7 +175,7 @@ impl PeerService for RaftPeers {
         if hello.to != node {
             return Err(Refusal::WrongNode { actual: node });
         }
-        match self.handle.look(|view| view.is_removed(hello.from)) {
+        match self.handle.read(|view| view.is_removed(hello.from)) {
             Ok(false) => {}
             Ok(true) => return Err(Refusal::Removed),
             Err(_) => return Err(Refusal::NotAccepting),

@@ -64,7 +64,7 @@ async fn a_heartbeat_is_a_sign_of_life_for_the_present_leader_only() {
         let deposed = answered(heartbeat(3, matching)).await;
         assert!(matches!(deposed, AppendEntriesResponse::HigherVote(_)), "{deposed:?}");
     }
-    assert_eq!(handle.reversion(), None, "a later leader may have taken away what an earlier one sent");
+    assert_eq!(handle.log_regression(), None, "a later leader may have taken away what an earlier one sent");
     handle.shutdown().await;
 }
 
@@ -100,7 +100,7 @@ async fn a_conflict_is_told_once_a_heartbeat_has_shown_that_nothing_is_lost() {
         ask(&peers, CallChannel::Control, heartbeat(3, None)),
     );
     assert_eq!(answers, (Ok(AppendEntriesResponse::Conflict), Ok(AppendEntriesResponse::Success)));
-    assert_eq!(handle.reversion(), None);
+    assert_eq!(handle.log_regression(), None);
     handle.shutdown().await;
 }
 
@@ -115,6 +115,6 @@ async fn a_log_that_lacks_what_it_acknowledged_fails_and_tells_its_leader_no_con
         refusal = ask(&peers, CallChannel::Control, heartbeat(3, Some(5))) => refusal.unwrap_err(),
     };
     assert!(refusal.contains("log entry 5 is missing although this node acknowledged it"), "{refusal}");
-    assert!(handle.reversion().is_some());
+    assert!(handle.log_regression().is_some());
     handle.shutdown().await;
 }

@@ -47,7 +47,7 @@ impl Handle {
                 break;
             }
             if silence_max < self.leader_silence().unwrap_or_else(|| started.elapsed()) {
-                self.knock(&peers).await;
+                self.probe(&peers).await;
             }
         }
         tracing::warn!(
@@ -62,16 +62,16 @@ impl Handle {
     fn has_applied_its_removal(&self) -> bool {
         let status = self.status();
         !status.membership.members.contains_key(&status.node)
-            && self.look(|view| view.is_removed(status.node)).is_ok_and(|removed| removed)
+            && self.read(|view| view.is_removed(status.node)).is_ok_and(|removed| removed)
     }
 
     /// Asks all other members whether they take this node for one.
-    async fn knock(&self, peers: &PeerPool) {
+    async fn probe(&self, peers: &PeerPool) {
         let status = self.status();
         if status.role == Role::Leader {
             return;
         }
         let others = status.membership.members.iter().filter(|(node, _)| **node != status.node);
-        join_all(others.map(|(node, member)| peers.knock(*node, &member.peer))).await;
+        join_all(others.map(|(node, member)| peers.probe(*node, &member.peer))).await;
     }
 }

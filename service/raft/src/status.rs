@@ -70,7 +70,7 @@ pub struct Membership {
 
 impl Status {
     /// That of a node that has no log and has heard of nobody.
-    pub fn unheard(node: NodeId) -> Self {
+    pub fn initial(node: NodeId) -> Self {
         Self {
             node,
             role: Role::Follower,

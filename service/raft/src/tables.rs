@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use std::ops::{Bound, ControlFlow};
 
 use holdfast_core::domain::{Changes, Fault, Row, Table, Tables, carried_checksum};
-use holdfast_storage::latch::StorageError;
 use holdfast_storage::state_db::{StateDb, StateView};
+use holdfast_storage::sticky_error::StorageError;
 
 use crate::recent::Recent;
 

@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::{Buf, BufMut};
 use holdfast_core::agreement::Testimony;
 use holdfast_core::domain::{Changes, Fault, Recount, StateHash, Tables};
-use holdfast_storage::latch::StorageError;
 use holdfast_storage::record::Kind;
 use holdfast_storage::state_db::{StateDb, StateHandle, StateView};
+use holdfast_storage::sticky_error::StorageError;
 use tokio::sync::watch;
 
 use crate::codec::{self, Encoded, Malformed, Reader};

@@ -256,7 +256,7 @@ async fn wait_for_grant(
 }
 
 fn stand_now(app: &App, ask: &Ask) -> Result<(Stand, Revision), ApiError> {
-    let look = app.raft.look(|view| Ok((ask.wanted.look(app, view)?, view.meta()?.revision)));
+    let look = app.raft.read(|view| Ok((ask.wanted.look(app, view)?, view.meta()?.revision)));
     look.map_err(error::from_read)
 }
 

@@ -47,9 +47,9 @@ pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Res
     let (context, _) = Context::without_query(request)?;
     app.authorize(&context, Verb::Read, &[Resource::Cluster])?;
     let status = app.raft.status();
-    let removed = app.raft.look(|view| view.removed_nodes()).map_err(error::from_read)?;
+    let removed = app.raft.read(|view| view.removed_nodes()).map_err(error::from_read)?;
     let applied = app.raft.applied();
-    let sight = app.sight(&status);
+    let readiness = app.readiness(&status);
     let config = &app.config;
     let [old, new] = match status.membership.voter_sets.as_slice() {
         [old, new] => [old.clone(), new.clone()],
@@ -60,9 +60,9 @@ pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Res
         cluster_id: app.data.cluster_id(),
         node_id: api_id(app.node_id),
         name: config.name.clone(),
-        leader: sight.leader().map(api_id),
+        leader: readiness.leader().map(api_id),
         term: status.term,
-        phase: sight.phase(),
+        phase: readiness.phase(),
         revision: applied.revision.as_u64(),
         applied_index: applied.index.unwrap_or(0),
         membership_log_id: status.membership.log_id.clone(),
@@ -125,7 +125,7 @@ fn members(app: &App, status: &Status) -> Vec<MemberView> {
         let matched = if own { Some(last) } else { status.matched.get(node).copied().flatten() };
         let last_ack_ms = if own { Some(0) } else { status.last_ack_ms(*node) };
         let lag = last.saturating_sub(matched.unwrap_or(0));
-        let standing = app.raft.standing(*node);
+        let standing = app.raft.consistency_of(*node);
         let health = match last_ack_ms {
             Some(ms) if ms <= LIVE_ACK_MS_MAX && standing == Some(Standing::Differs) => Health::StateDiffers,
             Some(ms) if ms <= LIVE_ACK_MS_MAX && lag <= CAUGHT_UP_LAG_MAX => Health::Ok,
@@ -180,7 +180,7 @@ pub(crate) async fn bootstrap(State(app): State<Arc<App>>, request: Request) -> 
     let data = Arc::clone(&app.data);
     let stored = tokio::task::spawn_blocking({
         let cluster_id = cluster_id.clone();
-        move || data.found_cluster(&cluster_id)
+        move || data.bootstrap_cluster(&cluster_id)
     });
     match stored.await {
         Ok(Ok(())) => {}

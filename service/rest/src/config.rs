@@ -95,7 +95,7 @@ async fn check_guard_early(
 ) -> Result<(), ApiError> {
     let Some(Guard { lock, token }) = guard.take() else { return Ok(()) };
     let lock = LockRef { namespace: namespace.clone(), lock };
-    let held = app.raft.look(|view| view.lock(&lock, 0)).map_err(error::from_read)?;
+    let held = app.raft.read(|view| view.lock(&lock, 0)).map_err(error::from_read)?;
     if held.holders.iter().all(|holder| holder.token != token) {
         return Err(error::from_rejection(Rejection::StaleToken {
             held: held.holders.first().map(|h| h.token),

@@ -214,7 +214,7 @@ fn stands_still(app: &App) -> Option<ApiError> {
     if app.raft.is_removed() {
         return Some(error::no_leader(error::REMOVED));
     }
-    app.raft.is_cut_off().then(|| error::from_propose(ProposeError::NoQuorum, false))
+    app.raft.has_lost_quorum().then(|| error::from_propose(ProposeError::NoQuorum, false))
 }
 
 /// Waits for the leader to change, at most for a pause: the failure may also have been a broken connection.
@@ -340,7 +340,7 @@ mod tests {
     const LOOKS: u64 = 200_000;
 
     fn status(term: u64) -> Arc<Status> {
-        Arc::new(Status { term, ..Status::unheard(NodeId::new(1).unwrap()) })
+        Arc::new(Status { term, ..Status::initial(NodeId::new(1).unwrap()) })
     }
 
     #[test]

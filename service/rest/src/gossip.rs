@@ -27,14 +27,14 @@ const CONFIRM_PATIENCE: Duration = Duration::from_millis(500);
 pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
     app.authorize(&context, Verb::Read, &[Resource::Cluster])?;
-    Ok(respond::json(StatusCode::OK, &app.hearsay().view, app.raft.applied().revision))
+    Ok(respond::json(StatusCode::OK, &app.gossip_snapshot().view, app.raft.applied().revision))
 }
 
 impl App {
     /// The leader that gossip names, for a node that hears none. It is asked first: a leader that is gone, or that this node
     /// cannot reach, gets no request whose fate nobody would know. `may_ask` is false from then on.
     pub(super) async fn leader_by_hearsay(&self, status: &Status, may_ask: &mut bool) -> Option<Leader> {
-        let told = self.hearsay().leader?;
+        let told = self.gossip_snapshot().leader?;
         if told.node == self.node_id || told.term.0 < status.term {
             return None;
         }

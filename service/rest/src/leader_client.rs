@@ -62,7 +62,7 @@ impl App {
         leader: &Leader,
         request: Request<Bytes>,
     ) -> Result<Response<Incoming>, SendError> {
-        let heard_at = self.whereabouts.borrow().find(leader.node, &leader.api);
+        let heard_at = self.address_book.borrow().find(leader.node, &leader.api);
         if let Some(heard_at) = heard_at {
             match self.forward.send(&heard_at.to_string(), request.clone()).await {
                 Err(SendError::NotSent) => {}

@@ -57,7 +57,7 @@ use holdfast_api::{ErrorCode, header};
 use holdfast_core::{NodeId, SessionId};
 use holdfast_node::auth::{Resource, Verb};
 use holdfast_node::metrics::RequestLabels;
-use holdfast_node::ready::Sight;
+use holdfast_node::ready::Readiness;
 use holdfast_node::service::Service;
 use holdfast_raft::Status;
 use holdfast_storage::data_dir::DataDir;
@@ -138,14 +138,14 @@ impl App {
     }
 
     /// This node's place in the cluster.
-    pub(crate) fn sight<'a>(&self, status: &'a Status) -> Sight<'a> {
-        Sight::new(&self.raft, status, self.config.raft.election_ms_max)
+    pub(crate) fn readiness<'a>(&self, status: &'a Status) -> Readiness<'a> {
+        Readiness::new(&self.raft, status, self.config.raft.election_ms_max)
     }
 
     /// The leader, when that is another node and is heard. Nothing is sent to one that is silent: the network may lose it, and
     /// then nobody knows what became of it.
     fn heard_leader(&self, status: &Status) -> Option<Leader> {
-        let node = self.sight(status).leader().filter(|leader| *leader != self.node_id)?;
+        let node = self.readiness(status).leader().filter(|leader| *leader != self.node_id)?;
         status.membership.members.get(&node).map(|member| Leader { node, api: member.api.clone() })
     }
 }

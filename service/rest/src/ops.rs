@@ -113,7 +113,7 @@ async fn livez(State(told): State<Told>) -> Response {
 async fn readyz(State(told): State<Told>) -> Response {
     let Some(app) = told.app.get() else { return starting() };
     let status = app.raft.status();
-    let unready = app.sight(&status).unready(&app.drain);
+    let unready = app.readiness(&status).unready(&app.drain);
     if unready.is_empty() {
         return (StatusCode::OK, "ok\n").into_response();
     }

@@ -267,7 +267,7 @@ where
     Fut: Future<Output = Result<Response, ApiError>>,
 {
     let _turn = context.pass.turn().await?;
-    answer(app.raft.look(look).map_err(error::from_read)??).await
+    answer(app.raft.read(look).map_err(error::from_read)??).await
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ pub async fn serve(
             Ok((stream, _)) => {
                 let seat = seats.admit();
                 if seat.as_ref().is_none_or(|seat| seat.is_spare) {
-                    guests.make_room(Instant::now());
+                    guests.reclaim_space(Instant::now());
                 }
                 let Some(seat) = seat else { continue };
                 // A socket that cannot be prepared is dead; its connection notices that.
@@ -130,7 +130,7 @@ impl Guests {
     }
 
     /// Closes the connections of those who have said nothing since the last look.
-    fn make_room(&mut self, now: Instant) {
+    fn reclaim_space(&mut self, now: Instant) {
         if self.looked.is_some_and(|looked| now < looked + SILENCE_MAX_CROWDED) {
             return;
         }
@@ -164,13 +164,13 @@ mod tests {
         }
         let [_, (asks, _), (waits, _)] = &clients;
         let begun = Instant::now();
-        guests.make_room(begun);
+        guests.reclaim_space(begun);
         drop(asks.begin_exchange());
         let waiting = waits.begin_exchange();
         let left = || clients.each_ref().map(|(_, leave)| leave.is_cancelled());
-        guests.make_room(begun + SILENCE_MAX_CROWDED / 2);
+        guests.reclaim_space(begun + SILENCE_MAX_CROWDED / 2);
         assert_eq!(left(), [false; 3], "too soon to tell");
-        guests.make_room(begun + SILENCE_MAX_CROWDED);
+        guests.reclaim_space(begun + SILENCE_MAX_CROWDED);
         assert_eq!(left(), [true, false, false]);
         drop(waiting);
     }

@@ -143,7 +143,7 @@ impl Owned {
 }
 
 fn owned_by(app: &App, id: &SessionId) -> Result<Owned, ApiError> {
-    let owned = app.raft.look(|store| match store.session(id)? {
+    let owned = app.raft.read(|store| match store.session(id)? {
         Some(SessionState::Live(session)) => Owned::look(store, id, session.owned),
         Some(SessionState::Ended { .. }) | None => Ok(Owned::default()),
     });

@@ -104,9 +104,9 @@ impl Drain {
     pub async fn closing(&self) {
         let mut stage = self.stage.clone();
         // A control that is gone means that the node ends.
-        let ending = async { drop(stage.wait_for(|stage| DrainStage::Closing <= *stage).await) };
+        let exit = async { drop(stage.wait_for(|stage| DrainStage::Closing <= *stage).await) };
         tokio::select! {
-            () = ending => {}
+            () = exit => {}
             () = holds(self.withdrawn.clone()) => {}
             () = holds(self.removed.clone()) => {}
         }

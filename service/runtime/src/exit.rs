@@ -15,7 +15,7 @@ const TERMINATION_LOG: &str = "/dev/termination-log";
 
 /// Why the process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum ExitReason {
     /// A flag or the configuration is wrong.
     Usage,
     /// Whoever read the output has gone away: there is nothing left to do, and nothing to say.
@@ -54,7 +54,7 @@ pub enum Ending {
     DiskFull,
 }
 
-impl Ending {
+impl ExitReason {
     /// How a client command can fail, in the order of the exit codes.
     pub const OF_CLIENT_COMMANDS: [Self; 7] = [
         Self::Refused,
@@ -120,35 +120,35 @@ impl Ending {
 #[error("{reason}")]
 pub struct Fatal {
     /// Which kind of end.
-    pub ending: Ending,
+    pub exit: ExitReason,
     /// Why, with paths and what to do.
     pub reason: String,
 }
 
 impl Fatal {
     /// A fatal end.
-    pub fn new(ending: Ending, reason: impl Into<String>) -> Self {
-        Self { ending, reason: reason.into() }
+    pub fn new(exit: ExitReason, reason: impl Into<String>) -> Self {
+        Self { exit, reason: reason.into() }
     }
 
     /// Says why on standard error, as a JSON line for nodes also to the termination log, and gives the exit code.
     pub fn report(&self) -> ExitCode {
         let line = serde_json::json!({
             "level": "FATAL",
-            "ending": self.ending.name(),
-            "exit_code": self.ending.code(),
+            "ending": self.exit.name(),
+            "exit_code": self.exit.code(),
             "message": self.reason,
         });
         if let Ok(mut file) = std::fs::OpenOptions::new().append(true).open(TERMINATION_LOG) {
             let _ = writeln!(file, "{line}");
         }
         log_queue::write_last_line(&line.to_string());
-        ExitCode::from(self.ending.code())
+        ExitCode::from(self.exit.code())
     }
 
     /// Writes the reason as plain text after the queued log lines, and returns the exit code.
     pub fn report_as_text(&self) -> ExitCode {
         log_queue::write_last_line(&format!("error: {self}"));
-        ExitCode::from(self.ending.code())
+        ExitCode::from(self.exit.code())
     }
 }

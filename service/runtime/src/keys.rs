@@ -23,7 +23,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::exit::{Ending, Fatal};
+use crate::exit::{ExitReason, Fatal};
 
 /// Bytes of a key.
 const KEY_BYTES: usize = 32;
@@ -149,7 +149,7 @@ where
     let Some(path) = path else { return Ok(None) };
     let (file, secret) = SecretFile::open(flag, path)
         .await
-        .map_err(|error| Fatal::new(Ending::Usage, format!("--{flag} {}: {error}", path.display())))?;
+        .map_err(|error| Fatal::new(ExitReason::Usage, format!("--{flag} {}: {error}", path.display())))?;
     tasks.spawn(file.follow());
     Ok(Some(secret))
 }
@@ -234,7 +234,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::{Keys, Secret, SecretError, SecretFile, follow};
-    use crate::exit::Ending;
+    use crate::exit::ExitReason;
 
     /// The base64 of 32 bytes that are all the same.
     const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
@@ -270,7 +270,7 @@ mod tests {
                 std::fs::write(&path, text).unwrap();
             }
             let fatal = follow::<Keys>("peer-key-file", Some(&path), &mut tasks).await.unwrap_err();
-            assert_eq!(fatal.ending, Ending::Usage);
+            assert_eq!(fatal.exit, ExitReason::Usage);
             let named = format!("--peer-key-file {}: ", path.display());
             assert!(fatal.reason.starts_with(&named), "{fatal}");
         }

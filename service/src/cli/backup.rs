@@ -13,7 +13,7 @@ use holdfast_cli::target::Target;
 use holdfast_core::NodeId;
 use holdfast_core::domain::Table;
 use holdfast_node::backup::{Fault, Manifest, Piece, RestoreError, Summary, Unpacker, hex, read};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
 use crate::cli::restore;
@@ -90,7 +90,7 @@ pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> 
     let mut passed = BytesPassed::start();
     let (mut unpacker, mut bytes, mut rows_left) = (Unpacker::default(), 0, None);
     let advice = "retry; the data received so far is not a usable backup";
-    let broken = |why: &str| target.refused(Ending::Unavailable, WHAT, why, advice);
+    let broken = |why: &str| target.refused(ExitReason::Unavailable, WHAT, why, advice);
     loop {
         let chunk = backup.chunk().await;
         let chunk =
@@ -132,7 +132,7 @@ impl Sink {
         }
         if io::stdout().is_terminal() {
             let why = "cannot write a backup to a terminal; give a file name or redirect standard output";
-            return Err(Fatal::new(Ending::Usage, why));
+            return Err(Fatal::new(ExitReason::Usage, why));
         }
         Ok(Self::Output)
     }
@@ -140,11 +140,11 @@ impl Sink {
     fn write(&mut self, file: &Path, bytes: &[u8]) -> Result<(), Fatal> {
         match self {
             Self::Output => output::bytes(bytes).map_err(|fatal| {
-                if fatal.ending != Ending::ReaderGone {
+                if fatal.exit != ExitReason::ReaderGone {
                     return fatal;
                 }
                 // Of anything else a reader may have had enough, but a part of a backup is of no use.
-                Fatal::new(Ending::Refused, "standard output was closed; the backup is incomplete")
+                Fatal::new(ExitReason::Refused, "standard output was closed; the backup is incomplete")
             }),
             Self::File(draft) => draft.write(bytes).map_err(|error| not_written(file, &error)),
         }
@@ -162,7 +162,8 @@ fn keep(mut draft: Draft, summary: &Summary) -> io::Result<()> {
 }
 
 fn not_written(file: &Path, error: &io::Error) -> Fatal {
-    let ending = if error.kind() == ErrorKind::AlreadyExists { Ending::Conflict } else { Ending::Refused };
+    let ending =
+        if error.kind() == ErrorKind::AlreadyExists { ExitReason::Conflict } else { ExitReason::Refused };
     Fatal::new(ending, format!("cannot write {}: {error}; the destination is unchanged", file.display()))
 }
 

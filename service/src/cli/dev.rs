@@ -13,7 +13,7 @@ use holdfast_cli::output;
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::Hosts;
 use holdfast_node::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::cli::banner::{self, Data, Place};
 use crate::node::{ListenError, Listeners, Node};
@@ -90,7 +90,7 @@ enum Home {
 impl Home {
     fn choose(given: Option<&Path>) -> Result<Self, Fatal> {
         let failed = |error: std::io::Error| {
-            Fatal::new(Ending::DataUnwritable, format!("cannot set up the data directory: {error}"))
+            Fatal::new(ExitReason::DataUnwritable, format!("cannot set up the data directory: {error}"))
         };
         match given {
             Some(path) => std::path::absolute(path).map(Self::Kept).map_err(failed),
@@ -160,7 +160,8 @@ fn node_config(args: &DevArgs, home: &Path, index: u16) -> Result<NodeConfig, Fa
         raft: RaftArgs::default(),
         founding: FoundingArgs::default(),
     };
-    let config = NodeConfig::resolve(flags).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+    let config =
+        NodeConfig::resolve(flags).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     Ok(NodeConfig { hosts: Hosts::Loopback, ..config })
 }
 
@@ -171,7 +172,7 @@ fn refuse_left_out_nodes(home: &Path, nodes: u16) -> Result<(), Fatal> {
     // The counts are odd, and the first node of a pair is made with the second.
     let count = (last + 1) | 1;
     Err(Fatal::new(
-        Ending::Usage,
+        ExitReason::Usage,
         format!(
             "{} contains a cluster of {count} nodes: start it with --nodes {count}, or use another directory",
             home.display()
@@ -193,7 +194,7 @@ async fn start_all(configs: &[NodeConfig]) -> Result<Vec<Node>, Fatal> {
                 for node in nodes.iter_mut().rev() {
                     node.end().await;
                 }
-                return Err(Fatal::new(fatal.ending, format!("node {}: {}", config.name, fatal.reason)));
+                return Err(Fatal::new(fatal.exit, format!("node {}: {}", config.name, fatal.reason)));
             }
         }
     }
@@ -209,7 +210,7 @@ fn port_taken(config: &NodeConfig, error: &ListenError) -> Fatal {
         "choose other ports with --base-port".to_owned()
     };
     Fatal::new(
-        Ending::AddressInUse,
+        ExitReason::AddressInUse,
         format!(
             "cannot listen on port {port} for node {}: {source}; {advice}; no data was written",
             config.name
@@ -274,7 +275,7 @@ async fn form(configs: &[NodeConfig], home: &Path) -> Result<(), Fatal> {
 /// Refuses directories that were not made together, or for other ports: their nodes would never find one another.
 fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
     let home = home.display();
-    let foreign = |why: String| Err(Fatal::new(Ending::DataForeign, why));
+    let foreign = |why: String| Err(Fatal::new(ExitReason::DataForeign, why));
     let mut clusters: Vec<&str> = views.iter().filter_map(|view| view.cluster_id.as_deref()).collect();
     clusters.dedup();
     if let [one, other, ..] = clusters.as_slice() {
@@ -321,7 +322,7 @@ async fn wait_serving(configs: &[NodeConfig]) -> Result<ClusterView, Fatal> {
             let phases: Vec<String> =
                 views.iter().map(|view| format!("{}: {:?}", view.name, view.phase)).collect();
             return Err(Fatal::new(
-                Ending::ConsensusStopped,
+                ExitReason::ConsensusStopped,
                 format!(
                     "the nodes did not agree on a leader within {} s ({}); run with --log-level info for \
                      details",

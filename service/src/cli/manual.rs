@@ -7,7 +7,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 use holdfast_cli::output;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::cli::LOCAL_COMMANDS;
 
@@ -55,7 +55,7 @@ pub(super) fn man(args: &ManArgs, whole: clap::Command) -> Result<(), Fatal> {
             let names: Vec<&str> = about.get_subcommands().map(clap::Command::get_name).collect();
             let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             let why = format!("{} has no subcommand {name}; available: {known}", about.get_name());
-            Fatal::new(Ending::Usage, why)
+            Fatal::new(ExitReason::Usage, why)
         })?;
     }
     output::bytes(&page(about).1)
@@ -104,7 +104,7 @@ fn notes(text: &str) -> Roff {
 
 fn write_pages(whole: &clap::Command, dir: &Path) -> Result<(), Fatal> {
     let failed = |error: std::io::Error| {
-        Fatal::new(Ending::Refused, format!("cannot write man pages to {}: {error}", dir.display()))
+        Fatal::new(ExitReason::Refused, format!("cannot write man pages to {}: {error}", dir.display()))
     };
     std::fs::create_dir_all(dir).map_err(failed)?;
     let mut left = vec![whole];

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_cli::output;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::{Repair, RepairError};
 use holdfast_storage::wal_check::{Tail, WalError};
 
@@ -53,10 +53,10 @@ pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fat
         report.push(LOG_RISK.to_owned());
     }
     // A reader that has gone away must not turn a repair that was not made into a success.
-    output::line(&report.join("\n")).map_err(|fatal| Fatal::new(Ending::Refused, fatal.reason))?;
+    output::line(&report.join("\n")).map_err(|fatal| Fatal::new(ExitReason::Refused, fatal.reason))?;
     if !force {
         return Err(Fatal::new(
-            Ending::Conflict,
+            ExitReason::Conflict,
             "nothing was changed; repeat with --force to make these cuts",
         ));
     }
@@ -82,13 +82,13 @@ fn describe(tail: &Tail) -> String {
 
 fn failed(error: RepairError) -> Fatal {
     match &error {
-        RepairError::NoData(_) => Fatal::new(Ending::NotFound, error.to_string()),
+        RepairError::NoData(_) => Fatal::new(ExitReason::NotFound, error.to_string()),
         RepairError::Directory(error) => data_refused(error),
         RepairError::Database(WalError::Io { source, .. }) if source.kind() != ErrorKind::NotFound => {
-            Fatal::new(Ending::StorageFailed, error.to_string())
+            Fatal::new(ExitReason::StorageFailed, error.to_string())
         }
         RepairError::Database(_) => Fatal::new(
-            Ending::DataDamaged,
+            ExitReason::DataDamaged,
             format!("{error}; this cannot be repaired: replace the member, or restore a backup"),
         ),
     }

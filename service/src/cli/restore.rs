@@ -9,7 +9,7 @@ use holdfast_cli::progress::BytesPassed;
 use holdfast_core::Revision;
 use holdfast_node::backup::{Request, Restoration, RestoreError, Stage, restore};
 use holdfast_node::config::check_name;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::Occupant;
 
 use crate::node::data_refused;
@@ -59,7 +59,7 @@ fn min_revision(text: &str) -> Result<u64, String> {
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let RestoreArgs { file, data_dir, force, min_revision, name } = args;
     if let Some(name) = &name {
-        check_name(name).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+        check_name(name).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     }
     let revision_min = Revision::new(min_revision.unwrap_or(0));
     let request = Request { file: &file, data_dir: &data_dir, replace: force, revision_min, name };
@@ -77,7 +77,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         RestoreError::Taken(occupant) => taken(&data_dir, &occupant),
         RestoreError::Directory(error) => data_refused(&error),
         RestoreError::State(error) => {
-            Fatal::new(Ending::DataUnwritable, format!("{error}; nothing was changed"))
+            Fatal::new(ExitReason::DataUnwritable, format!("{error}; nothing was changed"))
         }
         RestoreError::Read(_)
         | RestoreError::Backup(_)
@@ -91,7 +91,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
 /// Why a backup is of no use.
 pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
     let ending = match error {
-        RestoreError::Read(error) if error.kind() == ErrorKind::NotFound => Ending::NotFound,
+        RestoreError::Read(error) if error.kind() == ErrorKind::NotFound => ExitReason::NotFound,
         RestoreError::Read(_)
         | RestoreError::Backup(_)
         | RestoreError::Changed
@@ -99,7 +99,7 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
         | RestoreError::Taken(_)
         | RestoreError::Directory(_)
         | RestoreError::State(_)
-        | RestoreError::Rows(_) => Ending::Refused,
+        | RestoreError::Rows(_) => ExitReason::Refused,
     };
     Fatal::new(ending, format!("cannot {verb} {}: {error}", file.display()))
 }
@@ -123,7 +123,7 @@ fn taken(data_dir: &Path, occupant: &Occupant) -> Fatal {
         Occupant::Unusable(error) => format!("it contains the data of a node that cannot start: {error}"),
     };
     Fatal::new(
-        Ending::Conflict,
+        ExitReason::Conflict,
         format!(
             "cannot restore into {}: {whose}; nothing was changed\n  \
              next:  use another directory, or --force to move the existing data aside",

@@ -2,7 +2,7 @@
 
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::{NodeConfig, ServeArgs};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::node::Node;
 use crate::telemetry;
@@ -38,7 +38,8 @@ pub(super) fn notes() -> String {
 /// # Errors
 /// [`Fatal`] when it cannot start or cannot go on.
 pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
-    let config = NodeConfig::resolve(args).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+    let config =
+        NodeConfig::resolve(args).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     telemetry::start(&config.log_level, config.log_format);
     let (name, api) = (config.name.clone(), config.api_advertised.clone());
     let mut stop = StopSignal::catch()?;

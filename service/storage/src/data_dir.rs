@@ -15,18 +15,18 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use holdfast_core::NodeId;
 pub use repair::{Repair, RepairError};
-pub use restoring::{NewDirectory, Occupant, Place, Restored};
+pub use restoring::{NewDirectory, Occupant, RestoreTarget, Restored};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::durable::{self, TEMPORARY};
-use crate::latch::{Latch, StorageError};
 use crate::log_db::LogDb;
 use crate::record::{Kind, RecordError};
 use crate::reserve::RESERVE;
 use crate::space::Space;
 use crate::state_db::StateDb;
+use crate::sticky_error::{StickyError, StorageError};
 
 const LOCK: &str = "LOCK";
 const IDENTITY: &str = "identity";
@@ -170,7 +170,7 @@ pub enum OpenError {
 pub struct DataDir {
     root: PathBuf,
     identity: Mutex<Identity>,
-    latch: Latch,
+    sticky_error: StickyError,
     space: watch::Sender<Space>,
     /// Held, not read.
     _lock: DirLock,
@@ -202,7 +202,7 @@ impl DataDir {
         let dir = Self {
             root: root.to_owned(),
             identity: Mutex::new(identity),
-            latch: Latch::default(),
+            sticky_error: StickyError::default(),
             space: watch::Sender::default(),
             _lock: lock,
         };
@@ -217,8 +217,8 @@ impl DataDir {
     }
 
     /// The first failure of the disk when one of the directory's own files was written, for ever.
-    pub fn latch(&self) -> &Latch {
-        &self.latch
+    pub fn sticky_error(&self) -> &StickyError {
+        &self.sticky_error
     }
 
     /// The room on its disk, at the last look.
@@ -232,7 +232,7 @@ impl DataDir {
     }
 
     /// Tells everybody what a look at the disk found.
-    pub fn tell_space(&self, space: Space) {
+    pub fn report_space(&self, space: Space) {
         self.space.send_if_modified(|before| std::mem::replace(before, space) != space);
     }
 
@@ -250,7 +250,7 @@ impl DataDir {
     ///
     /// # Errors
     /// [`OpenError::AnotherCluster`] when it belongs to another one, or joined this one; [`OpenError::Io`].
-    pub fn found_cluster(&self, cluster_id: &str) -> Result<(), OpenError> {
+    pub fn bootstrap_cluster(&self, cluster_id: &str) -> Result<(), OpenError> {
         self.enter_cluster(cluster_id, true)
     }
 
@@ -280,7 +280,7 @@ impl DataDir {
     /// After a failed write or sync nobody knows what is on the disk, and another try would not tell.
     fn note_failure(&self, error: &OpenError) {
         if let OpenError::Io { action, path, source } = error {
-            self.latch.fail(StorageError::failed(action, path, source));
+            self.sticky_error.fail(StorageError::failed(action, path, source));
         }
     }
 

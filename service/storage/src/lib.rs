@@ -3,7 +3,7 @@
 //! Only this module names RocksDB, and it knows nothing of Raft or of the domain: rows are bytes, and the record kinds and
 //! metadata are the callers'. What it promises:
 //!
-//! - A row reported as flushed survives a power cut; a failed flush is final ([`latch`]), never retried.
+//! - A row reported as flushed survives a power cut; a failed flush is final ([`sticky_error`]), never retried.
 //! - Damage is refused with the file or index named; only a write that was cut off at the end is cut away ([`wal_check`]).
 //! - The state on disk is a prefix of what was applied, and is replaced as a whole or not at all.
 //!
@@ -25,18 +25,18 @@
 
 pub mod data_dir;
 mod durable;
-pub mod latch;
 pub mod log_db;
 pub mod log_sync;
+pub mod maintenance;
 pub mod record;
 mod record_file;
 pub mod reserve;
 pub mod snapshot_store;
 pub mod space;
 pub mod state_db;
+pub mod sticky_error;
 #[cfg(test)]
 pub mod testing;
-pub mod upkeep;
 pub mod wal_check;
 
 /// RocksDB's format of table files. Snapshots are sent to other members as these files, so an upgrade of RocksDB must not

@@ -26,11 +26,11 @@ use rocksdb::{
 };
 use tokio::sync::watch;
 
-use crate::latch::{Latch, StorageError};
 use crate::log_db::sizes::Sizes;
 use crate::log_sync::{FlushCallback, LogSync, Request, SyncStats, Wal};
+use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, RECLAIM_BYTES_MIN};
 use crate::record::{Finding, Kind, RecordError};
-use crate::upkeep::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, RECLAIM_BYTES_MIN};
+use crate::sticky_error::{StickyError, StorageError};
 use crate::wal_check::{self, Database, WalError};
 
 /// RocksDB would switch to another memtable, and with it to another write-ahead log, at this size. It never comes to that.
@@ -147,7 +147,7 @@ pub struct LogDb {
 struct Log {
     path: PathBuf,
     db: DB,
-    latch: Latch,
+    sticky_error: StickyError,
     writer: Mutex<Writer>,
     tail: Mutex<Tail>,
     /// Not part of `writer`, whose lock may be held during a sync.
@@ -201,12 +201,12 @@ impl LogDb {
         let db = DB::open(&options(), path)
             .map_err(|error| StorageError::failed("open the Raft log", path, &error))?;
         let (bounds, sizes) = check_rows(&db, path, entries)?;
-        let latch = Latch::default();
+        let sticky_error = StickyError::default();
         let end = bounds.last.or(bounds.purged).map_or(0, |last| last + 1);
         let log = Arc::new(Log {
             path: path.to_owned(),
             db,
-            latch: latch.clone(),
+            sticky_error: sticky_error.clone(),
             writer: Mutex::new(Writer { bounds, ..Writer::default() }),
             tail: Mutex::new(Tail { start: end, ..Tail::default() }),
             sizes: Mutex::new(sizes),
@@ -214,13 +214,13 @@ impl LogDb {
             switch_bytes: AtomicU64::new(MEMTABLE_BYTES_SWITCH),
             compactions: Mutex::new(Compactions::Undecided),
         });
-        let sync = LogSync::start(Arc::clone(&log), latch, path)?;
+        let sync = LogSync::start(Arc::clone(&log), sticky_error, path)?;
         Ok(Self { sync, log })
     }
 
     /// The first failure of this database, for ever.
-    pub fn latch(&self) -> &Latch {
-        &self.log.latch
+    pub fn sticky_error(&self) -> &StickyError {
+        &self.log.sticky_error
     }
 
     /// The directory.
@@ -273,14 +273,14 @@ impl LogDb {
     /// # Errors
     /// [`StorageError::Missing`] for a hole, and what RocksDB reports.
     pub fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, StorageError> {
-        self.log.latch.check()?;
+        self.log.sticky_error.check()?;
         if end <= start {
             return Ok(Vec::new());
         }
         if let Some(rows) = self.log.tail().read(start, end, bytes_max) {
             return Ok(rows);
         }
-        self.log.read(start, end, bytes_max).map_err(|error| self.log.latch.fail(error))
+        self.log.read(start, end, bytes_max).map_err(|error| self.log.sticky_error.fail(error))
     }
 
     /// Removes every entry after `index`, or all of them. Not synced: ordered before whatever is written next.
@@ -364,7 +364,7 @@ impl LogDb {
     /// # Errors
     /// When the database fails or has failed.
     pub fn meta(&self, row: MetaRow) -> Result<Option<Bytes>, StorageError> {
-        self.log.latch.check()?;
+        self.log.sticky_error.check()?;
         let value =
             self.log.db.get(row.key()).map_err(|error| self.log.fail("read Raft log metadata", &error))?;
         Ok(value.map(Bytes::from))
@@ -401,7 +401,7 @@ impl Log {
     }
 
     fn fail(&self, action: &'static str, error: &rocksdb::Error) -> StorageError {
-        self.latch.fail(StorageError::failed(action, &self.path, error))
+        self.sticky_error.fail(StorageError::failed(action, &self.path, error))
     }
 
     fn not_next(&self, expected: u64, found: u64) -> StorageError {
@@ -410,7 +410,7 @@ impl Log {
 
     /// The one place where the log is written.
     fn write(&self, writer: &mut Writer, mut batch: WriteBatch) -> Result<(), StorageError> {
-        self.latch.check()?;
+        self.sticky_error.check()?;
         batch.put_log_data(WRITE_END);
         let bytes = u64::try_from(batch.size_in_bytes()).unwrap_or(u64::MAX);
         let rows = u64::try_from(batch.len()).unwrap_or(u64::MAX);
@@ -428,7 +428,7 @@ impl Log {
             return Err(self.not_next(before + 1, first));
         }
         if rows.is_empty() {
-            return self.latch.check();
+            return self.sticky_error.check();
         }
         let mut batch = WriteBatch::default();
         let mut last = first;

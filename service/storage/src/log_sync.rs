@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
-use crate::latch::{Latch, StorageError};
+use crate::sticky_error::{StickyError, StorageError};
 
 /// Called once, on the sync thread, when what was written before it was queued is durable, or never will be.
 /// It must not block.
@@ -149,13 +149,17 @@ pub(super) struct LogSync {
 }
 
 impl LogSync {
-    pub(super) fn start(wal: Arc<impl Wal>, latch: Latch, path: &Path) -> Result<Self, StorageError> {
+    pub(super) fn start(
+        wal: Arc<impl Wal>,
+        sticky_error: StickyError,
+        path: &Path,
+    ) -> Result<Self, StorageError> {
         let (queue, requests) = channel();
         let stats = Arc::new(SyncStats::default());
         let shared_stats = Arc::clone(&stats);
         let thread = thread::Builder::new()
             .name("log-sync".to_owned())
-            .spawn(move || run(&*wal, &latch, &requests, &shared_stats))
+            .spawn(move || run(&*wal, &sticky_error, &requests, &shared_stats))
             .map_err(|error| StorageError::failed("start the log sync thread", path, &error))?;
         Ok(Self { queue: Some(queue), thread: Some(thread), path: path.to_owned(), stats })
     }
@@ -188,17 +192,17 @@ impl Drop for LogSync {
     }
 }
 
-fn run(wal: &impl Wal, latch: &Latch, requests: &Receiver<Request>, stats: &SyncStats) {
+fn run(wal: &impl Wal, sticky_error: &StickyError, requests: &Receiver<Request>, stats: &SyncStats) {
     let mut group = Vec::new();
     while let Ok(first) = requests.recv() {
         group.push(first);
         group.extend(requests.try_iter());
-        serve(wal, latch, &mut group, stats);
+        serve(wal, sticky_error, &mut group, stats);
     }
 }
 
-fn serve(wal: &impl Wal, latch: &Latch, group: &mut Vec<Request>, stats: &SyncStats) {
-    let result = latch.check().and_then(|()| {
+fn serve(wal: &impl Wal, sticky_error: &StickyError, group: &mut Vec<Request>, stats: &SyncStats) {
+    let result = sticky_error.check().and_then(|()| {
         wal.mark();
         if active(SeededBug::AnswerBeforeFsync) {
             answer_appends_early(wal, group);
@@ -210,7 +214,7 @@ fn serve(wal: &impl Wal, latch: &Latch, group: &mut Vec<Request>, stats: &SyncSt
             }
             wal.flush()
         });
-        flushed.map_err(|error| latch.fail(error))?;
+        flushed.map_err(|error| sticky_error.fail(error))?;
         stats.record(u64::try_from(appends).unwrap_or(u64::MAX), duration);
         wal.publish();
         Ok(())
@@ -221,7 +225,7 @@ fn serve(wal: &impl Wal, latch: &Latch, group: &mut Vec<Request>, stats: &SyncSt
     if result.is_ok()
         && let Err(error) = wal.tidy()
     {
-        latch.fail(error);
+        sticky_error.fail(error);
     }
 }
 
@@ -251,7 +255,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{LogSync, Request, StorageError, Wal};
-    use crate::latch::Latch;
+    use crate::sticky_error::StickyError;
 
     /// A log whose flushes the test lets pass one by one.
     struct GatedWal {
@@ -283,7 +287,7 @@ mod tests {
 
     struct Fixture {
         wal: Arc<GatedWal>,
-        latch: Latch,
+        sticky_error: StickyError,
         sync: LogSync,
         flushing: Receiver<()>,
         gate: Sender<()>,
@@ -301,9 +305,9 @@ mod tests {
             failing: AtomicBool::new(false),
             flushes: AtomicU64::new(0),
         });
-        let latch = Latch::default();
-        let sync = LogSync::start(Arc::clone(&wal), latch.clone(), Path::new("/log")).unwrap();
-        Fixture { wal, latch, sync, flushing: flushing_seen, gate, answers, answer }
+        let sticky_error = StickyError::default();
+        let sync = LogSync::start(Arc::clone(&wal), sticky_error.clone(), Path::new("/log")).unwrap();
+        Fixture { wal, sticky_error, sync, flushing: flushing_seen, gate, answers, answer }
     }
 
     impl Fixture {
@@ -368,7 +372,7 @@ mod tests {
         assert_eq!(fixture.answers(1), [(2, false)]);
         assert_eq!(fixture.wal.flushes.load(Ordering::SeqCst), 1);
         assert_eq!(
-            fixture.latch.error().unwrap().to_string(),
+            fixture.sticky_error.error().unwrap().to_string(),
             "cannot flush the log in /log: input/output error"
         );
     }

@@ -26,9 +26,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::data_dir::{DataDir, OpenError};
 use crate::durable::{self, TEMPORARY};
-use crate::latch::StorageError;
 use crate::record::{Kind, RecordError};
 use crate::state_db::{RetiredDir, StateDb, StateView};
+use crate::sticky_error::StorageError;
 
 const MANIFEST: &str = "manifest";
 const DB: &str = "db";

@@ -56,7 +56,7 @@ impl Default for Space {
 
 impl Space {
     /// Whether so many bytes may come at once.
-    pub const fn has_room_for(&self, bytes: u64) -> bool {
+    pub const fn has_space_for(&self, bytes: u64) -> bool {
         bytes.saturating_add(HEADROOM_BYTES) <= self.free_bytes
     }
 }

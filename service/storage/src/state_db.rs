@@ -16,8 +16,8 @@ use rocksdb::{
 };
 
 use crate::durable;
-use crate::latch::{Latch, StorageError};
-use crate::upkeep::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, Upkeep};
+use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, Maintenance};
+use crate::sticky_error::{StickyError, StorageError};
 use crate::wal_check::{self, Database};
 
 /// Every write looks for its place in the memtable: in a larger one, less of that is in the processor's cache.
@@ -36,7 +36,7 @@ pub struct StateDb {
     // Declared first: the database is closed before its directory goes.
     db: DB,
     dir: RetiredDir,
-    latch: Latch,
+    sticky_error: StickyError,
     compactions: Mutex<Compactions>,
 }
 
@@ -74,7 +74,7 @@ impl StateDb {
 
     fn of(db: DB, path: &Path) -> Self {
         let compactions = Mutex::new(Compactions::Undecided);
-        Self { db, dir: RetiredDir::new(path), latch: Latch::default(), compactions }
+        Self { db, dir: RetiredDir::new(path), sticky_error: StickyError::default(), compactions }
     }
 
     /// The directory.
@@ -83,8 +83,8 @@ impl StateDb {
     }
 
     /// The first failure of this database, for ever.
-    pub fn latch(&self) -> &Latch {
-        &self.latch
+    pub fn sticky_error(&self) -> &StickyError {
+        &self.sticky_error
     }
 
     /// The value of `key`.
@@ -92,7 +92,7 @@ impl StateDb {
     /// # Errors
     /// When the database fails or has failed; damage counts.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.latch.check()?;
+        self.sticky_error.check()?;
         self.db.get(key).map_err(|error| self.fail("read the state", &error))
     }
 
@@ -113,7 +113,7 @@ impl StateDb {
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
-        self.latch.check()?;
+        self.sticky_error.check()?;
         let mut batch = WriteBatch::default();
         for (key, value) in rows {
             match value {
@@ -140,7 +140,7 @@ impl StateDb {
         end: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.latch.check()?;
+        self.sticky_error.check()?;
         self.visit(self.db.raw_iterator_opt(bounded(start, end)), start, visit)
     }
 
@@ -154,7 +154,7 @@ impl StateDb {
         end: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.latch.check()?;
+        self.sticky_error.check()?;
         self.visit_back(self.db.raw_iterator_opt(bounded(start, end)), visit)
     }
 
@@ -194,9 +194,9 @@ impl StateDb {
     }
 
     /// The upkeep of the database.
-    pub fn upkeep(&self) -> Upkeep<'_> {
-        let Self { db, dir, latch, compactions } = self;
-        Upkeep { db, path: &dir.path, latch, compactions, live: None }
+    pub fn maintenance(&self) -> Maintenance<'_> {
+        let Self { db, dir, sticky_error, compactions } = self;
+        Maintenance { db, path: &dir.path, sticky_error, compactions, live: None }
     }
 
     /// Makes everything written so far durable. Blocks: not for an async worker.
@@ -204,7 +204,7 @@ impl StateDb {
     /// # Errors
     /// When the database fails or has failed.
     pub fn flush(&self) -> Result<(), StorageError> {
-        self.latch.check()?;
+        self.sticky_error.check()?;
         self.db.flush().map_err(|error| self.fail("flush the state", &error))
     }
 
@@ -214,7 +214,7 @@ impl StateDb {
     /// # Errors
     /// When RocksDB or the file system refuses.
     pub fn checkpoint(&self, path: &Path) -> Result<(), StorageError> {
-        self.latch.check()?;
+        self.sticky_error.check()?;
         let failed = |error: &rocksdb::Error| StorageError::failed("create a checkpoint", path, error);
         let checkpoint = Checkpoint::new(&self.db).map_err(|error| failed(&error))?;
         checkpoint.create_checkpoint(path).map_err(|error| failed(&error))?;
@@ -227,7 +227,7 @@ impl StateDb {
     }
 
     fn fail(&self, action: &'static str, error: &rocksdb::Error) -> StorageError {
-        self.latch.fail(StorageError::failed(action, self.path(), error))
+        self.sticky_error.fail(StorageError::failed(action, self.path(), error))
     }
 }
 
@@ -259,7 +259,7 @@ impl StateView<'_> {
     /// # Errors
     /// As [`StateDb::get`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.state.latch.check()?;
+        self.state.sticky_error.check()?;
         self.snapshot.get(key).map_err(|error| self.state.fail("read the state", &error))
     }
 
@@ -295,7 +295,7 @@ impl StateView<'_> {
         end: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.state.latch.check()?;
+        self.state.sticky_error.check()?;
         self.state.visit(self.snapshot.raw_iterator_opt(bounded(start, end)), start, visit)
     }
 
@@ -309,7 +309,7 @@ impl StateView<'_> {
         end: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        self.state.latch.check()?;
+        self.state.sticky_error.check()?;
         self.state.visit_back(self.snapshot.raw_iterator_opt(bounded(start, end)), visit)
     }
 

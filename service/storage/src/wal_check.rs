@@ -18,9 +18,9 @@ use std::{fmt, io};
 use rocksdb::{WriteBatch, WriteBatchIterator};
 
 use crate::durable;
-use crate::latch::StorageError;
 use crate::log_db::{MetaRow, index_of};
 use crate::record_file::{Flaw, RecordFile, Rules};
+use crate::sticky_error::StorageError;
 
 /// The log ends each write with a nonzero byte, and never syncs for the commit index alone.
 const WAL: Rules = Rules { ends_nonzero: true, is_passive: |record| Rows::of([record]).is_commit_index() };

@@ -7,7 +7,7 @@ use clap::Args;
 use holdfast_api::client::{WriteCondition, WriteOptions};
 use holdfast_api::config::{ConfigItem, ETag};
 use holdfast_api::terminal::printable;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use tempfile::{NamedTempFile, TempPath};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -44,7 +44,8 @@ pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
     let after = draft.read().map_err(|error| cannot_keep(&what, &error))?;
     let after = without_added_mark(&before, after);
     if !is_finished {
-        let fatal = Fatal::new(Ending::Refused, format!("cannot {what}: terminated; nothing was changed"));
+        let fatal =
+            Fatal::new(ExitReason::Refused, format!("cannot {what}: terminated; nothing was changed"));
         return Err(if after == before.as_bytes() { fatal } else { draft.kept(fatal, &key) });
     }
     let same_type = content_type
@@ -78,7 +79,7 @@ fn text_of(target: &Target, what: &str, item: Option<&ConfigItem>) -> Result<Str
     String::from_utf8(item.value.clone().unwrap_or_default()).map_err(|_| {
         let advice =
             "save it to a file with `holdfast config get`, then write it back with `holdfast config put -f`";
-        target.refused(Ending::Refused, what, "the value is not UTF-8 text", advice)
+        target.refused(ExitReason::Refused, what, "the value is not UTF-8 text", advice)
     })
 }
 
@@ -137,7 +138,7 @@ fn kept_text(path: &Path, key: &str) -> String {
 }
 
 fn cannot_keep(what: &str, error: &std::io::Error) -> Fatal {
-    Fatal::new(Ending::Refused, format!("cannot {what}: temporary file error: {error}"))
+    Fatal::new(ExitReason::Refused, format!("cannot {what}: temporary file error: {error}"))
 }
 
 /// Runs the editor until it exits; false if SIGTERM ended it first, together with all that it started.
@@ -168,14 +169,14 @@ async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
         Ok(Some(status)) if status.success() => Ok(true),
         Ok(Some(status)) => {
             let reason = format!("cannot {what}: the editor {editor} failed ({status}); nothing was changed");
-            Err(Fatal::new(Ending::Refused, reason))
+            Err(Fatal::new(ExitReason::Refused, reason))
         }
         Err(error) => {
             let reason = format!(
                 "cannot {what}: cannot start the editor {editor}: {error}\n  \
                  next:  set VISUAL or EDITOR to an editor command"
             );
-            Err(Fatal::new(Ending::Usage, reason))
+            Err(Fatal::new(ExitReason::Usage, reason))
         }
     }
 }

@@ -18,7 +18,7 @@ use holdfast_api::query::ListQuery;
 use holdfast_api::terminal::printable;
 use holdfast_api::text::TextError;
 use holdfast_api::{ErrorCode, Problem};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use http::HeaderValue;
 use serde::Serialize;
 
@@ -147,7 +147,7 @@ fn read(file: &Path, max_bytes: u64) -> Result<Archive, Fatal> {
         let name = if name == "-" { "standard input" } else { &name };
         let is_too_large = matches!(error, ArchiveError::Text(TextError::TooLarge(_)));
         let advice = if is_too_large { "; raise --max-bytes, or export one prefix at a time" } else { "" };
-        Fatal::new(Ending::Usage, format!("cannot import {name}: {error}{advice}\n  nothing was written"))
+        Fatal::new(ExitReason::Usage, format!("cannot import {name}: {error}{advice}\n  nothing was written"))
     })
 }
 

@@ -10,7 +10,7 @@ use holdfast_api::query::{ListQuery, ReadQuery};
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, Problem};
 use holdfast_core::limits;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
 use crate::config::value;
@@ -218,14 +218,14 @@ fn read_limited(source: impl Read, name: &str) -> Result<Vec<u8>, Fatal> {
     if limits::VALUE_BYTES_MAX < bytes.len() {
         let name = if name == "-" { "standard input" } else { name };
         let reason = format!("{name} exceeds the maximum value size of {limit} bytes");
-        return Err(Fatal::new(Ending::Usage, reason));
+        return Err(Fatal::new(ExitReason::Usage, reason));
     }
     Ok(bytes)
 }
 
 pub(super) fn cannot_read(name: &str, error: &std::io::Error) -> Fatal {
     let name = if name == "-" { "standard input" } else { name };
-    Fatal::new(Ending::Usage, format!("cannot read {name}: {error}"))
+    Fatal::new(ExitReason::Usage, format!("cannot read {name}: {error}"))
 }
 
 /// `holdfast config rm`.
@@ -327,6 +327,6 @@ mod tests {
         let most = vec![0; limits::VALUE_BYTES_MAX];
         assert_eq!(read_limited(most.as_slice(), "f").unwrap().len(), most.len());
         let more = vec![0; limits::VALUE_BYTES_MAX + 1];
-        assert_eq!(read_limited(more.as_slice(), "f").unwrap_err().ending, Ending::Usage);
+        assert_eq!(read_limited(more.as_slice(), "f").unwrap_err().exit, ExitReason::Usage);
     }
 }

@@ -10,7 +10,7 @@ use holdfast_api::duration;
 use holdfast_api::query::{DiffQuery, HistoryQuery};
 use holdfast_api::terminal::printable;
 use holdfast_core::limits;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::config::item::{GuardArg, owner, place};
 use crate::config::value;
@@ -113,7 +113,7 @@ pub(super) async fn diff(args: DiffArgs, target: &Target) -> Result<ExitCode, Fa
     let what = format!("compare versions of {}", place(target, &key));
     let diff = diff.map_err(|error| target.failed(&what, &error))?.value;
     output::answer(target.output, &diff, |diff: &ConfigDiff| output::bytes(diff_text(diff).as_bytes()))?;
-    Ok(if diff.equal { ExitCode::SUCCESS } else { ExitCode::from(Ending::Refused.code()) })
+    Ok(if diff.equal { ExitCode::SUCCESS } else { ExitCode::from(ExitReason::Refused.code()) })
 }
 
 fn diff_text(diff: &ConfigDiff) -> String {

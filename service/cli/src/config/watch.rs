@@ -9,7 +9,7 @@ use holdfast_api::duration;
 use holdfast_api::query::{Initial, WatchQuery};
 use holdfast_api::terminal::printable;
 use holdfast_api::watch::{Change, ChangeEvent, StateEvent};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
@@ -68,7 +68,7 @@ pub(super) async fn watch(args: WatchArgs, target: &Target) -> Result<(), Fatal>
         return Ok(());
     }
     let mut descendants = Descendants::adopt()
-        .map_err(|error| Fatal::new(Ending::Refused, format!("cannot track child processes: {error}")))?;
+        .map_err(|error| Fatal::new(ExitReason::Refused, format!("cannot track child processes: {error}")))?;
     let handler = Handler { namespace: target.namespace.clone(), command, exit_on_error };
     let outcome = async {
         while let Some(item) = next(&mut watch, &mut stop, target).await?
@@ -133,7 +133,7 @@ fn failed(target: &Target, error: WatchError) -> Fatal {
         WatchError::HistoryChanged(problem) | WatchError::Gone(problem) => {
             target.failed(&what, &ClientError::Problem(problem))
         }
-        WatchError::Ended => Fatal::new(Ending::Refused, format!("cannot {what}: {error}")),
+        WatchError::Ended => Fatal::new(ExitReason::Refused, format!("cannot {what}: {error}")),
         WatchError::Failed(error) => target.failed(&what, &error),
     }
 }
@@ -262,7 +262,7 @@ impl Handler {
             printable(key)
         );
         if self.exit_on_error {
-            return Err(Fatal::new(Ending::Refused, told));
+            return Err(Fatal::new(ExitReason::Refused, told));
         }
         output::complaint(&told);
         Ok(Went::On)

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use holdfast_core::gossip::SyncMode;
 use holdfast_core::gossip::simulation::{HealthCase, Mode, Spread, SpreadCase, observe, spread};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::gossip_sim::chart::Line;
 use crate::output;
@@ -182,5 +182,5 @@ fn draw(path: &Path, modes: &[Mode], spreads: &[Spread], loss_percent: u64) -> R
     let title = format!("Propagation of a change among {nodes} nodes, {}", losses(loss_percent));
     let svg = chart::draw(&title, &lines.collect::<Vec<_>>());
     std::fs::write(path, svg)
-        .map_err(|error| Fatal::new(Ending::Refused, format!("cannot write {}: {error}", path.display())))
+        .map_err(|error| Fatal::new(ExitReason::Refused, format!("cannot write {}: {error}", path.display())))
 }

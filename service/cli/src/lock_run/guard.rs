@@ -194,7 +194,7 @@ impl Guard {
                 Due::Nothing => return self.timer.disarm(),
                 Due::Terminate => {
                     self.descendants.signal(RawSignal::TERM);
-                    self.link.tell(&Report::Ending);
+                    self.link.tell(&Report::ExitReason);
                 }
                 Due::Kill => {
                     self.descendants.kill().await;

@@ -174,7 +174,7 @@ impl Watch<'_> {
             }
             Report::Failed { reason } => return Some(HeldEnd::NotStarted { reason }),
             Report::Stopped { signal } => self.command_stopped(signal),
-            Report::Ending => say(&format!(
+            Report::ExitReason => say(&format!(
                 "cannot renew the lease on {}; sent SIGTERM to the command, SIGKILL follows in {}",
                 self.held.run.what(),
                 brief(Duration::from_millis(self.held.run.timing.kill_after_ms()))

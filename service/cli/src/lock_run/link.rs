@@ -66,7 +66,7 @@ pub(super) enum Report {
         signal: i32,
     },
     /// The lease is nearly over: the command was told to end.
-    Ending,
+    ExitReason,
     /// Processes that outlived the command did not exit in time, and were sent SIGTERM.
     Leftovers,
     /// The command is dead.
@@ -171,7 +171,7 @@ mod tests {
             assert_eq!(theirs.next().await, Some(order));
         }
         assert_eq!(theirs.next::<Order>().await, None);
-        theirs.tell(&Report::Ending);
+        theirs.tell(&Report::ExitReason);
     }
 
     #[test]

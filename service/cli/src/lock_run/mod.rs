@@ -29,7 +29,7 @@ use clap::Args;
 use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::client::{Lost, Session};
 use holdfast_api::duration;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 pub use step::run_hidden;
 
 use crate::lock_run::hold::{Held, HeldEnd};
@@ -240,7 +240,7 @@ pub async fn run(
 ) -> Result<ExitCode, Fatal> {
     let RunArgs { name, ttl, wait, kill_after, keep_daemons, label, command } = args;
     let timing =
-        Timing::new(ttl, kill_after).map_err(|error| Fatal::new(Ending::Usage, error.to_string()))?;
+        Timing::new(ttl, kill_after).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     let run = Run { target, contest, name, timing, wait, keep_daemons, label, share, command };
     let code = match Box::pin(carry_out(&run)).await {
         Ok(code) => code,

@@ -174,7 +174,7 @@ enum Phase {
     /// The lease is renewed again and again.
     Leased { until_ms: u64 },
     /// The command was told to end.
-    Ending { kill_at_ms: u64 },
+    ExitReason { kill_at_ms: u64 },
     /// The command was killed.
     Killed,
 }
@@ -196,15 +196,15 @@ impl Countdown {
     pub(super) fn end(&mut self, now_ms: u64) {
         if let Phase::Leased { until_ms } = self.phase {
             let kill_at_ms = (now_ms + self.kill_after_ms).min(until_ms.saturating_sub(self.margin_ms));
-            self.phase = Phase::Ending { kill_at_ms };
+            self.phase = Phase::ExitReason { kill_at_ms };
         }
     }
 
     /// The lock may be another's already: no time is left.
     pub(super) fn forfeit(&mut self, now_ms: u64) {
         match &mut self.phase {
-            Phase::Leased { .. } => self.phase = Phase::Ending { kill_at_ms: now_ms },
-            Phase::Ending { kill_at_ms } => *kill_at_ms = now_ms.min(*kill_at_ms),
+            Phase::Leased { .. } => self.phase = Phase::ExitReason { kill_at_ms: now_ms },
+            Phase::ExitReason { kill_at_ms } => *kill_at_ms = now_ms.min(*kill_at_ms),
             Phase::Killed => {}
         }
     }
@@ -213,7 +213,7 @@ impl Countdown {
     pub(super) const fn is_over(&self) -> bool {
         match self.phase {
             Phase::Leased { .. } => false,
-            Phase::Ending { .. } | Phase::Killed => true,
+            Phase::ExitReason { .. } | Phase::Killed => true,
         }
     }
 
@@ -226,11 +226,11 @@ impl Countdown {
                 if now_ms < terminate_at_ms {
                     return Due::NothingUntil(terminate_at_ms);
                 }
-                self.phase = Phase::Ending { kill_at_ms };
+                self.phase = Phase::ExitReason { kill_at_ms };
                 Due::Terminate
             }
-            Phase::Ending { kill_at_ms } if now_ms < kill_at_ms => Due::NothingUntil(kill_at_ms),
-            Phase::Ending { .. } => {
+            Phase::ExitReason { kill_at_ms } if now_ms < kill_at_ms => Due::NothingUntil(kill_at_ms),
+            Phase::ExitReason { .. } => {
                 self.phase = Phase::Killed;
                 Due::Kill
             }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use holdfast_api::cluster::{ClusterView, MemberView, MembershipView, NodeView, Phase, SetAddressRequest};
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::membership::{Cluster, LEADER_DEADLINE};
 use crate::output::{self, Format};
@@ -103,7 +103,7 @@ impl Cluster {
             if view.phase == Phase::Removed || view.members.iter().all(|member| member.id != view.node_id) {
                 let advice = "start it on the member's data directory, or add it as a new node with `holdfast cluster add`";
                 return Err(at.refused(
-                    Ending::NotFound,
+                    ExitReason::NotFound,
                     &what,
                     "the node is not a member of a cluster",
                     advice,
@@ -115,7 +115,7 @@ impl Cluster {
             {
                 let why = "the node is listed twice, or is in another cluster than the first one";
                 return Err(at.refused(
-                    Ending::Usage,
+                    ExitReason::Usage,
                     &what,
                     why,
                     "list each moved member of one cluster once",
@@ -167,7 +167,7 @@ async fn wait_for_leader(mut nodes: Vec<Node>) -> Result<Node, Fatal> {
         if ELECTION_TIMEOUT <= began.elapsed() {
             let names: Vec<&str> = nodes.iter().map(|node| node.view.name.as_str()).collect();
             return Err(Fatal::new(
-                Ending::Unavailable,
+                ExitReason::Unavailable,
                 format!(
                     "cannot change the addresses: none of the members that responded is the leader\n  tried: {}\n  \
                      next:  start a quorum of the voters, and list the API URLs of all running members",

@@ -11,9 +11,9 @@ use holdfast_core::domain::Lineage;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft as raft;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use holdfast_storage::data_dir::{Identity, NewDirectory, Occupant, OpenError, Place, Restored};
-use holdfast_storage::latch::StorageError;
+use holdfast_storage::data_dir::{Identity, NewDirectory, Occupant, OpenError, RestoreTarget, Restored};
 use holdfast_storage::state_db::StateDb;
+use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
 
 use crate::backup::unpack::{Fault, Piece, Summary, read};
@@ -105,8 +105,10 @@ pub fn restore(request: &Request<'_>, mut tell: impl FnMut(Stage, u64)) -> Resul
     let backup = read::<RestoreError>(&file, |bytes| tell(Stage::Checking, bytes), |_| Ok(()))?;
     backup.manifest.check_readable()?;
     let new = match NewDirectory::begin(request.data_dir, request.replace)? {
-        Place::Free(new) => new,
-        Place::Taken(Occupant::Restored(node, restored)) if request.is_met_by(&backup, &node, &restored) => {
+        RestoreTarget::Free(new) => new,
+        RestoreTarget::Taken(Occupant::Restored(node, restored))
+            if request.is_met_by(&backup, &node, &restored) =>
+        {
             return Ok(Restoration {
                 backup,
                 node_id: node.node_id,
@@ -116,7 +118,7 @@ pub fn restore(request: &Request<'_>, mut tell: impl FnMut(Stage, u64)) -> Resul
                 earlier: true,
             });
         }
-        Place::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
+        RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
     };
     let state = StateDb::open(&new.state_dir())?;
     file.rewind()?;

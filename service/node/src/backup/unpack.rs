@@ -26,7 +26,7 @@ pub enum Fault {
         /// Its length.
         at: u64,
         /// What it ends in.
-        place: Place,
+        place: RestoreTarget,
     },
     /// It is not what was written.
     #[error("backup is damaged at byte {at}, in {place}: {what}")]
@@ -34,7 +34,7 @@ pub enum Fault {
         /// Where what is wrong begins.
         at: u64,
         /// What that is a part of.
-        place: Place,
+        place: RestoreTarget,
         /// What is wrong there.
         what: &'static str,
     },
@@ -66,13 +66,13 @@ pub enum Fault {
 
 /// A part of a backup, counted from the manifest, which is the first; its first line is none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct RestoreTarget {
     number: u64,
     /// None while it is not known.
     kind: Option<Kind>,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for RestoreTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.number, self.kind) {
             (0, _) => f.write_str("the first line"),
@@ -124,7 +124,7 @@ pub struct Unpacker {
     /// Where that begins.
     at: u64,
     /// What it begins with.
-    place: Place,
+    place: RestoreTarget,
     /// The checksum of all before it.
     hash: Sha256,
     manifest: Option<Manifest>,
@@ -210,7 +210,7 @@ impl Unpacker {
     fn pass(&mut self, read: &[u8]) {
         self.hash.update(read);
         self.at += read.len() as u64;
-        self.place = Place { number: self.place.number + 1, kind: None };
+        self.place = RestoreTarget { number: self.place.number + 1, kind: None };
     }
 
     fn read<E: From<Fault>>(

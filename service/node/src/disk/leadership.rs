@@ -107,7 +107,7 @@ async fn ask(
     let mut asked = Vec::new();
     for voter in status.membership.voters().into_iter().filter(|voter| *voter != status.node) {
         if let Some(member) = status.membership.members.get(&voter) {
-            asked.push(async move { (voter, handle.ask_disk(peers, voter, member).await) });
+            asked.push(async move { (voter, handle.fetch_disk_report(peers, voter, member).await) });
         }
     }
     let now = Instant::now();
@@ -122,7 +122,7 @@ async fn ask(
 
 /// Judges this node's disk, and while it leads, looks whether another one should. A disk is slow when a sync takes longer than
 /// `slow`. Runs for the life of the node.
-pub async fn look_after_leadership(handle: Handle, peers: PeerPool, slow: Duration) {
+pub async fn transfer_on_bad_disk(handle: Handle, peers: PeerPool, slow: Duration) {
     let (syncs, mut pace) = (handle.syncs(), Pace::default());
     let mut heard = BTreeMap::new();
     // A leadership, and since when no disk has moved it.

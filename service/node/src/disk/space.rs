@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_raft::Handle;
-use holdfast_runtime::exit::{Ending, Fatal};
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::log_db::LogDb;
+use holdfast_storage::maintenance::{Compactions, RECLAIM_BYTES_MIN, SpaceDemand};
 use holdfast_storage::reserve::ReserveFile;
 use holdfast_storage::space::{DiskSize, Fullness, Space};
 use holdfast_storage::state_db::StateDb;
-use holdfast_storage::upkeep::{Appetite, Compactions, RECLAIM_BYTES_MIN};
 
 /// The reserve is this part of the disk, ...
 const RESERVE_SHARE: u64 = 20;
@@ -99,7 +99,7 @@ impl Room {
 }
 
 /// How a database may merge its files when `free` bytes are there for that alone.
-fn compactions(Appetite { files, live, .. }: Appetite, before: Compactions, free: u64) -> Compactions {
+fn compactions(SpaceDemand { files, live, .. }: SpaceDemand, before: Compactions, free: u64) -> Compactions {
     let fits = |bytes: u64, beside: u64| {
         let bytes = bytes.min(MERGE_BYTES_MAX);
         // Files are laid out a little larger than they become.
@@ -126,14 +126,14 @@ fn usual_reserve(disk_bytes: u64) -> u64 {
 
 /// Keeps the reserve, and an eye on the room.
 #[derive(Debug)]
-pub struct SpaceKeeper {
+pub struct SpaceMonitor {
     data: Arc<DataDir>,
     /// None where no such file can be made: then only what is free counts.
     reserve: Option<ReserveFile>,
     wanted: u64,
 }
 
-impl SpaceKeeper {
+impl SpaceMonitor {
     /// Looks at the disk before the databases are opened, and leaves them the room for that. `reserve_bytes` is the size of the
     /// reserve, when it is not to follow from that of the disk.
     ///
@@ -141,13 +141,16 @@ impl SpaceKeeper {
     /// [`Fatal`] when there is no room to open them; nothing was changed then.
     pub async fn open(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
         let opened = tokio::task::spawn_blocking(move || Self::open_now(data, reserve_bytes)).await;
-        opened.unwrap_or_else(|error| Err(Fatal::new(Ending::DataUnwritable, error.to_string())))
+        opened.unwrap_or_else(|error| Err(Fatal::new(ExitReason::DataUnwritable, error.to_string())))
     }
 
     fn open_now(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
         let place = data.root().display().to_string();
         let disk = DiskSize::of(data.root()).map_err(|error| {
-            Fatal::new(Ending::DataUnwritable, format!("cannot read the free disk space of {place}: {error}"))
+            Fatal::new(
+                ExitReason::DataUnwritable,
+                format!("cannot read the free disk space of {place}: {error}"),
+            )
         })?;
         let mut reserve = match ReserveFile::open(data.root()) {
             Ok(reserve) => Some(reserve),
@@ -167,7 +170,7 @@ impl SpaceKeeper {
         if room.total < room.owed + END_BYTES {
             let (free, needed) = (room.total >> 20, (room.owed + END_BYTES) >> 20);
             return Err(Fatal::new(
-                Ending::DiskFull,
+                ExitReason::DiskFull,
                 format!(
                     "the disk of {place} is full: {free} MiB free, at least {needed} MiB needed to start; \
                      nothing was changed; free up space or expand the volume"
@@ -209,8 +212,8 @@ impl SpaceKeeper {
                 return LOOK_PERIOD_MAX;
             }
         };
-        let (log_upkeep, state_upkeep) = (log.upkeep(), state.upkeep());
-        let (log_needs, state_needs) = (log_upkeep.appetite(), state_upkeep.appetite());
+        let (log_upkeep, state_upkeep) = (log.maintenance(), state.maintenance());
+        let (log_needs, state_needs) = (log_upkeep.space_demand(), state_upkeep.space_demand());
         let held = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
         let owed = log_needs.owed + state_needs.owed;
         let room = Room { total: disk.free_bytes + held, owed, wanted: self.wanted };
@@ -224,14 +227,15 @@ impl SpaceKeeper {
             let _ = state.flush();
         }
         let free = free_bytes.saturating_sub(owed);
-        for (upkeep, needs) in [(log_upkeep, log_needs), (state_upkeep, state_needs)] {
-            let (before, wanted) = (upkeep.compactions(), compactions(needs, upkeep.compactions(), free));
+        for (maintenance, needs) in [(log_upkeep, log_needs), (state_upkeep, state_needs)] {
+            let (before, wanted) =
+                (maintenance.compactions(), compactions(needs, maintenance.compactions(), free));
             // What was purged may be known to the memory only. A merge would copy all of it, for which there is no room.
             if wanted == Compactions::Eager && before != wanted {
                 log.write_out();
             }
-            upkeep.set_compactions(wanted);
-            upkeep.check_background();
+            maintenance.set_compactions(wanted);
+            maintenance.check_background();
         }
         room.pause()
     }
@@ -255,7 +259,7 @@ impl SpaceKeeper {
         let reserve_bytes = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
         let free_bytes = room.total.saturating_sub(reserve_bytes);
         let space = Space { fullness, free_bytes, reserve_bytes, is_low: room.is_low() };
-        self.data.tell_space(space);
+        self.data.report_space(space);
         if fullness == before {
             return space;
         }
@@ -278,7 +282,7 @@ impl SpaceKeeper {
 
 #[cfg(test)]
 mod tests {
-    use super::{Appetite, Compactions, Duration, Fullness, Room, compactions, usual_reserve};
+    use super::{Compactions, Duration, Fullness, Room, SpaceDemand, compactions, usual_reserve};
 
     const MIB: u64 = 1 << 20;
 
@@ -327,7 +331,7 @@ mod tests {
 
     #[test]
     fn files_are_merged_only_where_there_is_room_for_new_ones() {
-        let needs = |files, live| Appetite { owed: 0, files: files * MIB, live: live * MIB };
+        let needs = |files, live| SpaceDemand { owed: 0, files: files * MIB, live: live * MIB };
         let chosen = |files, live, free| compactions(needs(files, live), Compactions::Undecided, free * MIB);
         assert_eq!(chosen(80, 80, 106), Compactions::Usual);
         assert_eq!(chosen(80, 40, 106), Compactions::Reclaiming);

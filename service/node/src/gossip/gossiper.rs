@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::gossip::{Address, Gossip, Message, Output, ROUND_MS, Settings, Status};
 use holdfast_core::{NodeId, Random};
-use holdfast_peer::address_book::{Source, Whereabouts};
+use holdfast_peer::address_book::{AddressBook, Source};
 use holdfast_raft::Handle;
 use holdfast_runtime::drain::Drain;
 use holdfast_runtime::keys::{Keys, Secret};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::NodeConfig;
-use crate::gossip::hearsay::{self, Hearsay};
+use crate::gossip::gossip_snapshot::{self, GossipSnapshot};
 use crate::gossip::line::{Heard, Line};
 use crate::gossip::own_record::OwnRecord;
 use crate::gossip::sockets::Sockets;
@@ -36,7 +36,7 @@ pub struct Parts {
     /// What is counted.
     pub metrics: Arc<Metrics>,
     /// The addresses at which the other nodes were last seen; gossip reads them and adds its own.
-    pub whereabouts: watch::Sender<Whereabouts>,
+    pub address_book: watch::Sender<AddressBook>,
 }
 
 /// A node that gossips.
@@ -48,14 +48,14 @@ pub struct Gossiper {
     data: Arc<DataDir>,
     seeds: Vec<String>,
     started: Instant,
-    hearsay: watch::Sender<Arc<Hearsay>>,
-    whereabouts: watch::Sender<Whereabouts>,
+    gossip_snapshot: watch::Sender<Arc<GossipSnapshot>>,
+    address_book: watch::Sender<AddressBook>,
 }
 
 impl Gossiper {
     /// A node that is to gossip, and what it hears. Without a port it only knows itself.
-    pub fn new(config: &NodeConfig, parts: Parts) -> (Self, watch::Receiver<Arc<Hearsay>>) {
-        let Parts { sockets, keys, raft, data, drain, metrics, whereabouts } = parts;
+    pub fn new(config: &NodeConfig, parts: Parts) -> (Self, watch::Receiver<Arc<GossipSnapshot>>) {
+        let Parts { sockets, keys, raft, data, drain, metrics, address_book } = parts;
         let node = data.identity().node_id;
         // Higher than that of every process of this node before; if the clock went back, the others say so.
         let generation = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default().max(1);
@@ -70,10 +70,10 @@ impl Gossiper {
         let mut own = OwnRecord::new(config, raft.clone(), Arc::clone(&data), drain);
         let random = Random::new(rand::random());
         let gossip = Gossip::new(node, generation, own.now(), Settings::default(), random, 0);
-        let (hearsay, heard) = watch::channel(Arc::new(Hearsay::of(&gossip, 0)));
+        let (gossip_snapshot, heard) = watch::channel(Arc::new(GossipSnapshot::of(&gossip, 0)));
         let seeds = config.gossip_seeds.clone();
         let started = Instant::now();
-        (Self { gossip, line, own, raft, data, seeds, started, hearsay, whereabouts }, heard)
+        (Self { gossip, line, own, raft, data, seeds, started, gossip_snapshot, address_book }, heard)
     }
 
     /// Gossips for the life of the node.
@@ -108,9 +108,9 @@ impl Gossiper {
         let mut outputs = self.gossip.tick(now_ms);
         outputs.extend(self.gossip.publish(record));
         self.carry_out(outputs);
-        self.hearsay.send_replace(Arc::new(Hearsay::of(&self.gossip, now_ms)));
+        self.gossip_snapshot.send_replace(Arc::new(GossipSnapshot::of(&self.gossip, now_ms)));
         for (node, at) in self.gossip.heard_at() {
-            self.whereabouts.send_if_modified(|known| known.note(node, Source::Gossip, at));
+            self.address_book.send_if_modified(|known| known.note(node, Source::Gossip, at));
         }
     }
 
@@ -134,7 +134,7 @@ impl Gossiper {
         self.gossip.set_seeds(self.seeds.iter().cloned().chain(addresses));
 
         let is_gone = |node: &NodeId| {
-            let was_removed = || self.raft.look(|view| view.is_removed(*node)).unwrap_or(false);
+            let was_removed = || self.raft.read(|view| view.is_removed(*node)).unwrap_or(false);
             is_removed || (!members.contains_key(node) && was_removed())
         };
         let gone: Vec<NodeId> =
@@ -176,7 +176,7 @@ impl Gossiper {
     }
 
     fn locate(&self, node: NodeId, address: &str) -> String {
-        self.whereabouts.borrow().find(node, address).map_or_else(|| address.to_owned(), |at| at.to_string())
+        self.address_book.borrow().find(node, address).map_or_else(|| address.to_owned(), |at| at.to_string())
     }
 
     fn tell(&self, node: NodeId, status: Status) {
@@ -184,7 +184,7 @@ impl Gossiper {
         tracing::info!(
             %node,
             %name,
-            status = hearsay::status(status).as_str(),
+            status = gossip_snapshot::status(status).as_str(),
             "gossip status of a node changed"
         );
     }

@@ -12,8 +12,8 @@
 //! What is known here is shown to people and to the operator, names the leader to a node that hears none, and says where a node
 //! is whose name leads elsewhere. It never ends a session, frees a lock or changes the membership.
 
+mod gossip_snapshot;
 mod gossiper;
-mod hearsay;
 
 mod own_record;
 mod sync_pace;
@@ -28,6 +28,6 @@ mod seal;
 mod sockets;
 
 pub use dropped::Dropped;
+pub use gossip_snapshot::GossipSnapshot;
 pub use gossiper::{Gossiper, Parts};
-pub use hearsay::Hearsay;
 pub use sockets::{Sockets, listens_at};

@@ -54,7 +54,7 @@ impl AgreementGauges {
 
     pub(super) fn observe(&self, service: &Service, counters: &RaftCounters) {
         self.differs.set(i64::from(service.raft.is_withdrawn()));
-        let is_disputed = service.raft.standing(service.node_id) == Some(Standing::Disputed);
+        let is_disputed = service.raft.consistency_of(service.node_id) == Some(Standing::Disputed);
         self.disputed.set(i64::from(is_disputed));
         self.counts.set(counters.state_counts());
         self.apply_seconds.set(counters.apply_seconds());

@@ -75,9 +75,9 @@ impl GossipCounters {
     }
 
     pub(super) fn observe(&self, service: &Service) {
-        let hearsay = service.hearsay();
+        let gossip_snapshot = service.gossip_snapshot();
         for status in NodeStatus::ALL {
-            let count = hearsay.view.nodes.iter().filter(|node| node.status == status).count();
+            let count = gossip_snapshot.view.nodes.iter().filter(|node| node.status == status).count();
             let labels = StatusLabels { status: status.as_str() };
             self.nodes.get_or_create(&labels).set(i64::try_from(count).unwrap_or(i64::MAX));
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_core::NodeId;
-use holdfast_peer::address_book::Whereabouts;
+use holdfast_peer::address_book::AddressBook;
 use holdfast_raft::Handle;
 use holdfast_runtime::drain::Drain;
 use holdfast_storage::data_dir::DataDir;
@@ -11,7 +11,7 @@ use tokio::sync::watch::Receiver;
 
 use crate::auth::Policy;
 use crate::config::NodeConfig;
-use crate::gossip::Hearsay;
+use crate::gossip::GossipSnapshot;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
 use crate::waits::Waits;
@@ -40,16 +40,16 @@ pub struct Service {
     /// What is counted.
     pub metrics: Arc<Metrics>,
     /// What gossip knows of all nodes.
-    pub hearsay: Receiver<Arc<Hearsay>>,
+    pub gossip_snapshot: Receiver<Arc<GossipSnapshot>>,
     /// Where gossip last heard them.
-    pub whereabouts: Receiver<Whereabouts>,
+    pub address_book: Receiver<AddressBook>,
     /// How peers reach this node's cluster.
     pub peers: holdfast_peer::PeerPool,
 }
 
 impl Service {
     /// What gossip knows at this moment.
-    pub fn hearsay(&self) -> Arc<Hearsay> {
-        Arc::clone(&self.hearsay.borrow())
+    pub fn gossip_snapshot(&self) -> Arc<GossipSnapshot> {
+        Arc::clone(&self.gossip_snapshot.borrow())
     }
 }

@@ -31,5 +31,5 @@ pub use counters::{EndKind, FrameKind};
 pub use feed::{Feed, Place};
 pub use past::{Listing, Origin, Standing};
 pub use queue::Delivery;
-pub use stream::{Ending, First, Frame, Start, Stream};
+pub use stream::{ExitReason, First, Frame, Start, Stream};
 pub use subject::{Prefixes, Subject};

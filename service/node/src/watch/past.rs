@@ -91,11 +91,11 @@ pub enum Unreadable {
 
 impl Past for Handle {
     fn page(&self, origin: &Origin, after: Revision) -> Result<Page, Unreadable> {
-        self.look(|view| page(view, origin, after)).unwrap_or_else(|error| Err(failed(&error)))
+        self.read(|view| page(view, origin, after)).unwrap_or_else(|error| Err(failed(&error)))
     }
 
     fn list(&self, origin: &Origin, listing: &Listing) -> Result<ListPage, Unreadable> {
-        self.look(|view| list(view, origin, listing)).unwrap_or_else(|error| Err(failed(&error)))
+        self.read(|view| list(view, origin, listing)).unwrap_or_else(|error| Err(failed(&error)))
     }
 }
 

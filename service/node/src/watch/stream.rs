@@ -69,7 +69,7 @@ pub enum Frame {
     /// The stream ends.
     End {
         /// Why.
-        ending: Ending,
+        ending: ExitReason,
         /// Where another stream goes on; none when that makes no sense.
         resume: Option<Revision>,
     },
@@ -77,7 +77,7 @@ pub enum Frame {
 
 /// Why a stream ends although there may be more.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ending {
+pub enum ExitReason {
     /// Its reader let too much pile up.
     SlowReader,
     /// The node shuts down.
@@ -133,7 +133,7 @@ enum Pace {
 enum Last {
     /// The end, without a word: what the stream was about is over.
     Over,
-    Error(Ending),
+    Error(ExitReason),
 }
 
 /// A stream. Whoever sends its frames pulls them with [`Stream::next`].
@@ -238,7 +238,7 @@ impl<P: Past> Stream<P> {
             }
             if self.drain.is_closed() {
                 self.count_end(EndKind::ShuttingDown);
-                return Some(self.end(Ending::ShuttingDown));
+                return Some(self.end(ExitReason::ShuttingDown));
             }
             if let Some(listing) = self.listing.clone() {
                 if let Some(frame) = self.list(listing).await {
@@ -273,7 +273,7 @@ impl<P: Past> Stream<P> {
                     _ = self.head.changed() => continue,
                     () = self.drain.closing() => continue,
                     () = self.drain.isolated() => {
-                        self.conclude(Last::Error(Ending::Isolated));
+                        self.conclude(Last::Error(ExitReason::Isolated));
                         continue;
                     }
                     () = tokio::time::sleep_until(due) => {}
@@ -298,7 +298,7 @@ impl<P: Past> Stream<P> {
                 Looked::Further => {}
                 Looked::Full if self.pace == Pace::CatchingUp => return false,
                 Looked::Full if self.away < self.patience.reader_away_min => self.pace = Pace::CatchingUp,
-                Looked::Full => self.conclude(Last::Error(Ending::SlowReader)),
+                Looked::Full => self.conclude(Last::Error(ExitReason::SlowReader)),
             }
             if self.pace == Pace::CatchingUp {
                 return false;
@@ -328,7 +328,7 @@ impl<P: Past> Stream<P> {
                 // Only now: the state is asked again for what did not fit.
                 self.replaced = replaced;
                 if is_gone && self.last.is_none() {
-                    self.conclude(Last::Error(Ending::NamespaceGone));
+                    self.conclude(Last::Error(ExitReason::NamespaceGone));
                 }
             }
             Err(unreadable) => self.conclude(Last::Error(unreadable.into())),
@@ -351,7 +351,7 @@ impl<P: Past> Stream<P> {
                 commit.changes.iter().find_map(|happened| self.origin.subject.ends_with(happened.change()));
             if let Some(last) = ends {
                 self.conclude(match last {
-                    LastChange::OfNamespace => Last::Error(Ending::NamespaceGone),
+                    LastChange::OfNamespace => Last::Error(ExitReason::NamespaceGone),
                     LastChange::OfSession => Last::Over,
                 });
                 return Ok(());
@@ -378,7 +378,7 @@ impl<P: Past> Stream<P> {
                 (!more || !items.is_empty()).then_some(Frame::State { revision, items, more })
             }
             Err(unreadable) => {
-                let ending = Ending::from(unreadable);
+                let ending = ExitReason::from(unreadable);
                 self.count_end(ending.kind());
                 Some(self.end(ending))
             }
@@ -415,16 +415,17 @@ impl<P: Past> Stream<P> {
     }
 
     /// The last frame. What is still in the queue is for the next stream.
-    fn end(&mut self, ending: Ending) -> Frame {
+    fn end(&mut self, ending: ExitReason) -> Frame {
         self.is_done = true;
         self.queue.clear();
         let resume = match &ending {
             // A reader without all of the state has nothing to resume from.
             _ if self.listing.is_some() => None,
-            Ending::SlowReader | Ending::ShuttingDown | Ending::Isolated | Ending::Failed { .. } => {
-                Some(self.delivered)
-            }
-            Ending::NamespaceGone | Ending::Compacted { .. } | Ending::HistoryChanged => None,
+            ExitReason::SlowReader
+            | ExitReason::ShuttingDown
+            | ExitReason::Isolated
+            | ExitReason::Failed { .. } => Some(self.delivered),
+            ExitReason::NamespaceGone | ExitReason::Compacted { .. } | ExitReason::HistoryChanged => None,
         };
         Frame::End { ending, resume }
     }
@@ -441,7 +442,7 @@ impl Frame {
     }
 }
 
-impl Ending {
+impl ExitReason {
     const fn kind(&self) -> EndKind {
         match self {
             Self::SlowReader => EndKind::SlowReader,
@@ -455,7 +456,7 @@ impl Ending {
     }
 }
 
-impl From<Unreadable> for Ending {
+impl From<Unreadable> for ExitReason {
     fn from(unreadable: Unreadable) -> Self {
         match unreadable {
             Unreadable::Compacted { oldest } => Self::Compacted { oldest },

@@ -16,7 +16,7 @@ use crate::watch::counters::{EndKind, FrameKind};
 use crate::watch::feed::{Feed, RingLimits};
 use crate::watch::past::{Listing, Origin};
 use crate::watch::queue::QueueLimits;
-use crate::watch::stream::{Ending, First, Frame, Patience, Start, Stream};
+use crate::watch::stream::{ExitReason, First, Frame, Patience, Start, Stream};
 use crate::watch::subject::{Prefixes, Subject};
 use crate::watch::testing::{Store, Told, expected, told};
 
@@ -322,10 +322,10 @@ impl World {
         assert_eq!(reader.told, all, "{:?} since {} up to {revision}", reader.subject, reader.since);
     }
 
-    fn ended(&mut self, at: usize, ending: &Ending, resume: Option<Revision>) {
+    fn ended(&mut self, at: usize, ending: &ExitReason, resume: Option<Revision>) {
         let reader = &mut self.readers[at];
         match ending {
-            Ending::SlowReader => {
+            ExitReason::SlowReader => {
                 let resume = resume.expect("a slow reader can resume");
                 // Revisions that are not of its subject may lie between.
                 assert!(reader.last <= resume, "a slow reader resumes after what it has");
@@ -333,7 +333,7 @@ impl World {
                 self.check_complete(at, resume);
                 self.reopen(at, subject, resume);
             }
-            Ending::NamespaceGone => {
+            ExitReason::NamespaceGone => {
                 self.met.gone += 1;
                 reader.is_over = true;
                 if reader.is_listed {
@@ -342,13 +342,16 @@ impl World {
                     assert_eq!(reader.told, all);
                 }
             }
-            Ending::Compacted { oldest } => {
+            ExitReason::Compacted { oldest } => {
                 reader.is_over = true;
                 if reader.is_listed {
                     assert!(reader.last.next() < *oldest, "{oldest} is compacted, not {}", reader.last);
                 }
             }
-            Ending::ShuttingDown | Ending::Isolated | Ending::HistoryChanged | Ending::Failed { .. } => {
+            ExitReason::ShuttingDown
+            | ExitReason::Isolated
+            | ExitReason::HistoryChanged
+            | ExitReason::Failed { .. } => {
                 panic!("{ending:?} did not happen")
             }
         }
@@ -484,7 +487,7 @@ async fn a_reader_that_lets_more_pile_up_than_the_queue_holds_is_told_where_to_r
         assert_eq!(next_change(&mut stream).await, *revision);
     }
     let end = stream.next().await;
-    let Some(Frame::End { ending: Ending::SlowReader, resume: Some(resume) }) = end else {
+    let Some(Frame::End { ending: ExitReason::SlowReader, resume: Some(resume) }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), missed[1_023]);
@@ -504,7 +507,7 @@ async fn bytes_are_bounded_as_well_but_one_large_change_always_passes() {
     node.write("a", 1);
     assert_eq!(next_change(&mut stream).await, kept);
     let end = stream.next().await;
-    assert!(matches!(end, Some(Frame::End { ending: Ending::SlowReader, .. })), "{end:?}");
+    assert!(matches!(end, Some(Frame::End { ending: ExitReason::SlowReader, .. })), "{end:?}");
 }
 
 #[tokio::test]
@@ -565,7 +568,7 @@ async fn a_stream_that_falls_behind_what_is_kept_says_so() {
     node.store.run(Command::Compact(compact.unwrap()));
     node.feed.replace(node.store.revision());
     let end = stream.next().await;
-    let Some(Frame::End { ending: Ending::Compacted { oldest }, resume: None }) = end else {
+    let Some(Frame::End { ending: ExitReason::Compacted { oldest }, resume: None }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(oldest, node.store.revision().next());
@@ -580,7 +583,7 @@ async fn a_node_that_shuts_down_says_where_to_resume_and_ends() {
     assert_eq!(next_change(&mut stream).await, first);
     node.control.advance(DrainStage::Closing);
     let end = stream.next().await;
-    let Some(Frame::End { ending: Ending::ShuttingDown, resume: Some(resume) }) = end else {
+    let Some(Frame::End { ending: ExitReason::ShuttingDown, resume: Some(resume) }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), first);
@@ -597,7 +600,9 @@ async fn an_isolated_node_delivers_what_it_has_and_ends_with_a_resume_position()
     isolation.send_replace(true);
     assert_eq!(next_change(&mut stream).await, written);
     let end = stream.next().await;
-    let Some(Frame::End { ending: Ending::Isolated, resume: Some(resume) }) = end else { panic!("{end:?}") };
+    let Some(Frame::End { ending: ExitReason::Isolated, resume: Some(resume) }) = end else {
+        panic!("{end:?}")
+    };
     assert_eq!(resume.as_u64(), written);
     assert!(stream.next().await.is_none());
 }

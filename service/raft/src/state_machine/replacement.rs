@@ -5,9 +5,9 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::stream;
-use holdfast_storage::latch::StorageError;
 use holdfast_storage::snapshot_store::Snapshot;
 use holdfast_storage::state_db::{StateDb, StateHandle};
+use holdfast_storage::sticky_error::StorageError;
 use openraft::RaftLogReader;
 use openraft::storage::RaftStateMachine;
 use tokio::sync::{mpsc, watch};
@@ -120,6 +120,6 @@ impl StateMachine {
     fn fail(&self, error: &io::Error) -> io::Error {
         let state = self.state.current();
         let (path, detail) = (state.path().to_owned(), error.to_string());
-        state.latch().fail(StorageError::Failed { action: "replace the state", path, detail }).into()
+        state.sticky_error().fail(StorageError::Failed { action: "replace the state", path, detail }).into()
     }
 }

@@ -152,7 +152,7 @@ impl WriteCondition {
             Self::OneOf(revisions) => revisions,
         };
         app.raft.confirm_leadership().await.map_err(error::from_read)?;
-        let item = app.raft.look(|store| store.config_get(namespace, key)).map_err(error::from_read)?;
+        let item = app.raft.read(|store| store.config_get(namespace, key)).map_err(error::from_read)?;
         let current = item.map(|item| item.mod_revision).filter(|current| revisions.contains(current));
         let selected = current.or_else(|| revisions.iter().copied().max());
         Ok(Precondition::ModRevision(selected.unwrap_or(Revision::ZERO)))

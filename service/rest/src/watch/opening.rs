@@ -126,7 +126,7 @@ pub(super) async fn open(
 }
 
 fn look(app: &App, subject: &Subject, wanted: Wanted) -> Result<Seen, ApiError> {
-    let seen = app.raft.look(|view| {
+    let seen = app.raft.read(|view| {
         let standing = Standing::of(view, subject)?;
         let session = match subject {
             Subject::Session(id) => view.session(id)?,

@@ -14,7 +14,7 @@ use holdfast_api::watch::{
 use holdfast_api::{ErrorCode, Problem};
 use holdfast_core::domain::{Change, ClaimRef, Rejection};
 use holdfast_core::{FencingToken, Revision};
-use holdfast_node::watch::{Delivery, Ending, Form, Frame, Happened};
+use holdfast_node::watch::{Delivery, ExitReason, Form, Frame, Happened};
 use serde::Serialize;
 
 use crate::contest::{contest_name, share};
@@ -228,23 +228,23 @@ pub(super) fn compacted(oldest: Revision) -> ApiError {
 }
 
 /// The problem that ends a stream.
-fn problem(ending: &Ending) -> Problem {
+fn problem(ending: &ExitReason) -> Problem {
     let problem = match ending {
-        Ending::SlowReader => error::overloaded(
+        ExitReason::SlowReader => error::overloaded(
             "slow reader: the event buffer of this watch is full; no events are lost, resume from the \
              last event received",
         ),
-        Ending::ShuttingDown => error::shutting_down(),
-        Ending::Isolated => error::no_leader(
+        ExitReason::ShuttingDown => error::shutting_down(),
+        ExitReason::Isolated => error::no_leader(
             "this node has lost contact with the quorum; no events are lost, resume on another node",
         ),
-        Ending::NamespaceGone => error::from_rejection(Rejection::NamespaceNotFound),
-        Ending::Compacted { oldest } => compacted(*oldest),
-        Ending::HistoryChanged => ApiError::new(
+        ExitReason::NamespaceGone => error::from_rejection(Rejection::NamespaceNotFound),
+        ExitReason::Compacted { oldest } => compacted(*oldest),
+        ExitReason::HistoryChanged => ApiError::new(
             ErrorCode::HistoryChanged,
             "the store was restored from a backup; restart the watch with initial=state",
         ),
-        Ending::Failed { reason } => {
+        ExitReason::Failed { reason } => {
             error::outcome_unknown(format!("failed to read the node's state: {reason}"), true)
         }
     };

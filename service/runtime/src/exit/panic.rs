@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 
-use crate::exit::{Ending, Fatal};
+use crate::exit::{ExitReason, Fatal};
 use crate::log_queue;
 
 /// How long the shutdown after a panic may take before the process aborts.
@@ -35,7 +35,7 @@ pub async fn supervise(command: impl Future<Output = Result<(), Fatal>>) -> Resu
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
         let reason = format!("internal error: thread {} {panic}", thread.name().unwrap_or("<unnamed>"));
-        record(Fatal::new(Ending::ConsensusStopped, reason.replace('\n', " ")));
+        record(Fatal::new(ExitReason::ConsensusStopped, reason.replace('\n', " ")));
     }));
     let outcome = AssertUnwindSafe(command).catch_unwind().await;
     // The hook has recorded whatever was caught.

@@ -116,16 +116,16 @@ fn another_nodes_directory_is_refused_and_says_whose_it_is() {
 fn only_the_founder_of_a_cluster_may_go_on_founding_it() {
     let (_dir, founder) = root();
     let data = open(&founder).unwrap();
-    data.found_cluster("red").unwrap();
-    data.found_cluster("red").unwrap();
+    data.bootstrap_cluster("red").unwrap();
+    data.bootstrap_cluster("red").unwrap();
     data.join_cluster("red").unwrap();
-    assert!(matches!(data.found_cluster("blue"), Err(OpenError::AnotherCluster { .. })));
+    assert!(matches!(data.bootstrap_cluster("blue"), Err(OpenError::AnotherCluster { .. })));
     drop(data);
-    open(&founder).unwrap().found_cluster("red").unwrap();
+    open(&founder).unwrap().bootstrap_cluster("red").unwrap();
     let (_dir, member) = root();
     let data = open(&member).unwrap();
     data.join_cluster("red").unwrap();
-    assert!(matches!(data.found_cluster("red"), Err(OpenError::AnotherCluster { .. })));
+    assert!(matches!(data.bootstrap_cluster("red"), Err(OpenError::AnotherCluster { .. })));
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub enum Occupant {
 
 /// A directory that a backup is to be restored into.
 #[derive(Debug)]
-pub enum Place {
+pub enum RestoreTarget {
     /// It can be.
     Free(NewDirectory),
     /// It holds data, which is not to be replaced.
@@ -73,25 +73,25 @@ impl NewDirectory {
     ///
     /// # Errors
     /// As [`DataDir::open`]; also when the directory cannot change places because it is a mount point.
-    pub fn begin(target: &Path, replace: bool) -> Result<Place, OpenError> {
+    pub fn begin(target: &Path, replace: bool) -> Result<RestoreTarget, OpenError> {
         // In what is to stay not even the lock's file is made.
         if target.is_dir()
             && let Some(occupant) = occupant(target)?
             && !replace
         {
-            return Ok(Place::Taken(occupant));
+            return Ok(RestoreTarget::Taken(occupant));
         }
         let held = lock(target)?;
         let target = fs::canonicalize(target).map_err(|source| io_error("resolve", target, source))?;
         match occupant(&target)? {
-            None => Self::make(target, None, vec![held]).map(Place::Free),
+            None => Self::make(target, None, vec![held]).map(RestoreTarget::Free),
             Some(_) if replace => {
                 let beside = free_name_beside(&target)?;
                 let locks = vec![held, lock(&beside)?];
-                Self::make(beside, Some(target), locks).map(Place::Free)
+                Self::make(beside, Some(target), locks).map(RestoreTarget::Free)
             }
             // Somebody was faster.
-            Some(occupant) => Ok(Place::Taken(occupant)),
+            Some(occupant) => Ok(RestoreTarget::Taken(occupant)),
         }
     }
 
@@ -256,7 +256,8 @@ mod tests {
 
     use super::super::Expected;
     use super::{
-        DataDir, FIRST_START, Identity, NewDirectory, Occupant, OpenError, Place, RESERVE, Restored, names_in,
+        DataDir, FIRST_START, Identity, NewDirectory, Occupant, OpenError, RESERVE, RestoreTarget, Restored,
+        names_in,
     };
 
     const RESTORED: Restored = Restored { backup: [7; 32], revision: 1 << 40 };
@@ -267,8 +268,8 @@ mod tests {
 
     fn begin(root: &Path, replace: bool) -> NewDirectory {
         match NewDirectory::begin(root, replace).unwrap() {
-            Place::Free(new) => new,
-            Place::Taken(occupant) => panic!("{occupant:?}"),
+            RestoreTarget::Free(new) => new,
+            RestoreTarget::Taken(occupant) => panic!("{occupant:?}"),
         }
     }
 
@@ -322,7 +323,7 @@ mod tests {
         fs::write(root.join(RESERVE), [0; 512]).unwrap();
         let before = names_in(&root).unwrap();
         let taken = NewDirectory::begin(&root, false).unwrap();
-        assert!(matches!(taken, Place::Taken(Occupant::Node(node)) if node == old));
+        assert!(matches!(taken, RestoreTarget::Taken(Occupant::Node(node)) if node == old));
         drop(begin(&root, true));
         assert_eq!(names_in(dir.path()).unwrap(), ["data"]);
         assert_eq!(names_in(&root).unwrap(), before);
@@ -332,7 +333,9 @@ mod tests {
             assert!(kept.ends_with(format!("data.before-restore-{number}")), "{}", kept.display());
             assert!(!kept.join(RESERVE).exists(), "it has no use for the room");
             let taken = NewDirectory::begin(&root, false).unwrap();
-            assert!(matches!(taken, Place::Taken(Occupant::Restored(node, RESTORED)) if node == identity));
+            assert!(
+                matches!(taken, RestoreTarget::Taken(Occupant::Restored(node, RESTORED)) if node == identity)
+            );
         }
         assert_eq!(open(&dir.path().join("data.before-restore-1")).unwrap().identity(), old);
     }
@@ -358,7 +361,7 @@ mod tests {
         drop(open(&root).unwrap());
         fs::write(root.join("identity"), "no more").unwrap();
         let taken = NewDirectory::begin(&root, false).unwrap();
-        assert!(matches!(taken, Place::Taken(Occupant::Unusable(OpenError::Damaged { .. }))));
+        assert!(matches!(taken, RestoreTarget::Taken(Occupant::Unusable(OpenError::Damaged { .. }))));
         assert!(begin(&root, true).complete(&identity(), &RESTORED).unwrap().is_some());
         assert!(open(&root).is_ok());
     }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{ENTRY_PREFIX, LogBounds, LogDb, LogOpenError, MetaRow, TAIL_CACHE_BYTES_MAX, entry_key};
-use crate::latch::StorageError;
 use crate::record::Kind;
+use crate::sticky_error::StorageError;
 use crate::testing::copy_dir;
 use crate::wal_check;
 
@@ -166,12 +166,12 @@ fn rows_older_than_the_tail_in_memory_are_read_from_the_database() {
 fn what_is_written_out_needs_no_more_room_and_is_still_there() {
     let Fixture { dir: _dir, db } = fixture();
     append(&db, 0, vec![vec![b'x'; 1_000]; 1_000]);
-    let before = db.upkeep().appetite();
+    let before = db.maintenance().space_demand();
     assert!(1_000_000 <= before.owed, "{before:?}");
     db.write_out();
     let begun = Instant::now();
     loop {
-        let now = db.upkeep().appetite();
+        let now = db.maintenance().space_demand();
         if now.owed < before.owed && before.files < now.files {
             break;
         }
@@ -180,7 +180,7 @@ fn what_is_written_out_needs_no_more_room_and_is_still_there() {
     }
     append(&db, 1_000, vec![b"next".to_vec()]);
     assert_eq!(payloads(&db, 999, 1_001), ["x".repeat(1_000).as_str(), "next"]);
-    assert_eq!(db.latch().error(), None);
+    assert_eq!(db.sticky_error().error(), None);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn a_hole_is_refused_with_its_index() {
     fixture.db.log.tail().purge(3);
     let error = fixture.db.read(0, 3, usize::MAX).unwrap_err();
     assert_eq!(error, StorageError::Missing { path: fixture.db.path().into(), index: 1 });
-    assert_eq!(fixture.db.latch().check(), Err(error), "the failure is latched");
+    assert_eq!(fixture.db.sticky_error().check(), Err(error), "the failure is latched");
     let path = fixture.db.path().to_owned();
     drop(fixture.db);
     assert_eq!(refusal(&path), format!("in {}: log entry 1 is missing", path.display()));

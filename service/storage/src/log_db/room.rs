@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use rocksdb::Range;
 
 use super::{ENTRY_PREFIX, LogDb, MEMTABLE_BYTES_SWITCH, entry_key};
-use crate::latch::StorageError;
-use crate::upkeep::Upkeep;
+use crate::maintenance::Maintenance;
+use crate::sticky_error::StorageError;
 
 /// The log keeps at least so much in memory, however little room there is for what is written out.
 const MEMTABLE_BYTES_SWITCH_MIN: u64 = 4 << 20;
@@ -23,15 +23,15 @@ impl LogDb {
     }
 
     /// The upkeep of the database. Of its files, the entries that were not purged are left.
-    pub fn upkeep(&self) -> Upkeep<'_> {
+    pub fn maintenance(&self) -> Maintenance<'_> {
         let live: u64 = self.bounds().first.map_or(0, |first| {
             let (start, end) = (entry_key(first), [ENTRY_PREFIX + 1]);
             self.log.db.get_approximate_sizes(&[Range::new(&start, &end)]).iter().sum()
         });
-        Upkeep {
+        Maintenance {
             db: &self.log.db,
             path: &self.log.path,
-            latch: &self.log.latch,
+            sticky_error: &self.log.sticky_error,
             compactions: &self.log.compactions,
             live: Some(live),
         }
@@ -47,7 +47,7 @@ impl LogDb {
     /// copy it. Blocks for a sync, and all writes with it.
     pub fn write_out(&self) {
         let mut writer = self.log.writer();
-        let synced = self.log.latch.check().and_then(|()| self.log.flush_wal());
+        let synced = self.log.sticky_error.check().and_then(|()| self.log.flush_wal());
         let written = synced.and_then(|()| self.log.switch(&mut writer)).and_then(|()| {
             // Nobody writes meanwhile, so this only waits.
             let waited = self.log.db.flush();
@@ -55,7 +55,7 @@ impl LogDb {
                 .map_err(|error| StorageError::failed("flush the Raft log memtable", &self.log.path, &error))
         });
         if let Err(error) = written {
-            self.log.latch.fail(error);
+            self.log.sticky_error.fail(error);
         }
     }
 }

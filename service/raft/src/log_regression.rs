@@ -13,7 +13,7 @@
 //! consensus library takes that for impossible. What nobody remembers stays unnoticed: a leader that was elected later knows
 //! nothing of what the one before it was told.
 
-use holdfast_storage::latch::StorageError;
+use holdfast_storage::sticky_error::StorageError;
 use tokio::sync::watch;
 
 use crate::Handle;
@@ -21,13 +21,13 @@ use crate::log_store::LogStore;
 use crate::types::{AppendEntriesResponse, LogId};
 
 /// Looks at what the consensus answers its leader, before that one hears it.
-pub(super) struct ReversionCheck {
+pub(super) struct LogRegressionCheck {
     log: LogStore,
     /// Whether this process has found in the log what a leader took it to have.
     has_passed: watch::Sender<bool>,
 }
 
-impl ReversionCheck {
+impl LogRegressionCheck {
     pub(super) fn new(log: LogStore) -> Self {
         Self { log, has_passed: watch::Sender::default() }
     }
@@ -65,7 +65,7 @@ impl ReversionCheck {
 
 impl Handle {
     /// What the log was found to lack of what this node had acknowledged.
-    pub fn reversion(&self) -> Option<&StorageError> {
-        self.inner.log.latch().error().filter(|error| matches!(error, StorageError::Reverted { .. }))
+    pub fn log_regression(&self) -> Option<&StorageError> {
+        self.inner.log.sticky_error().error().filter(|error| matches!(error, StorageError::Reverted { .. }))
     }
 }

@@ -102,9 +102,9 @@ impl From<StorageError> for std::io::Error {
 
 /// Holds the first [`StorageError`]; clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Latch(Arc<OnceLock<StorageError>>);
+pub struct StickyError(Arc<OnceLock<StorageError>>);
 
-impl Latch {
+impl StickyError {
     /// The failure, if there was one.
     pub fn error(&self) -> Option<&StorageError> {
         self.0.get()
@@ -125,18 +125,18 @@ impl Latch {
 mod tests {
     use std::path::Path;
 
-    use super::{Latch, StorageError};
+    use super::{StickyError, StorageError};
     use crate::record::{Finding, RecordError};
 
     #[test]
     fn the_first_failure_stays() {
-        let latch = Latch::default();
-        assert_eq!(latch.check(), Ok(()));
+        let sticky_error = StickyError::default();
+        assert_eq!(sticky_error.check(), Ok(()));
         let first = StorageError::failed("flush", Path::new("/log"), &"input/output error");
-        assert_eq!(latch.fail(first.clone()), first);
+        assert_eq!(sticky_error.fail(first.clone()), first);
         let second = StorageError::Stopped { path: "/log".into() };
-        assert_eq!(latch.fail(second), first);
-        assert_eq!(latch.check().unwrap_err().to_string(), "cannot flush in /log: input/output error");
+        assert_eq!(sticky_error.fail(second), first);
+        assert_eq!(sticky_error.check().unwrap_err().to_string(), "cannot flush in /log: input/output error");
     }
 
     #[test]

@@ -7,14 +7,14 @@ use holdfast_core::gossip::{Gossip, NodeHealth, Record, Role, Status};
 
 /// What gossip knows at one moment. Hints, all of it: the membership and the log know better.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Hearsay {
+pub struct GossipSnapshot {
     /// How all nodes do, as the REST API tells it.
     pub view: GossipView,
     /// Who leads.
     pub leader: Option<LeaderId>,
 }
 
-impl Hearsay {
+impl GossipSnapshot {
     /// What the protocol knows.
     pub(super) fn of(gossip: &Gossip, now_ms: u64) -> Self {
         let nodes = gossip.view(now_ms).into_iter().map(node).collect();

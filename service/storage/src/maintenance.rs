@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rocksdb::properties::{self, PropName};
 use rocksdb::{DB, WriteBatch};
 
-use crate::latch::{Latch, StorageError};
+use crate::sticky_error::{StickyError, StorageError};
 
 /// The file that lists the others takes the disk's blocks in steps of this size, ahead of what is written: it must not find the
 /// disk full, or the database stops.
@@ -48,7 +48,7 @@ impl Compactions {
 
 /// What one database needs of the disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Appetite {
+pub struct SpaceDemand {
     /// Bytes that are in memory and go to new files sooner or later.
     pub owed: u64,
     /// Bytes of its files.
@@ -58,23 +58,23 @@ pub struct Appetite {
 }
 
 /// The upkeep of one database. Each call takes the lock of the database for a moment; a change also writes to the disk.
-pub struct Upkeep<'a> {
+pub struct Maintenance<'a> {
     pub(super) db: &'a DB,
     pub(super) path: &'a Path,
-    pub(super) latch: &'a Latch,
+    pub(super) sticky_error: &'a StickyError,
     /// How its files are merged at present.
     pub(super) compactions: &'a Mutex<Compactions>,
     /// What its owner knows to be left of its files.
     pub(super) live: Option<u64>,
 }
 
-impl Upkeep<'_> {
+impl Maintenance<'_> {
     /// What the database needs.
-    pub fn appetite(&self) -> Appetite {
+    pub fn space_demand(&self) -> SpaceDemand {
         let number = |name: &PropName| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
         let files = number(properties::LIVE_SST_FILES_SIZE);
         let live = self.live.map_or(files, |live| live.min(files));
-        Appetite { owed: number(properties::CUR_SIZE_ALL_MEM_TABLES), files, live }
+        SpaceDemand { owed: number(properties::CUR_SIZE_ALL_MEM_TABLES), files, live }
     }
 
     fn present(&self) -> MutexGuard<'_, Compactions> {
@@ -110,7 +110,11 @@ impl Upkeep<'_> {
             Err(error) => Err(error),
         };
         if let Err(error) = checked {
-            self.latch.fail(StorageError::failed("run a background flush or compaction", self.path, &error));
+            self.sticky_error.fail(StorageError::failed(
+                "run a background flush or compaction",
+                self.path,
+                &error,
+            ));
         }
     }
 }
