@@ -286,7 +286,7 @@ impl Handle {
     }
 
     /// Waits until this node has applied an entry, for ever if it never does.
-    pub(super) async fn wait_applied(&self, index: u64) {
+    pub async fn wait_applied(&self, index: u64) {
         let mut applied = self.inner.applied.clone();
         // A closed channel means that the node ends.
         let _ = applied.wait_for(|mark| Some(index) <= mark.index).await;

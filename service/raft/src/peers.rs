@@ -20,6 +20,7 @@ use crate::agreement::KIND_TESTIMONY;
 use crate::arrivals::Arrivals;
 use crate::codec;
 use crate::disk::FULL_PAUSE;
+use crate::forward::{self, ForwardHandler, KIND_FORWARD};
 use crate::locations::KIND_LOCATIONS;
 use crate::log_regression::LogRegressionCheck;
 use crate::network::{
@@ -39,6 +40,7 @@ pub struct RaftPeers {
     snapshots: Arc<SnapshotStore>,
     arrivals: Arrivals,
     log_regression: LogRegressionCheck,
+    forwarded: Option<ForwardHandler>,
 }
 
 impl RaftPeers {
@@ -47,7 +49,13 @@ impl RaftPeers {
         let counters = Arc::clone(&handle.inner.counters);
         let arrivals = Arrivals::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
         let log_regression = LogRegressionCheck::new(handle.inner.log.clone());
-        Self { handle, pool, data, snapshots, arrivals, log_regression }
+        Self { handle, pool, data, snapshots, arrivals, log_regression, forwarded: None }
+    }
+
+    /// Also accepts forwarded client requests, and passes them to `handler`.
+    #[must_use]
+    pub fn with_forwarding(self, handler: ForwardHandler) -> Self {
+        Self { forwarded: Some(handler), ..self }
     }
 
     fn raft(&self) -> &HoldfastRaft {
@@ -60,6 +68,9 @@ impl RaftPeers {
         kind: u8,
         payload: &Bytes,
     ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        if let (KIND_FORWARD, Some(handler)) = (kind, &self.forwarded) {
+            return Ok(forward::serve(handler, payload).await);
+        }
         Ok(match kind {
             KIND_APPEND => {
                 let request = codec::decode_append(payload)?;
