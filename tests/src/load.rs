@@ -21,8 +21,8 @@ use clap::{Args, Parser, Subcommand};
 use holdfast_api::cluster::ClusterView;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::description::description;
-use crate::harness::{Seen, Workload, WorkloadOptions, poll, poll_every};
+use crate::harness::openapi::document;
+use crate::harness::{Polled, Workload, WorkloadOptions, poll, poll_every};
 use crate::history::{Header, Ledger, Recording};
 
 /// What `run` says when the load is under way.
@@ -106,14 +106,14 @@ pub async fn main(options: Options) -> Result<()> {
 
 async fn run(args: RunArgs, folder: &Path) -> Result<()> {
     // Compiling the schemas takes a while. At the first response, that would count as an outage.
-    description();
+    document();
     let call_limit = Duration::from_secs(args.timeout);
     let pools = writer_pools(&args.endpoint, call_limit).await?;
     let options = WorkloadOptions { call_limit, ..workload(args.seed, &args.scope) };
     let work = Workload::new(options, vec![args.endpoint]).with_writer_pools(pools);
     let stop = CancellationToken::new();
     let order = async {
-        work.recorder().wait_telling(WORKING_MIN, START_LIMIT).await?;
+        work.recorder().wait_informative(WORKING_MIN, START_LIMIT).await?;
         writeln!(std::io::stdout(), "{WORKING}")?;
         wait_for(&folder.join(STOP), RUN_LIMIT).await?;
         stop.cancel();
@@ -143,7 +143,8 @@ async fn writer_pools(endpoint: &str, timeout: Duration) -> Result<Vec<reqwest::
         ensure!(is_complete, "reached only {:?}", by_member.keys());
         Ok(())
     };
-    let look = async || connect().await.map_or_else(|error| Seen::NotYet(format!("{error:#}")), Seen::Ready);
+    let look =
+        async || connect().await.map_or_else(|error| Polled::NotYet(format!("{error:#}")), Polled::Ready);
     poll("a connection to every member", START_LIMIT, look).await?;
     let connected = by_member.into_values().map(Ok).chain(std::iter::repeat_with(pool));
     Ok(connected.take(usize::try_from(WRITERS)?).collect::<reqwest::Result<_>>()?)
@@ -162,7 +163,7 @@ async fn finish(folder: &Path) -> Result<()> {
 
 async fn wait_for(path: &Path, limit: Duration) -> Result<()> {
     let look = async || {
-        if path.exists() { Seen::Ready(()) } else { Seen::NotYet("it is not there".to_owned()) }
+        if path.exists() { Polled::Ready(()) } else { Polled::NotYet("it is not there".to_owned()) }
     };
     poll_every(LOOK_INTERVAL, &path.display().to_string(), limit, look).await
 }

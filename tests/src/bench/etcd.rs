@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::bench::etcd_client::EtcdClient;
-use crate::harness::{PortReservation, Scratch, Seen, poll};
+use crate::harness::{Polled, PortReservation, Scratch, poll};
 
 /// Bound on forming and recovering; far above what they take.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
@@ -79,18 +79,18 @@ impl EtcdCluster {
             for (index, member) in self.members.iter().enumerate() {
                 let look = async { EtcdClient::new(member.client)?.leads().await };
                 if member.child.is_some() && matches!(look.await, Ok(true)) {
-                    return Seen::Ready(index);
+                    return Polled::Ready(index);
                 }
             }
-            Seen::NotYet("no member leads".to_owned())
+            Polled::NotYet("no member leads".to_owned())
         });
         let leader = found.await?;
         let writes = poll("etcd to take a write", SETTLE_LIMIT, async || {
             let write = async { EtcdClient::new(self.members[leader].client)?.put("ready", "".into()).await };
             match tokio::time::timeout(Duration::from_secs(2), write).await {
-                Ok(Ok(())) => Seen::Ready(()),
-                Ok(Err(error)) => Seen::NotYet(format!("{error:#}")),
-                Err(elapsed) => Seen::NotYet(elapsed.to_string()),
+                Ok(Ok(())) => Polled::Ready(()),
+                Ok(Err(error)) => Polled::NotYet(format!("{error:#}")),
+                Err(elapsed) => Polled::NotYet(elapsed.to_string()),
             }
         });
         writes.await?;
@@ -104,9 +104,9 @@ impl EtcdCluster {
             let serves = poll("every member to serve", SETTLE_LIMIT, async || {
                 let read = async { EtcdClient::new(member.client)?.get("ready").await };
                 match tokio::time::timeout(Duration::from_secs(2), read).await {
-                    Ok(Ok(_)) => Seen::Ready(()),
-                    Ok(Err(error)) => Seen::NotYet(format!("{error:#}")),
-                    Err(elapsed) => Seen::NotYet(elapsed.to_string()),
+                    Ok(Ok(_)) => Polled::Ready(()),
+                    Ok(Err(error)) => Polled::NotYet(format!("{error:#}")),
+                    Err(elapsed) => Polled::NotYet(elapsed.to_string()),
                 }
             });
             serves.await?;

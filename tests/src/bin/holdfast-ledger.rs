@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
-use holdfast_tests::harness::description;
+use holdfast_tests::harness::openapi;
 
 fn main() -> Result<ExitCode> {
     let directory = std::env::args_os().nth(1).context("say where the ledger is")?;
-    let (count, wrong) = description::report(Path::new(&directory))?;
+    let (count, wrong) = openapi::report(Path::new(&directory))?;
     let mut out = std::io::stdout().lock();
     for line in &wrong {
         writeln!(out, "{line}")?;

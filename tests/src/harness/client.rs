@@ -8,10 +8,10 @@ use reqwest::{Client, Method, RequestBuilder, StatusCode, header};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::harness::description::send;
+use crate::harness::openapi::send;
 use crate::harness::recorder::Recorder;
 use crate::history::{
-    Answer, Call, ClaimName, ClientId, Condition, HeldClaim, LockName, Outcome, Refusal, ValueId,
+    Call, CallRejection, CallResult, ClaimName, ClientId, Condition, HeldClaim, LockName, Outcome, ValueId,
 };
 
 /// The namespace of all workloads.
@@ -164,7 +164,7 @@ fn outcome(call: &Call, sent: Transmission, at_ns: u64) -> Result<Outcome, CallE
     let reply = match sent {
         Transmission::Answered(reply) => reply,
         Transmission::NotConnected => {
-            let refusal = Refusal::NotServed { problem: "not-connected".to_owned() };
+            let refusal = CallRejection::NotServed { problem: "not-connected".to_owned() };
             return Ok(Outcome::Refused { at_ns, refusal });
         }
         Transmission::Lost => return Ok(Outcome::Unknown),
@@ -186,16 +186,16 @@ fn outcome(call: &Call, sent: Transmission, at_ns: u64) -> Result<Outcome, CallE
         return Err(CallError::RefusalMayBeApplied { call: Box::new(call.clone()), status, body });
     }
     if matches!(call, Call::Read { .. }) && problem.code == "key-not-found" {
-        return Ok(Outcome::Ok { at_ns, answer: Answer::NoItem });
+        return Ok(Outcome::Ok { at_ns, answer: CallResult::NoItem });
     }
     let refusal = match problem.code.as_str() {
-        "revision-mismatch" => Refusal::RevisionMismatch,
-        "stale-token" => Refusal::StaleToken,
-        "lock-held" => Refusal::LockHeld,
-        "wait-timeout" => Refusal::WaitTimeout,
-        "claim-ended" => Refusal::ClaimEnded,
-        "session-expired" => Refusal::SessionExpired,
-        _ => Refusal::NotServed { problem: problem.code },
+        "revision-mismatch" => CallRejection::RevisionMismatch,
+        "stale-token" => CallRejection::StaleToken,
+        "lock-held" => CallRejection::LockHeld,
+        "wait-timeout" => CallRejection::WaitTimeout,
+        "claim-ended" => CallRejection::ClaimEnded,
+        "session-expired" => CallRejection::SessionExpired,
+        _ => CallRejection::NotServed { problem: problem.code },
     };
     Ok(Outcome::Refused { at_ns, refusal })
 }
@@ -205,31 +205,31 @@ fn not_understood(call: &Call, reply: Reply) -> CallError {
     CallError::NotUnderstood { call: Box::new(call.clone()), status, body }
 }
 
-fn answer(call: &Call, reply: &Reply) -> Option<Answer> {
+fn answer(call: &Call, reply: &Reply) -> Option<CallResult> {
     match call {
         Call::Read { .. } => {
             let value = ValueId(reply.body.parse().ok()?);
-            Some(Answer::Item { value, mod_revision: reply.etag? })
+            Some(CallResult::Item { value, mod_revision: reply.etag? })
         }
-        Call::Write { .. } => Some(Answer::Written { mod_revision: reply.etag? }),
-        Call::Delete { .. } => Some(Answer::Deleted),
-        Call::OpenSession { .. } => Some(Answer::SessionOpen),
-        Call::KeepAlive { .. } => Some(Answer::Renewed),
-        Call::EndSession { .. } => Some(Answer::SessionEnded),
+        Call::Write { .. } => Some(CallResult::Written { mod_revision: reply.etag? }),
+        Call::Delete { .. } => Some(CallResult::Deleted),
+        Call::OpenSession { .. } => Some(CallResult::SessionOpen),
+        Call::KeepAlive { .. } => Some(CallResult::Renewed),
+        Call::EndSession { .. } => Some(CallResult::SessionEnded),
         Call::Acquire { .. } => {
             // 202 would be a claim that still queues, which no call here asks for.
             let held = matches!(reply.status, StatusCode::CREATED | StatusCode::OK);
             let body: HeldBody = serde_json::from_str(&reply.body).ok().filter(|_| held)?;
-            Some(Answer::Held { token: body.fencing_token })
+            Some(CallResult::Held { token: body.fencing_token })
         }
-        Call::Release { .. } => Some(Answer::Released),
+        Call::Release { .. } => Some(CallResult::Released),
         Call::LookAtLock { .. } => {
             let body: LockBody = serde_json::from_str(&reply.body).ok()?;
             let holders = body
                 .holders
                 .into_iter()
                 .map(|holder| HeldClaim { claim: ClaimName::new(holder.claim), token: holder.fencing_token });
-            Some(Answer::Lock { holders: holders.collect() })
+            Some(CallResult::Lock { holders: holders.collect() })
         }
     }
 }
@@ -257,12 +257,12 @@ mod tests {
     #[test]
     fn the_status_law_decides_what_is_known() {
         let refused = |refusal| Outcome::Refused { at_ns: 1, refusal };
-        let ok = Outcome::Ok { at_ns: 1, answer: Answer::Written { mod_revision: 7 } };
-        let not_served = |problem: &str| refused(Refusal::NotServed { problem: problem.to_owned() });
+        let ok = Outcome::Ok { at_ns: 1, answer: CallResult::Written { mod_revision: 7 } };
+        let not_served = |problem: &str| refused(CallRejection::NotServed { problem: problem.to_owned() });
         for (sent, expected) in [
             (reply(200, ""), ok),
-            (reply(412, &problem("revision-mismatch")), refused(Refusal::RevisionMismatch)),
-            (reply(412, &problem("stale-token")), refused(Refusal::StaleToken)),
+            (reply(412, &problem("revision-mismatch")), refused(CallRejection::RevisionMismatch)),
+            (reply(412, &problem("stale-token")), refused(CallRejection::StaleToken)),
             (reply(503, &problem("no-leader")), not_served("no-leader")),
             (reply(429, &problem("overloaded")), not_served("overloaded")),
             (reply(504, &problem("outcome-unknown")), Outcome::Unknown),
@@ -278,7 +278,7 @@ mod tests {
     fn an_absent_key_is_an_answer_to_a_read() {
         let read = Call::Read { key: Key::new("k") };
         let found = outcome(&read, reply(404, &problem("key-not-found")), 1).unwrap();
-        assert_eq!(found, Outcome::Ok { at_ns: 1, answer: Answer::NoItem });
+        assert_eq!(found, Outcome::Ok { at_ns: 1, answer: CallResult::NoItem });
     }
 
     #[test]

@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use crate::harness::binary::Binary;
 use crate::harness::cpu;
-use crate::harness::description::send;
 use crate::harness::loop_disk::LoopDisk;
 use crate::harness::metrics::Metrics;
 use crate::harness::network::Network;
 use crate::harness::node::{Node, NodeOptions};
-use crate::harness::poll::{Seen, poll};
+use crate::harness::openapi::send;
+use crate::harness::poll::{Polled, poll};
 use crate::harness::scratch::Scratch;
 
 /// Bound on one request of the harness itself.
@@ -93,7 +93,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     http: reqwest::Client,
     scratch: Scratch,
-    _cpu: cpu::Share,
+    _cpu: cpu::CpuShare,
 }
 
 impl Cluster {
@@ -205,12 +205,12 @@ impl Cluster {
         let (node, http) = (&mut self.nodes[index], &self.http);
         let url = node.api_url();
         let answering = poll("an answer or an end", SETTLE_LIMIT, async || match node.is_running() {
-            Ok(false) => Seen::Ready(false),
+            Ok(false) => Polled::Ready(false),
             Ok(true) => match status_at(http, &url).await {
-                Ok(_) => Seen::Ready(true),
-                Err(error) => Seen::NotYet(format!("{error:#}")),
+                Ok(_) => Polled::Ready(true),
+                Err(error) => Polled::NotYet(format!("{error:#}")),
             },
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         });
         answering.await.with_context(|| self.nodes[index].describe())
     }
@@ -263,9 +263,9 @@ impl Cluster {
                 if answer.is_success() { Ok(false) } else { Err(anyhow!("{path} answered {answer}: {body}")) }
             };
             match step.await {
-                Ok(true) => Seen::Ready(()),
-                Ok(false) => Seen::NotYet("not a voter yet".to_owned()),
-                Err(error) => Seen::NotYet(format!("{error:#}")),
+                Ok(true) => Polled::Ready(()),
+                Ok(false) => Polled::NotYet("not a voter yet".to_owned()),
+                Err(error) => Polled::NotYet(format!("{error:#}")),
             }
         })
         .await
@@ -291,8 +291,8 @@ impl Cluster {
         limit: Duration,
     ) -> Result<f64> {
         poll(&format!("{name} to be above {bound}"), limit, async || match self.metric(index, name).await {
-            Ok(value) if bound < value => Seen::Ready(value),
-            other => Seen::NotYet(format!("{other:?}")),
+            Ok(value) if bound < value => Polled::Ready(value),
+            other => Polled::NotYet(format!("{other:?}")),
         })
         .await
     }
@@ -313,9 +313,9 @@ impl Cluster {
     /// Waits for a leader that serves.
     pub async fn wait_leader(&self) -> Result<usize> {
         let leader = poll("a serving leader", SETTLE_LIMIT, async || match self.leader().await {
-            Ok(Some(index)) => Seen::Ready(index),
-            Ok(None) => Seen::NotYet(self.phases().await),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(Some(index)) => Polled::Ready(index),
+            Ok(None) => Polled::NotYet(self.phases().await),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         });
         leader.await.map_err(|error| self.explain(error))
     }
@@ -329,11 +329,15 @@ impl Cluster {
                     Ok(status) if status.phase == "serving" && status.leader.is_some() => {
                         leaders.push(status.leader);
                     }
-                    Ok(_) | Err(_) => return Seen::NotYet(self.phases().await),
+                    Ok(_) | Err(_) => return Polled::NotYet(self.phases().await),
                 }
             }
             leaders.dedup();
-            if leaders.len() <= 1 { Seen::Ready(()) } else { Seen::NotYet(format!("leaders {leaders:?}")) }
+            if leaders.len() <= 1 {
+                Polled::Ready(())
+            } else {
+                Polled::NotYet(format!("leaders {leaders:?}"))
+            }
         });
         serving.await.map_err(|error| self.explain(error))
     }
@@ -341,9 +345,9 @@ impl Cluster {
     /// Waits until this node serves.
     pub async fn wait_node_serving(&self, index: usize) -> Result<()> {
         let serving = poll("the node to serve", SETTLE_LIMIT, async || match self.status(index).await {
-            Ok(status) if status.phase == "serving" => Seen::Ready(()),
-            Ok(status) => Seen::NotYet(format!("{status:?}")),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(status) if status.phase == "serving" => Polled::Ready(()),
+            Ok(status) => Polled::NotYet(format!("{status:?}")),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         });
         serving.await.with_context(|| self.nodes[index].describe())
     }
@@ -386,7 +390,7 @@ impl Cluster {
     /// Kills all nodes (SIGKILL), so close together that none sees another one gone.
     pub fn kill_all(&mut self) -> Result<()> {
         for node in &mut self.nodes {
-            node.strike_down()?;
+            node.send_kill()?;
         }
         self.nodes.iter_mut().try_for_each(Node::kill)
     }
@@ -398,7 +402,7 @@ impl Cluster {
         for index in nodes {
             // Its consensus may have ended it.
             if self.nodes[*index].is_running()? {
-                self.nodes[*index].strike_down()?;
+                self.nodes[*index].send_kill()?;
             }
         }
         let disks: Vec<&LoopDisk> =

@@ -26,29 +26,29 @@ thread_local! {
 /// A test's permits, which are returned when the last copy is dropped.
 #[derive(Debug)]
 #[must_use]
-pub struct Share {
+pub struct CpuShare {
     _permits: Arc<SemaphorePermit<'static>>,
 }
 
 /// Waits until no other cluster runs.
-pub async fn all() -> Share {
+pub async fn all() -> CpuShare {
     take(PERMITS).await
 }
 
 /// Waits for half of the CPUs; for all of them in a full-size run.
-pub async fn half() -> Share {
+pub async fn half() -> CpuShare {
     take(amount(PERMITS / 2, PERMITS)).await
 }
 
 /// Waits for a sixth of the CPUs, or a quarter in a full-size run, unless the test has a share.
-pub(super) async fn some() -> Share {
+pub(super) async fn some() -> CpuShare {
     match HELD.with_borrow(Weak::upgrade) {
-        Some(permits) => Share { _permits: permits },
+        Some(permits) => CpuShare { _permits: permits },
         None => take(amount(PERMITS / 6, PERMITS / 4)).await,
     }
 }
 
-async fn take(count: u32) -> Share {
+async fn take(count: u32) -> CpuShare {
     assert!(HELD.with_borrow(Weak::upgrade).is_none(), "a test takes its share once, before its clusters");
     let began = Instant::now();
     let permits = Arc::new(SEMAPHORE.acquire_many(count).await.expect("the semaphore is never closed"));
@@ -62,5 +62,5 @@ async fn take(count: u32) -> Share {
             std::thread::current().name().unwrap_or("-")
         );
     }
-    Share { _permits: permits }
+    CpuShare { _permits: permits }
 }

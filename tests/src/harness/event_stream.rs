@@ -7,7 +7,7 @@ use reqwest::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::harness::description::{send_only, witness_event};
+use crate::harness::openapi::{send_only, validate_event};
 
 /// One event of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct SentEvent {
 
 /// The answer to a request for a stream that was refused.
 #[derive(Clone, Debug, PartialEq)]
-pub struct RefusedStream {
+pub struct RejectedStream {
     /// The status.
     pub status: StatusCode,
     /// The problem document.
@@ -75,7 +75,7 @@ impl EventStream {
         http: &reqwest::Client,
         url: &str,
         last_event_id: Option<&str>,
-    ) -> Result<Result<Self, RefusedStream>> {
+    ) -> Result<Result<Self, RejectedStream>> {
         let mut request = http.get(url);
         if let Some(id) = last_event_id {
             request = request.header("Last-Event-ID", id);
@@ -84,10 +84,10 @@ impl EventStream {
         let (status, headers) = (response.status(), response.headers().clone());
         if status != StatusCode::OK {
             let body = response.bytes().await.with_context(|| format!("{url} answered {status}"))?;
-            sent.witness(status, &headers, Some(&body));
-            return Ok(Err(RefusedStream { status, problem: serde_json::from_slice(&body)? }));
+            sent.validate_response(status, &headers, Some(&body));
+            return Ok(Err(RejectedStream { status, problem: serde_json::from_slice(&body)? }));
         }
-        sent.witness(status, &headers, None);
+        sent.validate_response(status, &headers, None);
         let content_type = response.headers().get("content-type").map(|value| value.as_bytes().to_vec());
         ensure!(content_type.as_deref() == Some(b"text/event-stream"), "{url} answered {content_type:?}");
         Ok(Ok(Self { response, target: sent.target, text: Vec::new(), searched: 0 }))
@@ -127,25 +127,27 @@ impl EventStream {
         let next = tokio::time::timeout(limit, self.next()).await;
         let next = next.with_context(|| format!("no event within {limit:?}"))??;
         let event = next.context("the stream has ended")?;
-        witness_event(&self.target, &event.kind, &event.data);
+        validate_event(&self.target, &event.kind, &event.data);
         Ok(event)
     }
 
     /// The next event that is no progress, which must come in time and be what the description says.
-    pub async fn next_telling(&mut self, limit: Duration) -> Result<SentEvent> {
-        let telling = async {
+    pub async fn next_non_progress(&mut self, limit: Duration) -> Result<SentEvent> {
+        let informative = async {
             loop {
                 match self.next().await? {
                     Some(event) if event.kind == "progress" => {}
                     Some(event) => {
-                        witness_event(&self.target, &event.kind, &event.data);
+                        validate_event(&self.target, &event.kind, &event.data);
                         return anyhow::Ok(event);
                     }
                     None => bail!("the stream has ended"),
                 }
             }
         };
-        tokio::time::timeout(limit, telling).await.with_context(|| format!("no event within {limit:?}"))?
+        tokio::time::timeout(limit, informative)
+            .await
+            .with_context(|| format!("no event within {limit:?}"))?
     }
 }
 

@@ -123,7 +123,7 @@ impl LoopDisk {
     }
 
     /// Removes such a file.
-    pub fn give_back(&self, name: &str) -> Result<()> {
+    pub fn remove_file(&self, name: &str) -> Result<()> {
         std::fs::remove_file(self.dir.join(name)).with_context(|| format!("remove {name} from the disk"))
     }
 }
@@ -176,7 +176,7 @@ mod tests {
         disk.take("taken", 4 << 20).unwrap();
         assert!(0 < disk.fill("filler", 0).unwrap());
         assert!(disk.free_bytes().unwrap() <= LAST_BYTES);
-        disk.give_back("taken").unwrap();
+        disk.remove_file("taken").unwrap();
         assert!(LAST_BYTES + (3 << 20) < disk.free_bytes().unwrap());
         let image = disk.image.clone();
         drop(disk);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 /// One line of an exposition.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sample {
+pub struct MetricSample {
     /// The metric's name with its suffix, such as `_total` or `_bucket`.
     pub name: String,
     /// Its labels.
@@ -34,7 +34,7 @@ pub enum MetricsError {
 /// All samples of one scrape.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Metrics {
-    samples: Vec<Sample>,
+    samples: Vec<MetricSample>,
 }
 
 impl Metrics {
@@ -76,7 +76,7 @@ impl Metrics {
         Some(matching.sum())
     }
 
-    fn matching(&self, name: &str, labels: &[(&str, &str)]) -> impl Iterator<Item = &Sample> {
+    fn matching(&self, name: &str, labels: &[(&str, &str)]) -> impl Iterator<Item = &MetricSample> {
         self.samples.iter().filter(move |sample| {
             sample.name == name
                 && labels.iter().all(|(key, value)| sample.labels.get(*key).is_some_and(|own| own == value))
@@ -84,7 +84,7 @@ impl Metrics {
     }
 }
 
-fn parse_sample(line: &str) -> Option<Sample> {
+fn parse_sample(line: &str) -> Option<MetricSample> {
     let name_end = line.find(['{', ' '])?;
     let (name, mut rest) = line.split_at(name_end);
     let mut labels = BTreeMap::new();
@@ -98,7 +98,7 @@ fn parse_sample(line: &str) -> Option<Sample> {
         rest = &inside[1..];
     }
     let value = rest.split_whitespace().next()?.parse().ok()?;
-    if name.is_empty() { None } else { Some(Sample { name: name.to_owned(), labels, value }) }
+    if name.is_empty() { None } else { Some(MetricSample { name: name.to_owned(), labels, value }) }
 }
 
 /// Reads up to the closing quote: the unescaped text and what follows the quote.

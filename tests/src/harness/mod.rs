@@ -7,7 +7,7 @@
 //!                 └── endpoints ─▶ Shell                    one user's commands, as data and on a terminal
 //! ```
 //!
-//! Every answer that any of it gets is held against the [`description`] of the API. A [`Network`] gives every node a host of
+//! Every answer that any of it gets is held against the [`openapi`] of the API. A [`Network`] gives every node a host of
 //! its own, and cuts what lies between them.
 //!
 //! Every wait polls a condition until a deadline; when it passes, the error says what was seen last and shows
@@ -18,7 +18,6 @@ mod checkout;
 mod client;
 mod cluster;
 pub mod cpu;
-pub mod description;
 mod event_stream;
 mod log_tail;
 mod loop_disk;
@@ -27,6 +26,7 @@ mod nemesis;
 mod network;
 mod node;
 mod open_files;
+pub mod openapi;
 mod poll;
 mod ports;
 mod recorder;
@@ -40,17 +40,17 @@ pub use binary::{Binary, write_program};
 pub use checkout::in_checkout;
 pub use client::{CallClient, CallError};
 pub use cluster::{Cluster, ClusterStatus, Member, SelfRecord};
-pub use event_stream::{EventStream, RefusedStream, SentEvent};
+pub use event_stream::{EventStream, RejectedStream, SentEvent};
 pub use loop_disk::LoopDisk;
-pub use metrics::{Metrics, MetricsError, Sample};
-pub use nemesis::{Action, Hit, Mix, Nemesis, Schedule, Strike};
+pub use metrics::{MetricSample, Metrics, MetricsError};
+pub use nemesis::{FaultAction, FaultMix, InjectedFault, Nemesis, Schedule, ScheduledFault};
 pub use network::{Host, Network};
 pub use node::{Addresses, Node, NodeOptions};
 pub use open_files::raise_open_files;
-pub use poll::{Seen, poll, poll_every};
+pub use poll::{Polled, poll, poll_every};
 pub use ports::PortReservation;
-pub use recorder::{Recorder, keep};
+pub use recorder::{Recorder, save_recording};
 pub use relay::Relay;
 pub use scratch::Scratch;
-pub use shell::{Screen, Shell};
-pub use workload::{Tally, Workload, WorkloadOptions};
+pub use shell::{Shell, TerminalOutput};
+pub use workload::{OperationCounts, Workload, WorkloadOptions};

@@ -16,7 +16,7 @@ use crate::harness::cluster::Cluster;
 /// One kind of harm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
-pub enum Action {
+pub enum FaultAction {
     /// SIGKILL to the leader; restarted after a while.
     KillLeader {
         /// How long it stays down once the others have a leader.
@@ -47,16 +47,16 @@ pub enum Action {
 
 /// An action and how long to wait before it, from the end of the one before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Strike {
+pub struct ScheduledFault {
     /// The wait.
     pub after_ms: u64,
     /// The harm.
-    pub action: Action,
+    pub action: FaultAction,
 }
 
 /// How often each kind of harm comes, relative to the others, and the bounds on times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mix {
+pub struct FaultMix {
     /// Weight of leader kills.
     pub kill_leader: u32,
     /// Weight of kills of any node.
@@ -73,7 +73,7 @@ pub struct Mix {
     pub down_ms_max: u64,
 }
 
-impl Default for Mix {
+impl Default for FaultMix {
     fn default() -> Self {
         Self {
             kill_leader: 5,
@@ -91,51 +91,51 @@ impl Default for Mix {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// The strikes.
-    pub strikes: Vec<Strike>,
+    pub faults: Vec<ScheduledFault>,
 }
 
 impl Schedule {
     /// `count` strikes against `nodes` nodes. Equal arguments give equal schedules. Without any weight there are
     /// no strikes.
-    pub fn seeded(seed: u64, count: usize, nodes: usize, mix: Mix) -> Self {
+    pub fn seeded(seed: u64, count: usize, nodes: usize, mix: FaultMix) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let total = mix.kill_leader + mix.kill_node + mix.pause_leader + mix.pause_node + mix.kill_all;
         if total == 0 || nodes == 0 {
             return Self::default();
         }
-        let strikes = (0..count).map(|_| {
+        let faults = (0..count).map(|_| {
             let after_ms = rng.random_range(0..=mix.gap_ms_max);
             let down_ms = rng.random_range(0..=mix.down_ms_max);
             let node = rng.random_range(0..nodes);
             let kinds = [
-                (mix.kill_leader, Action::KillLeader { down_ms }),
-                (mix.kill_node, Action::KillNode { node, down_ms }),
-                (mix.pause_leader, Action::PauseLeader { pause_ms: down_ms }),
-                (mix.pause_node, Action::PauseNode { node, pause_ms: down_ms }),
-                (mix.kill_all, Action::KillAll),
+                (mix.kill_leader, FaultAction::KillLeader { down_ms }),
+                (mix.kill_node, FaultAction::KillNode { node, down_ms }),
+                (mix.pause_leader, FaultAction::PauseLeader { pause_ms: down_ms }),
+                (mix.pause_node, FaultAction::PauseNode { node, pause_ms: down_ms }),
+                (mix.kill_all, FaultAction::KillAll),
             ];
-            Strike { after_ms, action: pick(rng.random_range(0..total), kinds) }
+            ScheduledFault { after_ms, action: pick(rng.random_range(0..total), kinds) }
         });
-        Self { strikes: strikes.collect() }
+        Self { faults: faults.collect() }
     }
 }
 
 /// The kind whose share of the weights contains `point`, which lies below their sum.
-fn pick(mut point: u32, kinds: [(u32, Action); 5]) -> Action {
+fn pick(mut point: u32, kinds: [(u32, FaultAction); 5]) -> FaultAction {
     for (weight, action) in kinds {
         if point < weight {
             return action;
         }
         point -= weight;
     }
-    Action::KillAll
+    FaultAction::KillAll
 }
 
 /// One strike that was carried out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hit {
+pub struct InjectedFault {
     /// The harm.
-    pub action: Action,
+    pub action: FaultAction,
     /// The nodes that it hit, by index.
     pub nodes: Vec<usize>,
     /// Whether the leader was among them.
@@ -147,7 +147,7 @@ pub struct Hit {
 /// Carries out schedules.
 #[derive(Debug, Default)]
 pub struct Nemesis {
-    hits: Vec<Hit>,
+    injected: Vec<InjectedFault>,
 }
 
 impl Nemesis {
@@ -158,52 +158,54 @@ impl Nemesis {
         cluster: &mut Cluster,
         stop: &CancellationToken,
     ) -> Result<()> {
-        for strike in &schedule.strikes {
-            let wait = tokio::time::sleep(Duration::from_millis(strike.after_ms));
+        for fault in &schedule.faults {
+            let wait = tokio::time::sleep(Duration::from_millis(fault.after_ms));
             if stop.run_until_cancelled(wait).await.is_none() {
                 break;
             }
-            let hit = carry_out(&strike.action, cluster).await.map_err(|error| cluster.explain(error))?;
-            self.hits.push(hit);
+            let hit = carry_out(&fault.action, cluster).await.map_err(|error| cluster.explain(error))?;
+            self.injected.push(hit);
         }
         cluster.wait_serving().await
     }
 
     /// What was hit, in order.
-    pub fn hits(&self) -> &[Hit] {
-        &self.hits
+    pub fn injected(&self) -> &[InjectedFault] {
+        &self.injected
     }
 
     /// How often a kill took the leader.
     pub fn leader_kills(&self) -> usize {
         self.count(|action| match action {
-            Action::KillLeader { .. } | Action::KillNode { .. } | Action::KillAll => true,
-            Action::PauseLeader { .. } | Action::PauseNode { .. } => false,
+            FaultAction::KillLeader { .. } | FaultAction::KillNode { .. } | FaultAction::KillAll => true,
+            FaultAction::PauseLeader { .. } | FaultAction::PauseNode { .. } => false,
         })
     }
 
     /// How often a pause stopped the leader.
     pub fn leader_pauses(&self) -> usize {
         self.count(|action| match action {
-            Action::PauseLeader { .. } | Action::PauseNode { .. } => true,
-            Action::KillLeader { .. } | Action::KillNode { .. } | Action::KillAll => false,
+            FaultAction::PauseLeader { .. } | FaultAction::PauseNode { .. } => true,
+            FaultAction::KillLeader { .. } | FaultAction::KillNode { .. } | FaultAction::KillAll => false,
         })
     }
 
-    fn count(&self, counts: impl Fn(&Action) -> bool) -> usize {
-        self.hits.iter().filter(|hit| hit.hit_leader && counts(&hit.action)).count()
+    fn count(&self, counts: impl Fn(&FaultAction) -> bool) -> usize {
+        self.injected.iter().filter(|hit| hit.hit_leader && counts(&hit.action)).count()
     }
 }
 
-async fn carry_out(action: &Action, cluster: &mut Cluster) -> Result<Hit> {
+async fn carry_out(action: &FaultAction, cluster: &mut Cluster) -> Result<InjectedFault> {
     let leader = cluster.wait_leader().await?;
     let all: Vec<usize> = (0..cluster.nodes().len()).collect();
     let (nodes, leaderless_ms) = match action {
-        Action::KillLeader { down_ms } => (vec![leader], kill(cluster, leader, leader, *down_ms).await?),
-        Action::KillNode { node, down_ms } => (vec![*node], kill(cluster, *node, leader, *down_ms).await?),
-        Action::PauseLeader { pause_ms } => (vec![leader], pause(cluster, leader, *pause_ms).await?),
-        Action::PauseNode { node, pause_ms } => (vec![*node], pause(cluster, *node, *pause_ms).await?),
-        Action::KillAll => {
+        FaultAction::KillLeader { down_ms } => (vec![leader], kill(cluster, leader, leader, *down_ms).await?),
+        FaultAction::KillNode { node, down_ms } => {
+            (vec![*node], kill(cluster, *node, leader, *down_ms).await?)
+        }
+        FaultAction::PauseLeader { pause_ms } => (vec![leader], pause(cluster, leader, *pause_ms).await?),
+        FaultAction::PauseNode { node, pause_ms } => (vec![*node], pause(cluster, *node, *pause_ms).await?),
+        FaultAction::KillAll => {
             cluster.kill_all()?;
             let killed = Instant::now();
             cluster.start_all()?;
@@ -212,7 +214,7 @@ async fn carry_out(action: &Action, cluster: &mut Cluster) -> Result<Hit> {
         }
     };
     let hit_leader = nodes.contains(&leader);
-    Ok(Hit { action: action.clone(), nodes, hit_leader, leaderless_ms })
+    Ok(InjectedFault { action: action.clone(), nodes, hit_leader, leaderless_ms })
 }
 
 /// Kills one node and restarts it later. With a single node nobody can take over, so it is restarted first.
@@ -249,31 +251,31 @@ mod tests {
 
     #[test]
     fn a_schedule_is_a_function_of_its_seed() {
-        let mix = Mix::default();
+        let mix = FaultMix::default();
         let schedule = Schedule::seeded(7, 200, 3, mix);
         assert_eq!(schedule, Schedule::seeded(7, 200, 3, mix));
         assert_ne!(schedule, Schedule::seeded(8, 200, 3, mix));
-        assert_eq!(schedule.strikes.len(), 200);
+        assert_eq!(schedule.faults.len(), 200);
     }
 
     #[test]
     fn a_schedule_keeps_to_its_mix() {
-        let mix = Mix { pause_leader: 0, pause_node: 0, kill_all: 0, ..Mix::default() };
+        let mix = FaultMix { pause_leader: 0, pause_node: 0, kill_all: 0, ..FaultMix::default() };
         let schedule = Schedule::seeded(1, 500, 3, mix);
         let leader_kills = schedule
-            .strikes
+            .faults
             .iter()
-            .filter(|strike| match strike.action {
-                Action::KillLeader { down_ms } => {
+            .filter(|fault| match fault.action {
+                FaultAction::KillLeader { down_ms } => {
                     assert!(down_ms <= mix.down_ms_max);
                     true
                 }
-                Action::KillNode { node, .. } => {
+                FaultAction::KillNode { node, .. } => {
                     assert!(node < 3);
                     false
                 }
-                Action::PauseLeader { .. } | Action::PauseNode { .. } | Action::KillAll => {
-                    panic!("{strike:?} has no weight")
+                FaultAction::PauseLeader { .. } | FaultAction::PauseNode { .. } | FaultAction::KillAll => {
+                    panic!("{fault:?} has no weight")
                 }
             })
             .count();
@@ -283,14 +285,15 @@ mod tests {
 
     #[test]
     fn only_harm_to_the_leader_counts_as_such() {
-        let hit = |action, hit_leader| Hit { action, nodes: vec![0], hit_leader, leaderless_ms: None };
-        let hits = vec![
-            hit(Action::KillLeader { down_ms: 0 }, true),
-            hit(Action::KillNode { node: 0, down_ms: 0 }, false),
-            hit(Action::PauseNode { node: 0, pause_ms: 0 }, true),
-            hit(Action::KillAll, true),
+        let hit =
+            |action, hit_leader| InjectedFault { action, nodes: vec![0], hit_leader, leaderless_ms: None };
+        let injected = vec![
+            hit(FaultAction::KillLeader { down_ms: 0 }, true),
+            hit(FaultAction::KillNode { node: 0, down_ms: 0 }, false),
+            hit(FaultAction::PauseNode { node: 0, pause_ms: 0 }, true),
+            hit(FaultAction::KillAll, true),
         ];
-        let nemesis = Nemesis { hits };
+        let nemesis = Nemesis { injected };
         assert_eq!((nemesis.leader_kills(), nemesis.leader_pauses()), (2, 1));
     }
 }

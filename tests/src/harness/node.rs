@@ -13,7 +13,7 @@ use crate::harness::binary::Binary;
 use crate::harness::log_tail::log_tail;
 use crate::harness::loop_disk::LoopDisk;
 use crate::harness::network::Host;
-use crate::harness::poll::{Seen, poll};
+use crate::harness::poll::{Polled, poll};
 use crate::harness::ports::PortReservation;
 
 /// Lines of a node's log that an error shows.
@@ -128,6 +128,11 @@ impl Node {
         self.disk.as_ref().with_context(|| format!("node {} has no disk of its own", self.name))
     }
 
+    /// Replaces the binary. Takes effect at the next start.
+    pub fn set_binary(&mut self, binary: &Binary) {
+        self.binary = binary.clone();
+    }
+
     /// Sets an environment variable, from its next start on.
     pub fn set_env(&mut self, name: &str, value: &str) {
         self.options.env.push((name.to_owned(), value.to_owned()));
@@ -184,7 +189,7 @@ impl Node {
     }
 
     /// Kills the process (SIGKILL) without waiting for its end; [`kill`](Self::kill) still has to collect it.
-    pub fn strike_down(&mut self) -> Result<()> {
+    pub fn send_kill(&mut self) -> Result<()> {
         self.signal(Signal::KILL)
     }
 
@@ -203,9 +208,9 @@ impl Node {
     pub async fn wait_exit(&mut self, limit: Duration) -> Result<ExitStatus> {
         let Some(child) = &mut self.child else { bail!("node {} is not running", self.name) };
         let status = poll("the process to end", limit, async || match child.try_wait() {
-            Ok(Some(status)) => Seen::Ready(status),
-            Ok(None) => Seen::NotYet("it runs".to_owned()),
-            Err(error) => Seen::NotYet(error.to_string()),
+            Ok(Some(status)) => Polled::Ready(status),
+            Ok(None) => Polled::NotYet("it runs".to_owned()),
+            Err(error) => Polled::NotYet(error.to_string()),
         });
         let status = status.await.with_context(|| self.describe())?;
         self.child = None;
@@ -333,7 +338,7 @@ mod tests {
         let what = format!("process state {wanted:?}");
         let reached = poll(&what, Duration::from_secs(10), async || {
             let state = state_of(pid);
-            if state == wanted { Seen::Ready(()) } else { Seen::NotYet(state) }
+            if state == wanted { Polled::Ready(()) } else { Polled::NotYet(state) }
         });
         reached.await.unwrap();
     }
@@ -354,9 +359,9 @@ mod tests {
         let logged = poll("the arguments in the log", Duration::from_secs(10), async || {
             let tail = node.log_tail();
             if tail.ends_with("--extra --advertise-host 127.0.0.1") {
-                Seen::Ready(tail)
+                Polled::Ready(tail)
             } else {
-                Seen::NotYet(tail)
+                Polled::NotYet(tail)
             }
         });
         let logged = logged.await.unwrap();

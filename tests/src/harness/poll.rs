@@ -9,7 +9,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One look at a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen<T> {
+pub enum Polled<T> {
     /// It holds.
     Ready(T),
     /// It does not; this is how things are.
@@ -17,7 +17,7 @@ pub enum Seen<T> {
 }
 
 /// Looks until the condition holds or `limit` has passed. The error names the condition and the last look.
-pub async fn poll<T>(what: &str, limit: Duration, look: impl AsyncFnMut() -> Seen<T>) -> Result<T> {
+pub async fn poll<T>(what: &str, limit: Duration, look: impl AsyncFnMut() -> Polled<T>) -> Result<T> {
     poll_every(POLL_INTERVAL, what, limit, look).await
 }
 
@@ -26,16 +26,16 @@ pub async fn poll_every<T>(
     pause: Duration,
     what: &str,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> Seen<T>,
+    mut look: impl AsyncFnMut() -> Polled<T>,
 ) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
         match look().await {
-            Seen::Ready(value) => return Ok(value),
-            Seen::NotYet(seen) if deadline <= Instant::now() => {
+            Polled::Ready(value) => return Ok(value),
+            Polled::NotYet(seen) if deadline <= Instant::now() => {
                 bail!("waited {limit:?} for {what}; last seen: {seen}")
             }
-            Seen::NotYet(_) => tokio::time::sleep(pause).await,
+            Polled::NotYet(_) => tokio::time::sleep(pause).await,
         }
     }
 }
@@ -49,7 +49,7 @@ mod tests {
         let mut looks = 0;
         let value = poll("three looks", Duration::from_secs(10), async || {
             looks += 1;
-            if looks == 3 { Seen::Ready(looks) } else { Seen::NotYet(format!("look {looks}")) }
+            if looks == 3 { Polled::Ready(looks) } else { Polled::NotYet(format!("look {looks}")) }
         });
         assert_eq!(value.await.unwrap(), 3);
     }
@@ -57,7 +57,7 @@ mod tests {
     #[tokio::test]
     async fn a_passed_deadline_tells_what_was_seen_last() {
         let never =
-            poll::<()>("a leader", Duration::ZERO, async || Seen::NotYet("phase electing".to_owned()));
+            poll::<()>("a leader", Duration::ZERO, async || Polled::NotYet("phase electing".to_owned()));
         let message = never.await.unwrap_err().to_string();
         assert_eq!(message, "waited 0ns for a leader; last seen: phase electing");
     }

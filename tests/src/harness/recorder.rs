@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use crate::harness::poll::{Seen, poll};
+use crate::harness::poll::{Polled, poll};
 use crate::harness::scratch::Scratch;
 use crate::history::{Call, ClientId, History, Operation, Outcome, Recording};
 
@@ -38,17 +38,17 @@ impl Recorder {
     }
 
     /// How many operations so far say something about the store: all but those that no node served.
-    pub fn telling(&self) -> usize {
+    pub fn informative(&self) -> usize {
         let operations = self.operations.lock().unwrap_or_else(PoisonError::into_inner);
-        operations.iter().filter(|operation| operation.is_telling()).count()
+        operations.iter().filter(|operation| operation.is_informative()).count()
     }
 
     /// Waits until so many operations say something about the store: enough for a verdict, however quick a scenario was. What
     /// it lost shows in what clients read afterwards.
-    pub async fn wait_telling(&self, count: usize, limit: Duration) -> Result<()> {
-        let enough = async || match self.telling() {
-            telling if telling < count => Seen::NotYet(format!("{telling} of {count}")),
-            _ => Seen::Ready(()),
+    pub async fn wait_informative(&self, count: usize, limit: Duration) -> Result<()> {
+        let enough = async || match self.informative() {
+            informative if informative < count => Polled::NotYet(format!("{informative} of {count}")),
+            _ => Polled::Ready(()),
         };
         poll("enough operations", limit, enough).await
     }
@@ -62,7 +62,7 @@ impl Recorder {
 }
 
 /// Keeps a recording where scratch directories are made, and outside of them, so that it outlives the test.
-pub fn keep(recording: &Recording) -> Result<PathBuf> {
+pub fn save_recording(recording: &Recording) -> Result<PathBuf> {
     let scratch = Scratch::new()?;
     let dir = scratch.path().parent().context("a scratch directory lies in another one")?;
     let path = dir.join(format!("history-{}.jsonl", recording.header.seed.unwrap_or_default()));

@@ -13,7 +13,7 @@ use rand::seq::IndexedRandom as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::harness::poll::{Seen, poll};
+use crate::harness::poll::{Polled, poll};
 
 /// Bound on taking an address that a relay had a moment ago.
 const LISTEN_LIMIT: Duration = Duration::from_secs(10);
@@ -30,8 +30,8 @@ impl Relay {
     pub async fn start(from: SocketAddr, to: SocketAddr) -> Result<Self> {
         let what = format!("{from} to be free");
         let listener = poll(&what, LISTEN_LIMIT, async || match TcpListener::bind(from).await {
-            Ok(listener) => Seen::Ready(listener),
-            Err(error) => Seen::NotYet(error.to_string()),
+            Ok(listener) => Polled::Ready(listener),
+            Err(error) => Polled::NotYet(error.to_string()),
         });
         Ok(Self::balance(listener.await?, vec![to], 0))
     }

@@ -29,7 +29,7 @@ pub struct Shell {
 
 /// What a command showed on its terminal, and how it ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Screen {
+pub struct TerminalOutput {
     /// Everything, standard output and standard error in one; lines end with `\n`.
     pub text: String,
     /// The exit code.
@@ -39,11 +39,11 @@ pub struct Screen {
 impl Shell {
     /// A user who has named these endpoints in the environment.
     pub fn at(endpoints: &[String]) -> Result<Self> {
-        Ok(Self::anywhere()?.with_env("HOLDFAST_ENDPOINT", &endpoints.join(",")))
+        Ok(Self::without_endpoint()?.with_env("HOLDFAST_ENDPOINT", &endpoints.join(",")))
     }
 
     /// A user who has named no endpoint.
-    pub fn anywhere() -> Result<Self> {
+    pub fn without_endpoint() -> Result<Self> {
         Ok(Self { binary: Binary::locate()?, environment: Vec::new() })
     }
 
@@ -109,7 +109,7 @@ impl Shell {
     }
 
     /// Runs a command on a terminal of its own (util-linux `script`) to its end.
-    pub fn terminal(&self, args: &[&str]) -> Result<Screen> {
+    pub fn terminal(&self, args: &[&str]) -> Result<TerminalOutput> {
         let binary = self.binary.path().to_str().context("the binary has a path in UTF-8")?;
         let words: Vec<String> = std::iter::once(&binary).chain(args).map(|word| quoted(word)).collect();
         let mut command = self.prepare(OsStr::new("script"));
@@ -127,12 +127,12 @@ impl Shell {
         drop(input);
         let (text, complaint) = texts(&output);
         ensure!(complaint.is_empty(), "script: {complaint}");
-        Ok(Screen { text: text.replace("\r\n", "\n"), code: output.status.code() })
+        Ok(TerminalOutput { text: text.replace("\r\n", "\n"), code: output.status.code() })
     }
 
     /// What a command shows on a terminal that succeeds.
     pub fn screen(&self, args: &[&str]) -> Result<String> {
-        let Screen { text, code } = self.terminal(args)?;
+        let TerminalOutput { text, code } = self.terminal(args)?;
         ensure!(code == Some(0), "holdfast {args:?} on a terminal: {code:?}: {text}");
         Ok(text)
     }

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::harness::client::CallClient;
 use crate::harness::recorder::Recorder;
 use crate::history::{
-    Answer, Call, ClaimName, ClientId, Condition, Guard, History, Key, LockName, Outcome, Refusal,
+    Call, CallRejection, CallResult, ClaimName, ClientId, Condition, Guard, History, Key, LockName, Outcome,
     SessionName, ValueId,
 };
 
@@ -88,7 +88,7 @@ impl WorkloadOptions {
 
 /// How a workload's operations ended, for tests that must not be vacuous.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct OperationCounts {
     /// Operations in all.
     pub operations: usize,
     /// Acknowledged writes.
@@ -101,14 +101,14 @@ pub struct Tally {
     pub unknown: usize,
 }
 
-impl Tally {
+impl OperationCounts {
     /// Counts a history.
     pub fn of(history: &History) -> Self {
         let mut tally = Self { operations: history.operations.len(), ..Self::default() };
         for op in &history.operations {
             match &op.outcome {
-                Outcome::Ok { answer: Answer::Written { .. }, .. } => tally.writes += 1,
-                Outcome::Ok { answer: Answer::Held { .. }, .. } => tally.grants += 1,
+                Outcome::Ok { answer: CallResult::Written { .. }, .. } => tally.writes += 1,
+                Outcome::Ok { answer: CallResult::Held { .. }, .. } => tally.grants += 1,
                 Outcome::Ok { .. } => {}
                 Outcome::Refused { .. } => tally.refused += 1,
                 Outcome::Unknown => tally.unknown += 1,
@@ -229,20 +229,20 @@ impl WorkloadClient {
         }
     }
 
-    fn remember(&mut self, key: Key, answer: &Answer) {
+    fn remember(&mut self, key: Key, answer: &CallResult) {
         match answer {
-            Answer::Item { mod_revision, .. } | Answer::Written { mod_revision } => {
+            CallResult::Item { mod_revision, .. } | CallResult::Written { mod_revision } => {
                 self.known_revisions.insert(key, *mod_revision);
             }
-            Answer::NoItem | Answer::Deleted => {
+            CallResult::NoItem | CallResult::Deleted => {
                 self.known_revisions.remove(&key);
             }
-            Answer::SessionOpen
-            | Answer::Renewed
-            | Answer::SessionEnded
-            | Answer::Held { .. }
-            | Answer::Released
-            | Answer::Lock { .. } => {}
+            CallResult::SessionOpen
+            | CallResult::Renewed
+            | CallResult::SessionEnded
+            | CallResult::Held { .. }
+            | CallResult::Released
+            | CallResult::Lock { .. } => {}
         }
     }
 
@@ -351,8 +351,8 @@ impl WorkloadClient {
         let mut is_open = false;
         for _ in 0..REPLAYS_MAX {
             match self.send(call.clone()).await? {
-                Outcome::Ok { answer: Answer::Held { token }, .. } => return Ok(Acquired::Held(token)),
-                Outcome::Refused { refusal: Refusal::NotServed { .. }, .. } if is_open => {}
+                Outcome::Ok { answer: CallResult::Held { token }, .. } => return Ok(Acquired::Held(token)),
+                Outcome::Refused { refusal: CallRejection::NotServed { .. }, .. } if is_open => {}
                 // An earlier request may still be on its way, and a refusal of this one does not stop it.
                 Outcome::Ok { .. } | Outcome::Refused { .. } if is_open => return Ok(Acquired::Unknown),
                 Outcome::Ok { .. } | Outcome::Refused { .. } => return Ok(Acquired::Nothing),
@@ -394,7 +394,7 @@ impl WorkloadClient {
     async fn send_at_once(&mut self, call: Call) -> Result<Outcome> {
         let endpoint = self.endpoints.choose(&mut self.rng).context("a workload needs an endpoint")?;
         let outcome = self.calls.send(endpoint, call).await?;
-        if matches!(&outcome, Outcome::Refused { refusal: Refusal::NotServed { .. }, .. }) {
+        if matches!(&outcome, Outcome::Refused { refusal: CallRejection::NotServed { .. }, .. }) {
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
         Ok(outcome)

@@ -113,5 +113,5 @@ fn a_report_names_the_operation_that_cannot_be_explained() {
         call: Call::Read { key: Key::new("k") },
         outcome: Outcome::Unknown,
     };
-    assert!(unknown.answer_fits_call() && unknown.may_have_happened());
+    assert!(unknown.result_matches_call() && unknown.may_have_happened());
 }

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::holds::{Hold, Sessions, holds};
 use crate::history::{
-    Answer, Call, EndCause, Grant, Guard, History, Ledger, LockName, Outcome, Refusal, Rule, Violation,
+    Call, CallRejection, CallResult, EndCause, Grant, Guard, History, Ledger, LockName, Outcome, Rule,
+    Violation,
 };
 
 /// Checks L1–L8 and L10.
@@ -142,7 +143,7 @@ impl<'h> Evidence<'h> {
             }
         }
         for (index, op) in self.history.operations.iter().enumerate() {
-            let (Call::Acquire { session, claim, .. }, Some(Answer::Held { token })) =
+            let (Call::Acquire { session, claim, .. }, Some(CallResult::Held { token })) =
                 (&op.call, op.answer())
             else {
                 continue;
@@ -268,7 +269,8 @@ impl<'h> Evidence<'h> {
         }
         let mut first_answers: BTreeMap<_, (usize, u64)> = BTreeMap::new();
         for (index, op) in self.history.operations.iter().enumerate() {
-            let (Call::Acquire { lock, claim, .. }, Some(Answer::Held { token })) = (&op.call, op.answer())
+            let (Call::Acquire { lock, claim, .. }, Some(CallResult::Held { token })) =
+                (&op.call, op.answer())
             else {
                 continue;
             };
@@ -297,7 +299,7 @@ impl<'h> Evidence<'h> {
     /// L10: a guarded write lies, in revision order, within the grant of its token.
     fn guarded_writes_hold_the_lock(&self, violations: &mut Vec<Violation>) {
         for (index, op) in self.history.operations.iter().enumerate() {
-            let (Call::Write { guard: Some(guard), .. }, Some(Answer::Written { mod_revision })) =
+            let (Call::Write { guard: Some(guard), .. }, Some(CallResult::Written { mod_revision })) =
                 (&op.call, op.answer())
             else {
                 continue;
@@ -386,10 +388,10 @@ impl<'h> Evidence<'h> {
         let others = self.history.operations.iter().enumerate().filter_map(|(index, op)| {
             let at_ns = op.completed_ns()?;
             let shows_loss = match (&op.call, op.answer(), op.refusal()) {
-                (Call::LookAtLock { lock }, Some(Answer::Lock { holders }), _) => {
+                (Call::LookAtLock { lock }, Some(CallResult::Lock { holders }), _) => {
                     *lock == hold.lock && holders.iter().all(|holder| holder.claim != hold.claim)
                 }
-                (Call::Write { guard: Some(guard), .. }, _, Some(Refusal::StaleToken)) => {
+                (Call::Write { guard: Some(guard), .. }, _, Some(CallRejection::StaleToken)) => {
                     guard.lock == hold.lock && guard.token == hold.token
                 }
                 _ => false,
@@ -407,7 +409,7 @@ impl<'h> Evidence<'h> {
         self.history.operations.iter().position(|op| {
             since_ns < op.invoked_ns
                 && match (&op.call, op.answer()) {
-                    (Call::LookAtLock { lock }, Some(Answer::Lock { holders })) => {
+                    (Call::LookAtLock { lock }, Some(CallResult::Lock { holders })) => {
                         *lock == hold.lock && holders.iter().any(|holder| holder.claim == hold.claim)
                     }
                     (Call::Write { guard: Some(guard), .. }, Some(_)) => {

@@ -1,8 +1,8 @@
 //! Evidence that must not be taken for a violation, and what the recordings cannot show.
 
 use crate::history::{
-    Answer, Call, ClaimName, ClientId, End, EndCause, Grant, History, Ledger, LockName, Operation, Outcome,
-    Refusal, Rule, SessionEnd, SessionName, Wait, check_contract,
+    Call, CallRejection, CallResult, ClaimName, ClientId, End, EndCause, Grant, History, Ledger, LockName,
+    Operation, Outcome, Rule, SessionEnd, SessionName, Wait, check_contract,
 };
 
 const MS: u64 = 1_000_000;
@@ -11,7 +11,7 @@ fn operation(invoked_ms: u64, call: Call, outcome: Outcome) -> Operation {
     Operation { client: ClientId(1), invoked_ns: invoked_ms * MS, call, outcome }
 }
 
-fn ok(at_ms: u64, answer: Answer) -> Outcome {
+fn ok(at_ms: u64, answer: CallResult) -> Outcome {
     Outcome::Ok { at_ns: at_ms * MS, answer }
 }
 
@@ -36,9 +36,9 @@ fn grant(claim: &str, token: u64, enqueued_revision: u64, ended: Option<(u64, En
 
 #[test]
 fn a_deleted_session_may_be_over_before_its_ttl() {
-    let expired = Outcome::Refused { at_ns: 9 * MS, refusal: Refusal::SessionExpired };
+    let expired = Outcome::Refused { at_ns: 9 * MS, refusal: CallRejection::SessionExpired };
     let open =
-        operation(0, Call::OpenSession { session: session(), ttl_ms: 1_000 }, ok(1, Answer::SessionOpen));
+        operation(0, Call::OpenSession { session: session(), ttl_ms: 1_000 }, ok(1, CallResult::SessionOpen));
     let renewal = operation(8, Call::KeepAlive { session: session() }, expired);
     let deletion = operation(5, Call::EndSession { session: session() }, Outcome::Unknown);
     let with_deletion = vec![open.clone(), deletion, renewal.clone()];
@@ -49,16 +49,20 @@ fn a_deleted_session_may_be_over_before_its_ttl() {
 #[test]
 fn a_renewal_counts_only_when_it_was_answered() {
     let at = |outcome: Outcome| {
-        let expired = Outcome::Refused { at_ns: 150 * MS, refusal: Refusal::SessionExpired };
+        let expired = Outcome::Refused { at_ns: 150 * MS, refusal: CallRejection::SessionExpired };
         let operations = vec![
-            operation(0, Call::OpenSession { session: session(), ttl_ms: 100 }, ok(1, Answer::SessionOpen)),
+            operation(
+                0,
+                Call::OpenSession { session: session(), ttl_ms: 100 },
+                ok(1, CallResult::SessionOpen),
+            ),
             operation(90, Call::KeepAlive { session: session() }, outcome),
             operation(149, Call::KeepAlive { session: session() }, expired),
         ];
         rules(operations, &Ledger::default())
     };
     assert_eq!(at(Outcome::Unknown), []);
-    assert_eq!(at(ok(91, Answer::Renewed)), [Rule::L4]);
+    assert_eq!(at(ok(91, CallResult::Renewed)), [Rule::L4]);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Answer, Call, ClaimName, History, LockName, Outcome, Refusal, SessionName};
+use crate::history::{Call, CallRejection, CallResult, ClaimName, History, LockName, Outcome, SessionName};
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -86,7 +86,7 @@ impl Sessions {
                 | Call::Release { .. }
                 | Call::LookAtLock { .. } => {}
             }
-            if let (Some(session), Outcome::Refused { at_ns, refusal: Refusal::SessionExpired }) =
+            if let (Some(session), Outcome::Refused { at_ns, refusal: CallRejection::SessionExpired }) =
                 (session_of(&op.call), &op.outcome)
             {
                 let known = sessions.entry(session.clone()).or_default();
@@ -160,7 +160,7 @@ pub(super) fn holds(history: &History, sessions: &Sessions) -> Vec<Hold> {
     for (index, op) in history.operations.iter().enumerate() {
         let (
             Call::Acquire { lock, claim, session, .. },
-            Outcome::Ok { at_ns, answer: Answer::Held { token } },
+            Outcome::Ok { at_ns, answer: CallResult::Held { token } },
         ) = (&op.call, &op.outcome)
         else {
             continue;

@@ -15,8 +15,8 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::history::{
-    Answer, Budget, Call, ClaimName, ClientId, Condition, HeldClaim, History, Key, LockName, Operation,
-    Outcome, Refusal, SessionName, ValueId, Verdict, check_key, check_lock,
+    Budget, Call, CallRejection, CallResult, ClaimName, ClientId, Condition, HeldClaim, History, Key,
+    LockName, Operation, Outcome, SessionName, ValueId, Verdict, check_key, check_lock,
 };
 
 /// A revision that no answer mentions.
@@ -49,7 +49,7 @@ fn naive_key(revisions: &BTreeSet<u64>, key: &NaiveKey, op: &Operation) -> Vec<N
     let (condition, value) = match &op.call {
         Call::Read { .. } => {
             let found = match op.answer() {
-                Some(Answer::Item { value, mod_revision }) => Some((*value, *mod_revision)),
+                Some(CallResult::Item { value, mod_revision }) => Some((*value, *mod_revision)),
                 _ => None,
             };
             let fits = op.answer().is_none() || found == key.item;
@@ -72,7 +72,7 @@ fn naive_key(revisions: &BTreeSet<u64>, key: &NaiveKey, op: &Operation) -> Vec<N
     }
     let Some(value) = value else { return vec![NaiveKey { item: None, last: key.last }] };
     let possible: Vec<u64> = match op.answer() {
-        Some(Answer::Written { mod_revision }) => vec![*mod_revision],
+        Some(CallResult::Written { mod_revision }) => vec![*mod_revision],
         _ => revisions.iter().copied().chain([UNTOLD]).collect(),
     };
     possible
@@ -94,13 +94,13 @@ fn revisions_of(ops: &[Operation]) -> BTreeSet<u64> {
             revisions.insert(revision);
         }
         match op.answer() {
-            Some(Answer::Item { mod_revision, .. } | Answer::Written { mod_revision }) => {
+            Some(CallResult::Item { mod_revision, .. } | CallResult::Written { mod_revision }) => {
                 revisions.insert(*mod_revision);
             }
-            Some(Answer::Held { token }) => {
+            Some(CallResult::Held { token }) => {
                 revisions.insert(*token);
             }
-            Some(Answer::Lock { holders }) => revisions.extend(holders.iter().map(|holder| holder.token)),
+            Some(CallResult::Lock { holders }) => revisions.extend(holders.iter().map(|holder| holder.token)),
             _ => {}
         }
     }
@@ -136,20 +136,20 @@ fn random_key_history(rng: &mut StdRng) -> Vec<Operation> {
         let happens = !is_lost || rng.random_bool(0.5);
         let answer = match &call {
             Call::Read { .. } => match item {
-                Some((value, mod_revision)) => Ok(Answer::Item { value, mod_revision }),
-                None => Ok(Answer::NoItem),
+                Some((value, mod_revision)) => Ok(CallResult::Item { value, mod_revision }),
+                None => Ok(CallResult::NoItem),
             },
-            _ if !holds => Err(Refusal::RevisionMismatch),
+            _ if !holds => Err(CallRejection::RevisionMismatch),
             Call::Delete { .. } => {
                 item = if happens { None } else { item };
-                Ok(Answer::Deleted)
+                Ok(CallResult::Deleted)
             }
             _ => {
                 if happens {
                     revision += 1;
                     item = Some((ValueId(step), revision));
                 }
-                Ok(Answer::Written { mod_revision: revision })
+                Ok(CallResult::Written { mod_revision: revision })
             }
         };
         let outcome = match answer {
@@ -171,18 +171,18 @@ fn bend_key_answer(rng: &mut StdRng, ops: &mut [Operation]) {
     let Some(at_ns) = op.completed_ns() else { return };
     let revision = rng.random_range(1..=3);
     op.outcome = match &op.call {
-        Call::Read { .. } if rng.random_bool(0.3) => Outcome::Ok { at_ns, answer: Answer::NoItem },
+        Call::Read { .. } if rng.random_bool(0.3) => Outcome::Ok { at_ns, answer: CallResult::NoItem },
         Call::Read { .. } => {
             let value = ValueId(rng.random_range(1..=6));
-            Outcome::Ok { at_ns, answer: Answer::Item { value, mod_revision: revision } }
+            Outcome::Ok { at_ns, answer: CallResult::Item { value, mod_revision: revision } }
         }
         Call::Write { condition: Condition::Always, .. } => {
-            Outcome::Ok { at_ns, answer: Answer::Written { mod_revision: revision } }
+            Outcome::Ok { at_ns, answer: CallResult::Written { mod_revision: revision } }
         }
         Call::Write { .. } if op.refusal().is_some() => {
-            Outcome::Ok { at_ns, answer: Answer::Written { mod_revision: revision } }
+            Outcome::Ok { at_ns, answer: CallResult::Written { mod_revision: revision } }
         }
-        Call::Write { .. } => Outcome::Refused { at_ns, refusal: Refusal::RevisionMismatch },
+        Call::Write { .. } => Outcome::Refused { at_ns, refusal: CallRejection::RevisionMismatch },
         _ => return,
     };
 }
@@ -222,12 +222,12 @@ fn naive_lock(tokens: &BTreeSet<u64>, lock: &NaiveLock, op: &Operation) -> Vec<N
     };
     match &op.call {
         Call::Acquire { claim, session, .. } => match (op.refusal(), op.answer()) {
-            (Some(Refusal::LockHeld), _) => only_if(lock.holder.is_some() && !holds(claim)),
+            (Some(CallRejection::LockHeld), _) => only_if(lock.holder.is_some() && !holds(claim)),
             (Some(_), _) if holds(claim) => vec![],
             (Some(_), _) => without(claim),
             (None, answer) => {
                 let told = match answer {
-                    Some(Answer::Held { token }) => Some(*token),
+                    Some(CallResult::Held { token }) => Some(*token),
                     _ => None,
                 };
                 if let Some((own, _, token)) = &lock.holder {
@@ -260,7 +260,7 @@ fn naive_lock(tokens: &BTreeSet<u64>, lock: &NaiveLock, op: &Operation) -> Vec<N
             vec![next]
         }
         Call::LookAtLock { .. } => match op.answer() {
-            Some(Answer::Lock { holders }) => {
+            Some(CallResult::Lock { holders }) => {
                 let own = lock.holder.iter().map(|(claim, _, token)| (claim.clone(), *token));
                 let seen = holders.iter().map(|held| (held.claim.clone(), held.token));
                 only_if(own.eq(seen))
@@ -292,15 +292,15 @@ fn random_lock_history(rng: &mut StdRng) -> Vec<Operation> {
             0..5 => {
                 let call = Call::Acquire { lock: lock.clone(), claim, session, wait_ms: 0 };
                 let answer = match holder {
-                    Some((own, token)) if own == number => Ok(Answer::Held { token }),
-                    _ if over.contains(&number) => Err(Refusal::ClaimEnded),
-                    Some(_) => Err(Refusal::LockHeld),
+                    Some((own, token)) if own == number => Ok(CallResult::Held { token }),
+                    _ if over.contains(&number) => Err(CallRejection::ClaimEnded),
+                    Some(_) => Err(CallRejection::LockHeld),
                     None => {
                         if happens {
                             revision += 1;
                             holder = Some((number, revision));
                         }
-                        Ok(Answer::Held { token: revision })
+                        Ok(CallResult::Held { token: revision })
                     }
                 };
                 (call, answer)
@@ -310,19 +310,19 @@ fn random_lock_history(rng: &mut StdRng) -> Vec<Operation> {
                     holder = holder.filter(|(own, _)| *own != number);
                     over.insert(number);
                 }
-                (Call::Release { lock: lock.clone(), claim }, Ok(Answer::Released))
+                (Call::Release { lock: lock.clone(), claim }, Ok(CallResult::Released))
             }
             8 if step > 3 => {
                 if happens {
                     holder = holder.filter(|(own, _)| own % 2 != number % 2);
                     over.extend([number % 2, number % 2 + 2]);
                 }
-                (Call::EndSession { session }, Ok(Answer::SessionEnded))
+                (Call::EndSession { session }, Ok(CallResult::SessionEnded))
             }
             _ => {
                 let held = |(own, token)| HeldClaim { claim: ClaimName::new(format!("c{own}")), token };
                 let holders = holder.into_iter().map(held).collect();
-                (Call::LookAtLock { lock: lock.clone() }, Ok(Answer::Lock { holders }))
+                (Call::LookAtLock { lock: lock.clone() }, Ok(CallResult::Lock { holders }))
             }
         };
         let outcome = match answer {
@@ -345,11 +345,13 @@ fn bend_lock_answer(rng: &mut StdRng, ops: &mut [Operation]) {
     let token = rng.random_range(1..=3);
     let claim = ClaimName::new(format!("c{}", rng.random_range(0..4)));
     op.outcome = match &op.call {
-        Call::Acquire { .. } if rng.random_bool(0.5) => Outcome::Ok { at_ns, answer: Answer::Held { token } },
-        Call::Acquire { .. } => Outcome::Refused { at_ns, refusal: Refusal::LockHeld },
+        Call::Acquire { .. } if rng.random_bool(0.5) => {
+            Outcome::Ok { at_ns, answer: CallResult::Held { token } }
+        }
+        Call::Acquire { .. } => Outcome::Refused { at_ns, refusal: CallRejection::LockHeld },
         Call::LookAtLock { .. } => {
             let holders = vec![HeldClaim { claim, token }];
-            Outcome::Ok { at_ns, answer: Answer::Lock { holders } }
+            Outcome::Ok { at_ns, answer: CallResult::Lock { holders } }
         }
         _ => return,
     };
@@ -366,7 +368,7 @@ fn the_search_agrees_with_every_order_of_a_lock() {
         for session in ["s0", "s1"] {
             // Sessions that outlive the history: here only calls end them.
             let call = Call::OpenSession { session: SessionName::new(session), ttl_ms: 1_000 };
-            operations.push(operation(0, call, Outcome::Ok { at_ns: 1, answer: Answer::SessionOpen }));
+            operations.push(operation(0, call, Outcome::Ok { at_ns: 1, answer: CallResult::SessionOpen }));
         }
         let history = History { operations };
         let verdict = check_lock(&history, &LockName::new("l"), Budget::default());
@@ -387,8 +389,10 @@ fn busy_history(rng: &mut StdRng, count: u64) -> History {
             (step * 10 - rng.random_range(0..10), step * 10 + rng.random_range(0..300_u64));
         let (call, answer) = match rng.random_range(0..4) {
             0 | 1 => {
-                let answer =
-                    item.map_or(Answer::NoItem, |(value, mod_revision)| Answer::Item { value, mod_revision });
+                let answer = item.map_or(CallResult::NoItem, |(value, mod_revision)| CallResult::Item {
+                    value,
+                    mod_revision,
+                });
                 (Call::Read { key: key.clone() }, Ok(answer))
             }
             2 => {
@@ -400,7 +404,7 @@ fn busy_history(rng: &mut StdRng, count: u64) -> History {
                     condition: Condition::Always,
                     guard: None,
                 };
-                (call, Ok(Answer::Written { mod_revision: revision }))
+                (call, Ok(CallResult::Written { mod_revision: revision }))
             }
             _ => {
                 let condition = Condition::Revision(revision.saturating_sub(rng.random_range(1..3)).max(1));
@@ -409,9 +413,9 @@ fn busy_history(rng: &mut StdRng, count: u64) -> History {
                 if holds {
                     revision += 1;
                     item = Some((ValueId(step), revision));
-                    (call, Ok(Answer::Written { mod_revision: revision }))
+                    (call, Ok(CallResult::Written { mod_revision: revision }))
                 } else {
-                    (call, Err(Refusal::RevisionMismatch))
+                    (call, Err(CallRejection::RevisionMismatch))
                 }
             }
         };
@@ -437,7 +441,7 @@ fn a_busy_key_of_ten_thousand_operations_is_decided() {
 fn one_lost_write_among_thousands_is_found() {
     let mut history = busy_history(&mut StdRng::seed_from_u64(12), 3_000);
     let at_ns = 40_000_000;
-    let answer = Answer::Item { value: ValueId(u64::MAX), mod_revision: 1_000_000 };
+    let answer = CallResult::Item { value: ValueId(u64::MAX), mod_revision: 1_000_000 };
     let call = Call::Read { key: Key::new("k") };
     history.operations.push(operation(at_ns - 1, call, Outcome::Ok { at_ns, answer }));
     let verdict = check_key(&history, &Key::new("k"), Budget::default());
@@ -463,15 +467,15 @@ fn a_lock_may_move_on_only_when_the_ttl_has_passed() {
     let at = |second_told_ns: u64| {
         let open = |session: &str| {
             let call = Call::OpenSession { session: SessionName::new(session), ttl_ms: 100 };
-            operation(0, call, Outcome::Ok { at_ns: MS, answer: Answer::SessionOpen })
+            operation(0, call, Outcome::Ok { at_ns: MS, answer: CallResult::SessionOpen })
         };
         let acquire = |claim: &str, session: &str, invoked_ns: u64, at_ns: u64, token: u64| {
             let (claim, session) = (ClaimName::new(claim), SessionName::new(session));
             let call = Call::Acquire { lock: lock.clone(), claim, session, wait_ms: 0 };
-            operation(invoked_ns, call, Outcome::Ok { at_ns, answer: Answer::Held { token } })
+            operation(invoked_ns, call, Outcome::Ok { at_ns, answer: CallResult::Held { token } })
         };
         let renewal = Call::KeepAlive { session: SessionName::new("s1") };
-        let renewed = Outcome::Ok { at_ns: 50 * MS, answer: Answer::Renewed };
+        let renewed = Outcome::Ok { at_ns: 50 * MS, answer: CallResult::Renewed };
         let operations = vec![
             open("s1"),
             open("s2"),

@@ -35,8 +35,8 @@ pub use contract::check_contract;
 pub use ledger::{End, EndCause, Grant, Ledger, SessionEnd, Wait};
 pub use linearizability::{ObjectVerdict, Verdict, check_key, check_linearizability, check_lock};
 pub use operation::{
-    Answer, Call, ClaimName, ClientId, Condition, Guard, HeldClaim, History, Key, LockName, Operation,
-    Outcome, Refusal, SessionName, ValueId,
+    Call, CallRejection, CallResult, ClaimName, ClientId, Condition, Guard, HeldClaim, History, Key,
+    LockName, Operation, Outcome, SessionName, ValueId,
 };
 pub use outage::longest_outage;
 pub use recording::{Header, Recording, RecordingError};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::holds::Sessions;
 use crate::history::search::{Model, Step};
 use crate::history::{
-    Answer, Call, ClaimName, HeldClaim, History, LockName, Operation, Refusal, SessionName,
+    Call, CallRejection, CallResult, ClaimName, HeldClaim, History, LockName, Operation, SessionName,
 };
 
 /// What one operation did to the lock, or saw of it.
@@ -230,41 +230,49 @@ fn event(op: &Operation, lock: &LockName, sessions: &BTreeSet<SessionName>) -> O
         Call::Acquire { claim, session, .. } => match (op.refusal(), op.answer()) {
             (None, answer) => {
                 let token = match answer {
-                    Some(Answer::Held { token }) => Some(*token),
+                    Some(CallResult::Held { token }) => Some(*token),
                     Some(_) | None => None,
                 };
                 Some(LockEvent::Granted { claim: claim.clone(), session: session.clone(), token })
             }
-            (Some(Refusal::LockHeld), _) => Some(LockEvent::Busy { claim: claim.clone() }),
-            (Some(Refusal::WaitTimeout | Refusal::ClaimEnded | Refusal::SessionExpired), _) => {
-                Some(LockEvent::WasOver { claim: claim.clone() })
-            }
-            (Some(Refusal::RevisionMismatch | Refusal::StaleToken | Refusal::NotServed { .. }), _) => None,
+            (Some(CallRejection::LockHeld), _) => Some(LockEvent::Busy { claim: claim.clone() }),
+            (
+                Some(CallRejection::WaitTimeout | CallRejection::ClaimEnded | CallRejection::SessionExpired),
+                _,
+            ) => Some(LockEvent::WasOver { claim: claim.clone() }),
+            (
+                Some(
+                    CallRejection::RevisionMismatch
+                    | CallRejection::StaleToken
+                    | CallRejection::NotServed { .. },
+                ),
+                _,
+            ) => None,
         },
         Call::Release { claim, .. } => {
             op.may_have_happened().then(|| LockEvent::Over { claim: claim.clone() })
         }
         Call::LookAtLock { .. } => match op.answer()? {
-            Answer::Lock { holders } => match holders.as_slice() {
+            CallResult::Lock { holders } => match holders.as_slice() {
                 [] => Some(LockEvent::Saw(None)),
                 [held] => Some(LockEvent::Saw(Some(held.clone()))),
                 [_, _, ..] => Some(LockEvent::SawSeveral),
             },
-            Answer::Item { .. }
-            | Answer::NoItem
-            | Answer::Written { .. }
-            | Answer::Deleted
-            | Answer::SessionOpen
-            | Answer::Renewed
-            | Answer::SessionEnded
-            | Answer::Held { .. }
-            | Answer::Released => None,
+            CallResult::Item { .. }
+            | CallResult::NoItem
+            | CallResult::Written { .. }
+            | CallResult::Deleted
+            | CallResult::SessionOpen
+            | CallResult::Renewed
+            | CallResult::SessionEnded
+            | CallResult::Held { .. }
+            | CallResult::Released => None,
         },
         Call::Write { guard, .. } => {
             let token = guard.as_ref()?.token;
             match (op.answer(), op.refusal()) {
                 (Some(_), _) => Some(LockEvent::TokenIsCurrent { token }),
-                (None, Some(Refusal::StaleToken)) => Some(LockEvent::TokenIsStale { token }),
+                (None, Some(CallRejection::StaleToken)) => Some(LockEvent::TokenIsStale { token }),
                 (None, _) => None,
             }
         }

@@ -171,7 +171,7 @@ pub struct HeldClaim {
 /// What a successful answer said.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "answer", rename_all = "snake_case", deny_unknown_fields)]
-pub enum Answer {
+pub enum CallResult {
     /// A read found this item.
     Item {
         /// Whose write it is.
@@ -211,7 +211,7 @@ pub enum Answer {
 /// Why a call was certainly not applied. Refusals that depend on the state are observations of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Refusal {
+pub enum CallRejection {
     /// The condition did not hold.
     RevisionMismatch,
     /// The guard's token was not the holder's.
@@ -240,14 +240,14 @@ pub enum Outcome {
         /// When the answer was complete.
         at_ns: u64,
         /// What it said.
-        answer: Answer,
+        answer: CallResult,
     },
     /// Certainly not applied.
     Refused {
         /// When the answer was complete.
         at_ns: u64,
         /// Why.
-        refusal: Refusal,
+        refusal: CallRejection,
     },
     /// May have taken effect at any time after the call, may yet do so, or never will.
     Unknown,
@@ -276,7 +276,7 @@ impl Operation {
     }
 
     /// The answer of a successful operation.
-    pub fn answer(&self) -> Option<&Answer> {
+    pub fn answer(&self) -> Option<&CallResult> {
         match &self.outcome {
             Outcome::Ok { answer, .. } => Some(answer),
             Outcome::Refused { .. } | Outcome::Unknown => None,
@@ -284,7 +284,7 @@ impl Operation {
     }
 
     /// Why the operation was refused, if it was.
-    pub fn refusal(&self) -> Option<&Refusal> {
+    pub fn refusal(&self) -> Option<&CallRejection> {
         match &self.outcome {
             Outcome::Refused { refusal, .. } => Some(refusal),
             Outcome::Ok { .. } | Outcome::Unknown => None,
@@ -292,24 +292,24 @@ impl Operation {
     }
 
     /// Whether the answer, if there is one, is of the kind that the call asks for.
-    pub fn answer_fits_call(&self) -> bool {
+    pub fn result_matches_call(&self) -> bool {
         let Some(answer) = self.answer() else { return true };
         match &self.call {
-            Call::Read { .. } => matches!(answer, Answer::Item { .. } | Answer::NoItem),
-            Call::Write { .. } => matches!(answer, Answer::Written { .. }),
-            Call::Delete { .. } => matches!(answer, Answer::Deleted),
-            Call::OpenSession { .. } => matches!(answer, Answer::SessionOpen),
-            Call::KeepAlive { .. } => matches!(answer, Answer::Renewed),
-            Call::EndSession { .. } => matches!(answer, Answer::SessionEnded),
-            Call::Acquire { .. } => matches!(answer, Answer::Held { .. }),
-            Call::Release { .. } => matches!(answer, Answer::Released),
-            Call::LookAtLock { .. } => matches!(answer, Answer::Lock { .. }),
+            Call::Read { .. } => matches!(answer, CallResult::Item { .. } | CallResult::NoItem),
+            Call::Write { .. } => matches!(answer, CallResult::Written { .. }),
+            Call::Delete { .. } => matches!(answer, CallResult::Deleted),
+            Call::OpenSession { .. } => matches!(answer, CallResult::SessionOpen),
+            Call::KeepAlive { .. } => matches!(answer, CallResult::Renewed),
+            Call::EndSession { .. } => matches!(answer, CallResult::SessionEnded),
+            Call::Acquire { .. } => matches!(answer, CallResult::Held { .. }),
+            Call::Release { .. } => matches!(answer, CallResult::Released),
+            Call::LookAtLock { .. } => matches!(answer, CallResult::Lock { .. }),
         }
     }
 
     /// Whether the operation says something about the store, or may have changed it: false when no node served it.
-    pub fn is_telling(&self) -> bool {
-        !matches!(self.refusal(), Some(Refusal::NotServed { .. }))
+    pub fn is_informative(&self) -> bool {
+        !matches!(self.refusal(), Some(CallRejection::NotServed { .. }))
     }
 
     /// Whether the operation may have had an effect.

@@ -36,7 +36,7 @@ fn longest_of(history: &History, client: ClientId) -> Option<Duration> {
 mod tests {
     use super::longest_outage;
     use crate::history::{
-        Answer, Call, ClientId, Condition, History, Key, Operation, Outcome, Refusal, ValueId,
+        Call, CallRejection, CallResult, ClientId, Condition, History, Key, Operation, Outcome, ValueId,
     };
     use std::time::Duration;
 
@@ -47,11 +47,11 @@ mod tests {
     }
 
     fn done(at_ns: u64) -> Outcome {
-        Outcome::Ok { at_ns, answer: Answer::Written { mod_revision: at_ns } }
+        Outcome::Ok { at_ns, answer: CallResult::Written { mod_revision: at_ns } }
     }
 
     fn refused(at_ns: u64) -> Outcome {
-        Outcome::Refused { at_ns, refusal: Refusal::NotServed { problem: "no-leader".to_owned() } }
+        Outcome::Refused { at_ns, refusal: CallRejection::NotServed { problem: "no-leader".to_owned() } }
     }
 
     fn longest_ns(operations: Vec<Operation>) -> Option<u128> {

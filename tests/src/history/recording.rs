@@ -98,7 +98,7 @@ impl Recording {
                     if operation.completed_ns().is_some_and(|at_ns| at_ns < operation.invoked_ns) {
                         return Err(RecordingError::EndsBeforeItBegins { number });
                     }
-                    if !operation.answer_fits_call() {
+                    if !operation.result_matches_call() {
                         return Err(RecordingError::AnswerToAnotherCall { number });
                     }
                     recording.history.operations.push(operation);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::search::{Model, Step, Twins};
-use crate::history::{Answer, Call, Condition, History, Key, Operation, Outcome, Refusal, ValueId};
+use crate::history::{Call, CallRejection, CallResult, Condition, History, Key, Operation, Outcome, ValueId};
 
 /// What one operation did to the key, or saw of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ pub(super) fn steps(history: &History, key: &Key) -> Vec<Step<KeyEvent>> {
     let on_key = || history.operations.iter().enumerate().filter(|(_, op)| op.call.key() == Some(key));
     let mut seen: BTreeMap<ValueId, Sighting> = BTreeMap::new();
     for (_, op) in on_key() {
-        if let Outcome::Ok { at_ns, answer: Answer::Item { value, mod_revision } } = &op.outcome {
+        if let Outcome::Ok { at_ns, answer: CallResult::Item { value, mod_revision } } = &op.outcome {
             let sighting = Sighting { first_completed_ns: *at_ns, revision: *mod_revision };
             let earliest = seen.entry(*value).or_insert(sighting);
             if *at_ns < earliest.first_completed_ns {
@@ -180,7 +180,7 @@ fn step(
     let mut completed_ns = op.completed_ns();
     let mut twins = None;
     if let Some(refusal) = op.refusal() {
-        if *refusal != Refusal::RevisionMismatch {
+        if *refusal != CallRejection::RevisionMismatch {
             return None;
         }
         let event = KeyEvent::Mismatch { condition: condition(&op.call) };
@@ -194,7 +194,7 @@ fn step(
         });
     }
     let event = match (&op.call, op.answer()) {
-        (Call::Read { .. }, Some(Answer::Item { value, mod_revision })) => {
+        (Call::Read { .. }, Some(CallResult::Item { value, mod_revision })) => {
             KeyEvent::Saw(Some((*value, *mod_revision)))
         }
         (Call::Read { .. }, Some(_)) => KeyEvent::Saw(None),
@@ -202,7 +202,7 @@ fn step(
         (Call::Write { value, condition, .. }, answer) => {
             let sighting = seen.get(value);
             let revision = match answer {
-                Some(Answer::Written { mod_revision }) => Some(*mod_revision),
+                Some(CallResult::Written { mod_revision }) => Some(*mod_revision),
                 Some(_) => None,
                 None => {
                     completed_ns = sighting.map(|sighting| sighting.first_completed_ns.max(op.invoked_ns));

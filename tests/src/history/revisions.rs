@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Answer, Call, ClaimName, History, LockName, Rule, Violation};
+use crate::history::{Call, CallResult, ClaimName, History, LockName, Rule, Violation};
 
 /// Whose effect a revision is. Two different effects never share one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,14 +35,14 @@ fn sightings(history: &History) -> Vec<Sighting<'_>> {
     for (operation, op) in history.operations.iter().enumerate() {
         let (Some(answer), Some(completed_ns)) = (op.answer(), op.completed_ns()) else { continue };
         let (effect, revision, made) = match (&op.call, answer) {
-            (Call::Read { .. }, Answer::Item { value, mod_revision }) => {
+            (Call::Read { .. }, CallResult::Item { value, mod_revision }) => {
                 (Effect::Write(value.0), *mod_revision, false)
             }
-            (Call::Write { value, .. }, Answer::Written { mod_revision }) => {
+            (Call::Write { value, .. }, CallResult::Written { mod_revision }) => {
                 (Effect::Write(value.0), *mod_revision, true)
             }
             // An acquire may be the replay of an older grant: only the first answer for a claim can be its own.
-            (Call::Acquire { lock, claim, .. }, Answer::Held { token }) => {
+            (Call::Acquire { lock, claim, .. }, CallResult::Held { token }) => {
                 let is_only_request = !history.operations.iter().enumerate().any(|(other, earlier)| {
                     other != operation
                         && earlier.invoked_ns <= op.invoked_ns

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WriteOptions};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, Shell, poll};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, Shell, poll};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -59,9 +59,9 @@ async fn wait_told(cluster: &Cluster, of: usize, health: &str, state_hash_ok: bo
         let told = async { member(cluster, cluster.wait_leader().await?, of).await };
         match told.await {
             Ok(member) if member["health"] == health && member["state_hash_ok"] == state_hash_ok => {
-                Seen::Ready(())
+                Polled::Ready(())
             }
-            other => Seen::NotYet(format!("{other:?}")),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     });
     told.await
@@ -72,7 +72,7 @@ async fn wait_left(cluster: &Cluster, node: usize) -> Result<()> {
     let left = poll("the node to leave service", PATIENCE, async || {
         let log = std::fs::read_to_string(cluster.nodes()[node].log()).unwrap_or_default();
         let told = log.matches("this node's state differs").count();
-        if told == 0 { Seen::NotYet("it serves".to_owned()) } else { Seen::Ready(told) }
+        if told == 0 { Polled::NotYet("it serves".to_owned()) } else { Polled::Ready(told) }
     });
     let told = left.await?;
     ensure!(told == 1, "it says so {told} times");
@@ -153,8 +153,8 @@ async fn lose_on_the_leader(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(wrong).restart()?;
     let back = poll("the node to answer", PATIENCE, async || {
         match send(cluster, wrong, &ask("GET", "/v1/cluster")).await {
-            Ok(_) => Seen::Ready(()),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(_) => Polled::Ready(()),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         }
     });
     back.await?;
@@ -198,8 +198,8 @@ async fn lose_on_the_disk(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(wrong).start()?;
     let rebuilt = poll("the member to be rebuilt", PATIENCE, async || {
         match send(cluster, other, &rebuild(&id)).await {
-            Ok(answer) if answer.status == 200 && answer.value()["rebuilt"] == true => Seen::Ready(()),
-            answer => Seen::NotYet(format!("{answer:?}")),
+            Ok(answer) if answer.status == 200 && answer.value()["rebuilt"] == true => Polled::Ready(()),
+            answer => Polled::NotYet(format!("{answer:?}")),
         }
     });
     rebuilt.await?;
@@ -224,9 +224,9 @@ async fn lose_on_two_nodes(cluster: &Cluster) -> Result<()> {
             let members = view.as_ref().ok().and_then(|view| view["members"].as_array());
             match members {
                 Some(members) if members.iter().all(|member| member["state_hash_ok"] == false) => {
-                    Seen::Ready(())
+                    Polled::Ready(())
                 }
-                Some(_) | None => Seen::NotYet(format!("{view:?}")),
+                Some(_) | None => Polled::NotYet(format!("{view:?}")),
             }
         });
         alarmed.await?;

@@ -1,6 +1,6 @@
 //! A web page can neither run on the API's origin nor write from another one.
 
-use holdfast_tests::harness::description::{Sample, description};
+use holdfast_tests::harness::openapi::{SampleRequest, document};
 
 use crate::rest::fixture::Fixture;
 use crate::rest::wire::ask;
@@ -29,9 +29,9 @@ async fn stored_pages_are_sandboxed_and_cross_origin_writes_are_forbidden() {
             assert_eq!(response.header("X-Content-Type-Options"), Some("nosniff"));
         }
 
-        for operation in description().operations.iter().filter(|operation| operation.method != "GET") {
+        for operation in document().operations.iter().filter(|operation| operation.method != "GET") {
             for (name, value) in [("Sec-Fetch-Site", "cross-site"), ("Origin", "http://other.test")] {
-                let write = ask(&operation.method, Sample::of(operation).target()).header(name, value);
+                let write = ask(&operation.method, SampleRequest::of(operation).target()).header(name, value);
                 door.send(write).await.refused(403, "forbidden");
             }
         }

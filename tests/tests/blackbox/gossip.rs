@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use holdfast_api::gossip::{GossipView, NodeStatus};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, NodeOptions, Seen, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 
 /// A key as `openssl rand -base64 32` makes them, but easier to tell from another one.
 pub(crate) const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
@@ -40,12 +40,12 @@ async fn wait_heard(cluster: &Cluster, index: usize, expected: &[(&str, NodeStat
         Ok(view) => {
             let seen = view.nodes.iter().map(|node| (node.name.as_str(), node.status));
             if seen.collect::<BTreeMap<_, _>>() == expected {
-                Seen::Ready(view)
+                Polled::Ready(view)
             } else {
-                Seen::NotYet(format!("{view:?}"))
+                Polled::NotYet(format!("{view:?}"))
             }
         }
-        Err(error) => Seen::NotYet(format!("{error:#}")),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
     })
     .await
 }

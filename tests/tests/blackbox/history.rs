@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
-    Cluster, Mix, Nemesis, Schedule, Tally, Workload, WorkloadOptions, cpu, keep, soak,
+    Cluster, FaultMix, Nemesis, OperationCounts, Schedule, Workload, WorkloadOptions, cpu, save_recording,
+    soak,
 };
 use holdfast_tests::history::{
-    Answer, Budget, Call, Condition, Header, History, Ledger, Recording, Refusal, check,
+    Budget, Call, CallRejection, CallResult, Condition, Header, History, Ledger, Recording, check,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,7 @@ const SEED_DEFAULT: u64 = 20_260_101;
 /// Bound on the time after the last strike until there are enough operations.
 const OPERATIONS_LIMIT: Duration = Duration::from_secs(90);
 
-const KILLS: Mix = Mix {
+const KILLS: FaultMix = FaultMix {
     kill_leader: 5,
     kill_node: 1,
     pause_leader: 0,
@@ -25,7 +26,7 @@ const KILLS: Mix = Mix {
     gap_ms_max: 1_200,
     down_ms_max: 2_000,
 };
-const PAUSES: Mix = Mix { kill_leader: 0, kill_node: 0, pause_leader: 5, pause_node: 1, ..KILLS };
+const PAUSES: FaultMix = FaultMix { kill_leader: 0, kill_node: 0, pause_leader: 5, pause_node: 1, ..KILLS };
 
 /// Operations that the history must have, without those that no node served.
 fn operations_min() -> usize {
@@ -40,13 +41,13 @@ async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lo
     let run = run(&mut cluster, seed).await;
     let (history, nemesis) = run.map_err(|error| cluster.explain(error))?;
     let header = Header {
-        about: format!("three nodes, {} strikes", nemesis.hits().len()),
+        about: format!("three nodes, {} strikes", nemesis.injected().len()),
         breaks: Vec::new(),
         seed: Some(seed),
     };
     let recording = Recording { header, history, ledger: Ledger::default() };
     let verdict = judge(&recording, &nemesis);
-    verdict.map_err(|error| match keep(&recording) {
+    verdict.map_err(|error| match save_recording(&recording) {
         Ok(path) => {
             cluster.explain(error).context(format!("seed {seed}; recording kept as {}", path.display()))
         }
@@ -56,10 +57,10 @@ async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lo
 
 /// Kills and pauses in turn, so that no seed leaves either of them out.
 fn schedule(seed: u64, nodes: usize) -> Schedule {
-    let strikes = soak::amount(2, 7);
-    let kills = Schedule::seeded(seed, strikes, nodes, KILLS).strikes;
-    let pauses = Schedule::seeded(seed ^ 1, strikes, nodes, PAUSES).strikes;
-    Schedule { strikes: kills.into_iter().zip(pauses).flat_map(<[_; 2]>::from).collect() }
+    let faults = soak::amount(2, 7);
+    let kills = Schedule::seeded(seed, faults, nodes, KILLS).faults;
+    let pauses = Schedule::seeded(seed ^ 1, faults, nodes, PAUSES).faults;
+    Schedule { faults: kills.into_iter().zip(pauses).flat_map(<[_; 2]>::from).collect() }
 }
 
 async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
@@ -72,13 +73,13 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     let workload = Workload::new(options, cluster.endpoints());
     let schedule = schedule(seed, cluster.nodes().len());
     let mut nemesis = Nemesis::default();
-    let (clients, strikes) = (CancellationToken::new(), CancellationToken::new());
+    let (clients, faults) = (CancellationToken::new(), CancellationToken::new());
     let leader = cluster.wait_leader().await?;
     let first_term = cluster.status(leader).await?.term.context("a leader has a term")?;
     let harm = async {
         let harm = async {
-            nemesis.run(&schedule, cluster, &strikes).await?;
-            workload.recorder().wait_telling(operations_min(), OPERATIONS_LIMIT).await
+            nemesis.run(&schedule, cluster, &faults).await?;
+            workload.recorder().wait_informative(operations_min(), OPERATIONS_LIMIT).await
         };
         let ended = harm.await;
         clients.cancel();
@@ -87,7 +88,7 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     let work = async {
         let ended = workload.run(&clients).await;
         // Without clients there is nobody to hurt.
-        strikes.cancel();
+        faults.cancel();
         ended
     };
     let (history, ended) = tokio::join!(work, harm);
@@ -109,12 +110,12 @@ fn judge(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
         std::io::stdout(),
         "history: seed {:?}, {kills} leader kills, {pauses} leader pauses, {:?}, {counts:?}",
         recording.header.seed,
-        Tally::of(history),
+        OperationCounts::of(history),
     )?;
     let report = check(recording, Budget::default());
     ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&history.operations));
-    let telling = history.operations.iter().filter(|operation| operation.is_telling()).count();
-    ensure!(operations_min() <= telling, "{telling} operations");
+    let informative = history.operations.iter().filter(|operation| operation.is_informative()).count();
+    ensure!(operations_min() <= informative, "{informative} operations");
     let hits_min = soak::amount(1, 3);
     ensure!(hits_min <= kills && hits_min <= pauses, "{kills} kills and {pauses} pauses");
     counts.are_enough()
@@ -145,27 +146,27 @@ impl Counts {
                 counts.unknown += 1;
             }
             match operation.refusal() {
-                Some(Refusal::RevisionMismatch) => counts.swaps_refused += 1,
-                Some(Refusal::LockHeld) => counts.tries_refused += 1,
+                Some(CallRejection::RevisionMismatch) => counts.swaps_refused += 1,
+                Some(CallRejection::LockHeld) => counts.tries_refused += 1,
                 Some(
-                    Refusal::StaleToken
-                    | Refusal::WaitTimeout
-                    | Refusal::ClaimEnded
-                    | Refusal::SessionExpired
-                    | Refusal::NotServed { .. },
+                    CallRejection::StaleToken
+                    | CallRejection::WaitTimeout
+                    | CallRejection::ClaimEnded
+                    | CallRejection::SessionExpired
+                    | CallRejection::NotServed { .. },
                 )
                 | None => {}
             }
             let Some(answer) = operation.answer() else { continue };
             match answer {
-                Answer::Item { .. } | Answer::NoItem => counts.reads += 1,
-                Answer::Written { .. } => counts.count_write(&operation.call),
-                Answer::Deleted => counts.deletes += 1,
-                Answer::Held { .. } => counts.grants += 1,
-                Answer::Released => counts.releases += 1,
-                Answer::Renewed => counts.renewals += 1,
-                Answer::Lock { .. } => counts.looks += 1,
-                Answer::SessionOpen | Answer::SessionEnded => {}
+                CallResult::Item { .. } | CallResult::NoItem => counts.reads += 1,
+                CallResult::Written { .. } => counts.count_write(&operation.call),
+                CallResult::Deleted => counts.deletes += 1,
+                CallResult::Held { .. } => counts.grants += 1,
+                CallResult::Released => counts.releases += 1,
+                CallResult::Renewed => counts.renewals += 1,
+                CallResult::Lock { .. } => counts.looks += 1,
+                CallResult::SessionOpen | CallResult::SessionEnded => {}
             }
         }
         counts

@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{
-    Addresses, Binary, Cluster, Node, NodeOptions, Scratch, Seen, Shell, in_checkout, poll,
+    Addresses, Binary, Cluster, Node, NodeOptions, Polled, Scratch, Shell, in_checkout, poll,
 };
 use reqwest::Method;
 use serde::Deserialize;
@@ -120,7 +120,7 @@ async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> R
         let status = shell.json(&["cluster", "status"]).unwrap_or_default();
         let members = status["members"].as_array().into_iter().flatten();
         let agreed = members.filter(|member| member["state_hash_ok"] == true).count();
-        if agreed == 3 { Seen::Ready(()) } else { Seen::NotYet(status.to_string()) }
+        if agreed == 3 { Polled::Ready(()) } else { Polled::NotYet(status.to_string()) }
     })
     .await
 }
@@ -134,8 +134,8 @@ async fn a_backup_is_restored_with_its_keys_and_their_history() -> Result<()> {
     let (scratch, backup) = (Scratch::durable()?, fixture("cluster.backup")?);
     let node = Node::new(&Binary::locate()?, scratch.path(), "restored", NodeOptions::default())?;
     let (backup, data_dir) = (backup.to_string_lossy(), node.data_dir().to_string_lossy().into_owned());
-    Shell::anywhere()?.text(&["backup", "verify", &backup])?;
-    Shell::anywhere()?.text(&["restore", &backup, "--data-dir", &data_dir])?;
+    Shell::without_endpoint()?.text(&["backup", "verify", &backup])?;
+    Shell::without_endpoint()?.text(&["restore", &backup, "--data-dir", &data_dir])?;
     let cluster = Cluster::resume(vec![node], scratch).await?;
 
     // A restore ends all sessions, and with them their keys. It also moves the revision of the store ahead.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_crds::names;
-use holdfast_tests::harness::{Tally, keep};
+use holdfast_tests::harness::{OperationCounts, save_recording};
 use holdfast_tests::history::{Budget, Recording, check, longest_outage};
 use holdfast_tests::load;
 use serde_json::json;
@@ -38,7 +38,7 @@ pub(crate) struct Clients {
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub(crate) struct Findings {
-    tally: Tally,
+    tally: OperationCounts,
     /// The longest time for which one of them could not write.
     outage: Duration,
 }
@@ -107,13 +107,13 @@ impl Clients {
         let (recording, report) = judged.await.context("judge the history")?;
         let history = &recording.history;
         if !report.is_clean() {
-            let kept =
-                keep(&recording).map_or_else(|error| format!("{error:#}"), |path| path.display().to_string());
+            let kept = save_recording(&recording)
+                .map_or_else(|error| format!("{error:#}"), |path| path.display().to_string());
             bail!("the history is rejected; kept: {kept}\n{}", report.explain(&history.operations));
         }
         let writers = load::workload(seed()?, &self.scope).writer_ids();
         let outage = longest_outage(history, &writers).context("somebody wrote")?;
-        let tally = Tally::of(history);
+        let tally = OperationCounts::of(history);
         ensure!(WRITES_MIN <= tally.writes && GRANTS_MIN <= tally.grants, "this is no load: {tally:?}");
         Ok(Findings { tally, outage })
     }
@@ -142,7 +142,7 @@ impl Findings {
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tally { operations, writes, grants, refused, unknown } = self.tally;
+        let OperationCounts { operations, writes, grants, refused, unknown } = self.tally;
         write!(
             f,
             "{operations} operations in order, {writes} writes and {grants} grants acknowledged, {refused} refusals, \

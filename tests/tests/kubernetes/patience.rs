@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use holdfast_tests::harness::{Seen, poll_every};
+use holdfast_tests::harness::{Polled, poll_every};
 
 /// Pause between two looks. Each starts a program, and the machine has better things to do.
 const LOOK_INTERVAL: Duration = Duration::from_millis(400);
@@ -17,8 +17,8 @@ pub(crate) async fn insist<T>(
     mut look: impl AsyncFnMut() -> Result<T>,
 ) -> Result<T> {
     let look = async || match look().await {
-        Ok(value) => Seen::Ready(value),
-        Err(error) => Seen::NotYet(format!("{error:#}")),
+        Ok(value) => Polled::Ready(value),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
     };
     // Boxed, because the values are large and whole scenarios wait here.
     Box::pin(poll_every(LOOK_INTERVAL, what, limit, look)).await

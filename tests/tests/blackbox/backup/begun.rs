@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use holdfast_api::claims::{ClaimRequest, ClaimView};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::cluster::Phase;
-use holdfast_tests::harness::{Binary, Node, NodeOptions, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Binary, Node, NodeOptions, Polled, Scratch, Shell, poll};
 
 use super::writers::NAMESPACE;
 
@@ -66,11 +66,11 @@ impl Begun {
             let client = Client::new([node.api_url()])?.with_deadline(LOOK_LIMIT);
             let up = poll("the node to be up, or to end", START_LIMIT, async || {
                 if !node.is_running().unwrap_or(false) {
-                    return Seen::Ready(false);
+                    return Polled::Ready(false);
                 }
                 match client.cluster().await {
-                    Ok(view) if view.value.phase == phase => Seen::Ready(true),
-                    other => Seen::NotYet(format!("{other:?}")),
+                    Ok(view) if view.value.phase == phase => Polled::Ready(true),
+                    other => Polled::NotYet(format!("{other:?}")),
                 }
             });
             if up.await.with_context(|| node.describe())? {

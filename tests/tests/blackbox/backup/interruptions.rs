@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WriteOptions};
-use holdfast_tests::harness::{Cluster, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Polled, Scratch, Shell, poll};
 
 /// Values of a megabyte: more than all buffers between the node and who reads from it.
 const VALUES: usize = 32;
@@ -54,7 +54,7 @@ async fn killed_backup(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> R
     cluster.node_mut(0).pause()?;
     let mut backup = shell.command(&["backup", file]).stderr(Stdio::null()).spawn()?;
     let begun = poll("the backup to begin", LIMIT, async || {
-        if partial.exists() { Seen::Ready(()) } else { Seen::NotYet("no file".to_owned()) }
+        if partial.exists() { Polled::Ready(()) } else { Polled::NotYet("no file".to_owned()) }
     });
     let begun = begun.await;
     backup.kill()?;

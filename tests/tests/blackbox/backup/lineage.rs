@@ -124,7 +124,7 @@ async fn live(cluster: &Cluster, file: &Path) -> Result<Past> {
     writers.go_on(WRITES).await?;
     let writes = writers.finish().await?;
 
-    let checked = Shell::anywhere()?.text(&["backup", "verify", utf8(file)?])?;
+    let checked = Shell::without_endpoint()?.text(&["backup", "verify", utf8(file)?])?;
     for told in [format!("revision  {revision}\n"), taken["sha256"].as_str().unwrap_or_default().to_owned()] {
         ensure!(checked.contains(&told), "{told}: {checked}");
     }
@@ -146,7 +146,7 @@ async fn without_quorum(cluster: &mut Cluster, folder: &Path, revision: u64) -> 
     let taken = Shell::at(&[left])?.json(&["backup", "--stale", utf8(&file)?])?;
     ensure!(taken["stale"] == true && taken["applied_index"].is_u64() && taken["term"].is_u64(), "{taken}");
     ensure!(Some(revision) <= taken["revision"].as_u64(), "{taken}");
-    let checked = Shell::anywhere()?.text(&["backup", "verify", utf8(&file)?])?;
+    let checked = Shell::without_endpoint()?.text(&["backup", "verify", utf8(&file)?])?;
     ensure!(checked.contains("that node's local state (may be stale)"), "{checked}");
     Ok(())
 }

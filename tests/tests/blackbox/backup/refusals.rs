@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Cluster, Scratch, Shell};
 
 /// Exit codes.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use holdfast_api::client::{Client, WriteOptions};
-use holdfast_tests::harness::{Seen, poll};
+use holdfast_tests::harness::{Polled, poll};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -56,10 +56,10 @@ impl Writers {
         let (acknowledged, tasks) = (&self.acknowledged, &mut self.tasks);
         poll("more writes", PROGRESS_LIMIT, async || {
             if let Some(ended) = tasks.try_join_next() {
-                return Seen::Ready(Err(anyhow!("a writer ended: {ended:?}")));
+                return Polled::Ready(Err(anyhow!("a writer ended: {ended:?}")));
             }
             let done = acknowledged.lock().unwrap_or_else(PoisonError::into_inner).len();
-            if goal <= done { Seen::Ready(Ok(())) } else { Seen::NotYet(format!("{done} of {goal}")) }
+            if goal <= done { Polled::Ready(Ok(())) } else { Polled::NotYet(format!("{done} of {goal}")) }
         })
         .await?
     }

@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::harness::{Binary, PortReservation, Scratch, Seen, poll};
+use holdfast_tests::harness::{Binary, Polled, PortReservation, Scratch, poll};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -60,10 +60,10 @@ impl Dev {
         let started = poll("the banner", START_LIMIT, async || {
             let text = std::fs::read_to_string(&output).unwrap_or_default();
             match dev.child.try_wait() {
-                Ok(Some(status)) => Seen::Ready((text, Some(status))),
-                Ok(None) if text.contains(BANNER_END) => Seen::Ready((text, None)),
-                Ok(None) => Seen::NotYet(text),
-                Err(error) => Seen::NotYet(error.to_string()),
+                Ok(Some(status)) => Polled::Ready((text, Some(status))),
+                Ok(None) if text.contains(BANNER_END) => Polled::Ready((text, None)),
+                Ok(None) => Polled::NotYet(text),
+                Err(error) => Polled::NotYet(error.to_string()),
             }
         });
         match started.await? {
@@ -99,9 +99,9 @@ impl Dev {
         kill_process(Pid::from_child(&self.child), signal)?;
         let child = &mut self.child;
         poll("the end of holdfast dev", STOP_LIMIT, async || match child.try_wait() {
-            Ok(Some(status)) => Seen::Ready(status),
-            Ok(None) => Seen::NotYet("it runs".to_owned()),
-            Err(error) => Seen::NotYet(error.to_string()),
+            Ok(Some(status)) => Polled::Ready(status),
+            Ok(None) => Polled::NotYet("it runs".to_owned()),
+            Err(error) => Polled::NotYet(error.to_string()),
         })
         .await
     }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Cluster, PortReservation, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Polled, PortReservation, Scratch, Shell, poll};
 use serde_json::Value;
 
 use super::dev::{curl_lines, take_the_tour};
@@ -56,8 +56,8 @@ impl Nginx {
             .spawn();
         let process = Running(process.context("run nginx, which .ci/get-test-tools provides")?);
         poll("nginx to listen", START_TIMEOUT, async || match TcpStream::connect(address) {
-            Ok(_) => Seen::Ready(()),
-            Err(_) => Seen::NotYet(std::fs::read_to_string(&log).unwrap_or_default()),
+            Ok(_) => Polled::Ready(()),
+            Err(_) => Polled::NotYet(std::fs::read_to_string(&log).unwrap_or_default()),
         })
         .await?;
         let (documented, bare) = (format!("http://{address}/holdfast"), format!("http://{address}/bare"));

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_tests::harness::{Binary, Cluster, PortReservation, Scratch, Seen, Shell, in_checkout, poll};
+use holdfast_tests::harness::{Binary, Cluster, Polled, PortReservation, Scratch, Shell, in_checkout, poll};
 
 /// The page with the tours.
 pub(super) const GETTING_STARTED: &str = "docs/getting-started.md";
@@ -189,7 +189,7 @@ async fn shown(file: &Path, ends: &[&str]) -> Result<()> {
         let text = std::fs::read_to_string(file).unwrap_or_default();
         let mut lines = text.lines();
         let found = ends.iter().all(|end| lines.any(|line| line.ends_with(end)));
-        if found { Seen::Ready(()) } else { Seen::NotYet(text.clone()) }
+        if found { Polled::Ready(()) } else { Polled::NotYet(text.clone()) }
     })
     .await
 }

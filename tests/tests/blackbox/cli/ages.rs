@@ -9,7 +9,7 @@ use holdfast_api::claims::{ClaimRequest, ClaimView};
 use holdfast_api::client::Client;
 use holdfast_api::locks::ForceReleaseRequest;
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Cluster, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Polled, Shell, poll};
 use serde_json::Value;
 
 const LOCK_DELAY_MS: u64 = 60_000;
@@ -82,8 +82,8 @@ async fn times_advance_on_every_node_of_an_idle_cluster() -> Result<()> {
         };
         poll(&format!("{pointer} of {url} to move from {start}"), LIMIT, async || {
             match time(&cluster, &url, pointer).await {
-                Ok(now) if has_advanced(now) => Seen::Ready(()),
-                other => Seen::NotYet(format!("{other:?}")),
+                Ok(now) if has_advanced(now) => Polled::Ready(()),
+                other => Polled::NotYet(format!("{other:?}")),
             }
         })
         .await?;

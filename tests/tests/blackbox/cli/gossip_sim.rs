@@ -19,7 +19,7 @@ fn rows(block: &str) -> Vec<Vec<&str>> {
 
 #[test]
 fn the_same_seed_gives_the_same_tables_and_every_row_keeps_its_bound() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     let args = ["gossip-sim", "--nodes", "10", "--seed", "7"];
     let text = shell.text(&args)?;
     ensure!(text == shell.text(&args)?, "another output from the same seed: {text}");
@@ -44,7 +44,7 @@ fn the_drawing_names_its_axes_and_every_line_and_needs_nothing_else() -> Result<
     let scratch = Scratch::new()?;
     let file = scratch.path().join("spread.svg");
     let path = file.to_str().context("a path in UTF-8")?;
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     let text = shell.text(&["gossip-sim", "--nodes", "20", "--loss", "5", "--svg", path])?;
     let drawing = std::fs::read_to_string(&file)?;
     ensure!(drawing.starts_with("<svg ") && drawing.ends_with("</svg>\n"), "{drawing}");
@@ -67,7 +67,7 @@ fn the_drawing_names_its_axes_and_every_line_and_needs_nothing_else() -> Result<
 
 #[test]
 fn what_cannot_be_simulated_is_refused() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     for (args, explanation) in [
         (&["--nodes", "1"] as &[&str], "2..=1000"),
         (&["--nodes", "1001"], "2..=1000"),

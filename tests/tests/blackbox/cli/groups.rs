@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_api::claims::{ClaimRequest, ClaimView, HeldClaim};
 use holdfast_api::client::Client;
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Cluster, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Polled, Shell, poll};
 use serde_json::Value;
 
 /// The documented exit codes that these commands end with.
@@ -163,8 +163,8 @@ async fn check_force_release_log(cluster: &Cluster) -> Result<()> {
             .split_inclusive('\n')
             .find(|line| line.contains("lock force-released") && line.ends_with('\n'))
         {
-            Some(line) => Seen::Ready(line.to_owned()),
-            None => Seen::NotYet(log),
+            Some(line) => Polled::Ready(line.to_owned()),
+            None => Polled::NotYet(log),
         }
     });
     let line = line.await?;
@@ -283,7 +283,7 @@ async fn a_list_longer_than_a_page_is_printed_whole() -> Result<()> {
 
 #[test]
 fn output_that_cannot_be_written_is_a_failure_and_a_reader_that_has_gone_is_not() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     let full = std::fs::File::options().write(true).open("/dev/full")?;
     let output = shell.command(&["man"]).stdout(full).output()?;
     let complaint = String::from_utf8_lossy(&output.stderr);

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Cluster, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Polled, Shell, poll};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -13,9 +13,9 @@ const LIMIT: Duration = Duration::from_secs(30);
 async fn wait_for(shell: &Shell, args: &[&str], code: i32, start: &str) -> Result<String> {
     poll(start, LIMIT, async || match shell.run(args) {
         Ok(output) if output.status.code() == Some(code) && output.stdout.starts_with(start.as_bytes()) => {
-            Seen::Ready(String::from_utf8_lossy(&output.stdout).into_owned())
+            Polled::Ready(String::from_utf8_lossy(&output.stdout).into_owned())
         }
-        other => Seen::NotYet(format!("{other:?}")),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }

@@ -33,7 +33,7 @@ fn commands(shell: &Shell) -> Result<Vec<Vec<String>>> {
 
 #[test]
 fn every_command_explains_itself_has_a_manual_page_and_is_completed() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     let commands = commands(&shell)?;
     for expected in [
         "lock get",
@@ -97,7 +97,7 @@ fn the_completions_of_bash_are_ones_that_bash_takes() -> Result<()> {
 
 #[test]
 fn the_long_version_names_the_formats() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     let short = shell.text(&["-V"])?;
     ensure!(short.lines().count() == 1 && short.starts_with("holdfast "), "{short}");
     let long = shell.text(&["--version"])?;
@@ -119,7 +119,7 @@ fn the_long_version_names_the_formats() -> Result<()> {
 
 #[test]
 fn help_has_colours_on_a_terminal_unless_no_color_is_set() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     ensure!(shell.screen(&["--help"])?.contains('\u{1b}'), "no colours on a terminal");
     let plain = shell.clone().with_env("NO_COLOR", "1");
     ensure!(!plain.screen(&["--help"])?.contains('\u{1b}'), "colours in spite of NO_COLOR");
@@ -130,7 +130,7 @@ fn help_has_colours_on_a_terminal_unless_no_color_is_set() -> Result<()> {
 
 #[test]
 fn a_wrong_command_line_says_what_is_wrong_with_it() -> Result<()> {
-    let shell = Shell::anywhere()?;
+    let shell = Shell::without_endpoint()?;
     for (args, explanation) in [
         (&["lock", "gett", "x"] as &[&str], "'get'"),
         (&["lock", "get"], "<NAME>"),

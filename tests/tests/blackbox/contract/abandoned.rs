@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Result;
-use holdfast_tests::harness::{Cluster, Seen, poll};
+use holdfast_tests::harness::{Cluster, Polled, poll};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -36,9 +36,9 @@ pub(super) async fn wait_for_claims(node: SocketAddr, path: &str, labels: &[&str
         let lists = ["holders", "queue"].into_iter().filter_map(|list| view[list].as_array());
         let claims = view.get("leader").into_iter().chain(lists.flatten());
         if claims.filter_map(|claim| claim["label"].as_str()).eq(labels.iter().copied()) {
-            Seen::Ready(())
+            Polled::Ready(())
         } else {
-            Seen::NotYet(view.to_string())
+            Polled::NotYet(view.to_string())
         }
     })
     .await

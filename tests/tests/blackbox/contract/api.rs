@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, Seen, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, Polled, poll};
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
 
@@ -160,8 +160,8 @@ impl Api {
     /// Looks until so many claims wait for the lock.
     pub(super) async fn wait_queued(&self, lock: &str, count: usize) -> Result<()> {
         poll("the queue to fill", SETTLE_LIMIT, async || match self.queue(lock).await {
-            Ok(queue) if queue.len() == count => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
+            Ok(queue) if queue.len() == count => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
         })
         .await
     }

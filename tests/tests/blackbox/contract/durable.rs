@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use holdfast_tests::harness::{Cluster, Seen, Tally, Workload, WorkloadOptions, poll};
+use holdfast_tests::harness::{Cluster, OperationCounts, Polled, Workload, WorkloadOptions, poll};
 use holdfast_tests::history::{Ledger, Rule, check_contract};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -56,7 +56,7 @@ async fn votes_survive(cluster: &mut Cluster) -> Verdict {
         let mut remembered = None;
         let answered = poll("the node to answer", ANSWER_LIMIT, async || {
             remembered = term(cluster, index).await.ok();
-            if remembered.is_none() { Seen::NotYet(String::new()) } else { Seen::Ready(()) }
+            if remembered.is_none() { Polled::NotYet(String::new()) } else { Polled::Ready(()) }
         });
         answered.await?;
         let remembered = remembered.context("an answer")?;
@@ -88,9 +88,9 @@ async fn one_holder_at_a_time(cluster: &mut Cluster) -> Verdict {
     let stop = CancellationToken::new();
     let kill = async {
         let recorder = workload.recorder();
-        let begun = poll("the contest to begin", SETTLE_LIMIT, async || match recorder.telling() {
-            count if 60 < count => Seen::Ready(()),
-            count => Seen::NotYet(format!("{count} operations")),
+        let begun = poll("the contest to begin", SETTLE_LIMIT, async || match recorder.informative() {
+            count if 60 < count => Polled::Ready(()),
+            count => Polled::NotYet(format!("{count} operations")),
         });
         begun.await?;
         let leader = cluster.wait_leader().await?;
@@ -100,7 +100,7 @@ async fn one_holder_at_a_time(cluster: &mut Cluster) -> Verdict {
     let (history, killed) = tokio::join!(workload.run(&stop), kill);
     killed?;
     let history = history?;
-    let grants = Tally::of(&history).grants;
+    let grants = OperationCounts::of(&history).grants;
     if grants < GRANTS_MIN {
         return Err(vacuous(format!("only {grants} grants")));
     }

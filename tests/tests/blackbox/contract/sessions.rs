@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use holdfast_tests::harness::{Cluster, Seen, poll};
+use holdfast_tests::harness::{Cluster, Polled, poll};
 use tokio::task::JoinSet;
 
 use crate::contract::api::{Api, Reply, SETTLE_LIMIT};
@@ -67,8 +67,8 @@ async fn l3(cluster: &mut Cluster) -> Verdict {
 
 async fn wait_ended(api: &Api, session: &str) -> Result<()> {
     poll("the session to end", SETTLE_LIMIT, async || match api.session(session).await {
-        Ok(answer) if answer.status == 410 => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(answer) if answer.status == 410 => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }
@@ -116,8 +116,8 @@ async fn lives_its_ttl(cluster: &Cluster) -> Verdict {
 /// A session whose acknowledged keepalive was sent at `renewed` is not found ended before its TTL has passed.
 async fn stays_for_its_ttl(api: &Api, session: &str, renewed: Instant, ttl_ms: u64) -> Verdict {
     let ended = poll("the session to end", SETTLE_LIMIT, async || match api.session(session).await {
-        Ok(answer) if answer.status == 410 => Seen::Ready(renewed.elapsed()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(answer) if answer.status == 410 => Polled::Ready(renewed.elapsed()),
+        other => Polled::NotYet(format!("{other:?}")),
     });
     let lived = ended.await?;
     if lived + CLOCK_SLACK < Duration::from_millis(ttl_ms) {
@@ -184,12 +184,12 @@ async fn wait_leader_but(cluster: &Cluster, index: usize) -> Result<usize> {
         for other in &others {
             match cluster.status(*other).await {
                 Ok(status) if status.phase == "serving" && status.leader == Some(status.this.id.clone()) => {
-                    return Seen::Ready(*other);
+                    return Polled::Ready(*other);
                 }
                 status => seen.push(format!("{status:?}")),
             }
         }
-        Seen::NotYet(seen.join("; "))
+        Polled::NotYet(seen.join("; "))
     })
     .await
 }
@@ -279,9 +279,9 @@ async fn regranted_after_the_end(api: &Api, lock: &str, ended: &Reply) -> Verdic
 async fn wait_leads(cluster: &Cluster, index: usize) -> Result<()> {
     poll("the node to lead", SETTLE_LIMIT, async || match cluster.status(index).await {
         Ok(status) if status.phase == "serving" && status.leader == Some(status.this.id.clone()) => {
-            Seen::Ready(())
+            Polled::Ready(())
         }
-        other => Seen::NotYet(format!("{other:?}")),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }

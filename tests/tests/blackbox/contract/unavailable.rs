@@ -68,7 +68,7 @@ async fn isolate(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
     others.into_iter().try_for_each(|other| cluster.node_mut(other).pause())?;
     let mut resume = String::new();
     for stream in &mut streams {
-        let problem: Value = stream.next_telling(END_LIMIT).await?.parse()?;
+        let problem: Value = stream.next_non_progress(END_LIMIT).await?.parse()?;
         ensure!(problem["code"] == "no-leader", "{problem}");
         ensure!(problem["request_id"].as_str() == stream.header("Request-Id"), "{problem}");
         problem["resume"].as_str().context("no resume position")?.clone_into(&mut resume);

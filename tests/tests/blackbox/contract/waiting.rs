@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Cluster, Seen, poll};
+use holdfast_tests::harness::{Cluster, Polled, poll};
 use serde_json::json;
 
 use crate::contract::api::{Api, Reply, SETTLE_LIMIT};
@@ -131,9 +131,9 @@ async fn a_lock_that_was_lost_stays_free_for_its_delay() -> Result<()> {
             let asked = Instant::now();
             match api.try_lock("l", "next", "waiter").await {
                 Ok(answer) if answer.body["delay_remaining_ms"].as_u64().is_some_and(|ms| 0 < ms) => {
-                    Seen::Ready((answer, asked))
+                    Polled::Ready((answer, asked))
                 }
-                other => Seen::NotYet(format!("{other:?}")),
+                other => Polled::NotYet(format!("{other:?}")),
             }
         });
         // Counted from the question: the answer may have been on its way for a while.
@@ -164,23 +164,23 @@ async fn a_waiting_put_outlives_the_leader_and_keeps_its_place() -> Result<()> {
 async fn survives_the_leader(cluster: &mut Cluster) -> Verdict {
     let leader = cluster.wait_leader().await?;
     let (at, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (api, witness) = (Api::of(cluster, at)?, Api::of(cluster, other)?);
+    let (api, other_api) = (Api::of(cluster, at)?, Api::of(cluster, other)?);
     api.open_session("holder", TTL_MS).await?;
     api.open_session("waiter", TTL_MS).await?;
     let token = api.try_lock("l", "held", "holder").await?.expect(201)?.token()?;
     let wait = queued(&api, "first").await?;
-    witness.open_session("second", TTL_MS).await?;
-    witness.join_queue("l", "second", "second").await?;
+    other_api.open_session("second", TTL_MS).await?;
+    other_api.join_queue("l", "second", "second").await?;
     cluster.node_mut(leader).kill()?;
     let successor = cluster.wait_leader().await?;
     assert_ne!(successor, leader);
     assert!(!wait.is_finished(), "the wait ended with the leader");
-    assert_eq!(witness.queue("l").await?, ["first", "second"]);
-    witness.release("l", "held").await?;
+    assert_eq!(other_api.queue("l").await?, ["first", "second"]);
+    other_api.release("l", "held").await?;
     let granted = wait.await.context("the wait panicked")??;
     // 201 from the request that waited; 200 if it was sent again after the grant. Neither is an error.
     assert!(matches!(granted.status, 200 | 201), "{granted:?}");
     larger(&granted, token)?;
-    assert_eq!(witness.queue("l").await?, ["second"]);
+    assert_eq!(other_api.queue("l").await?, ["second"]);
     Ok(())
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions};
 use reqwest::StatusCode;
 

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Seen, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Polled, poll};
 
 const DISK_BYTES: u64 = 192 << 20;
 /// How long a node may take from the first write that fails to its end.
@@ -64,9 +64,9 @@ async fn write(cluster: &Cluster, node: usize, key: &str) -> Result<()> {
     let url = format!("{}/v1/namespaces/default/config/{key}", cluster.nodes()[node].api_url());
     poll("a write to be acknowledged", END_LIMIT, async || {
         match send(cluster.http().put(&url).header("Content-Type", "text/plain").body("x")).await {
-            Ok(answer) if answer.status.is_success() => Seen::Ready(()),
-            Ok(answer) => Seen::NotYet(format!("{}: {}", answer.status, answer.text())),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(answer) if answer.status.is_success() => Polled::Ready(()),
+            Ok(answer) => Polled::NotYet(format!("{}: {}", answer.status, answer.text())),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         }
     })
     .await

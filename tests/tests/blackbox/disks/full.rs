@@ -10,7 +10,7 @@ use holdfast_api::client::{Client, ClientError, WriteOptions};
 use holdfast_api::locks::ForceReleaseRequest;
 use holdfast_api::query::{Consistency, HistoryQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Seen, cpu, poll};
+use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Polled, cpu, poll};
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 
@@ -78,13 +78,13 @@ async fn live_through(cluster: &mut Cluster) -> Result<()> {
     find(cluster, &values).await?;
 
     for node in cluster.nodes() {
-        node.disk()?.give_back("others")?;
-        node.disk()?.give_back("filler")?;
+        node.disk()?.remove_file("others")?;
+        node.disk()?.remove_file("filler")?;
     }
     let begun = Instant::now();
     poll("data to be taken again", LIMIT, async || match is_refused(&client).await {
-        Ok(false) => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(false) => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await?;
     // Not through `println!`, which the test runner keeps to itself.
@@ -170,8 +170,8 @@ async fn check_what_goes_on(client: &Client, number: u64) -> Result<()> {
     client.delete_config(NAMESPACE, "deleted", &WriteOptions::default()).await.context("delete")?;
     let compacted = poll("the compaction of what was deleted", LIMIT, async || {
         match client.config_history(NAMESPACE, "deleted", &HistoryQuery::default()).await {
-            Err(error) if error.code() == Some(ErrorCode::KeyNotFound) => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
+            Err(error) if error.code() == Some(ErrorCode::KeyNotFound) => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     });
     compacted.await?;

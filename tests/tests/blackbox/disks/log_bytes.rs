@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use holdfast_api::client::{Client, WriteOptions};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, cpu, poll};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, cpu, poll};
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 
@@ -128,9 +128,9 @@ async fn wait_freed(cluster: &Cluster, node: usize) -> Result<()> {
         let bytes: u64 = files("log").filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
         let snapshots = files("snapshots").count();
         if bytes <= DISK_BYTES_MAX && snapshots == 1 {
-            Seen::Ready(())
+            Polled::Ready(())
         } else {
-            Seen::NotYet(format!("node {node} has {bytes} bytes of log files and {snapshots} snapshots"))
+            Polled::NotYet(format!("node {node} has {bytes} bytes of log files and {snapshots} snapshots"))
         }
     })
     .await

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, cpu, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, cpu, poll};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -47,8 +47,8 @@ async fn hand_over(cluster: &mut Cluster) -> Result<()> {
     });
     let begun = Instant::now();
     let successor = poll("another node to lead", HAND_OVER_LIMIT, async || match cluster.leader().await {
-        Ok(Some(leader)) if leader != slow => Seen::Ready(leader),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(Some(leader)) if leader != slow => Polled::Ready(leader),
+        other => Polled::NotYet(format!("{other:?}")),
     });
     let successor = successor.await?;
     let took = begun.elapsed();
@@ -72,8 +72,8 @@ async fn make_lead(cluster: &Cluster, node: usize) -> Result<()> {
             anyhow::Ok(false)
         };
         match step.await {
-            Ok(true) => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
+            Ok(true) => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     })
     .await

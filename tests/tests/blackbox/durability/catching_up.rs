@@ -9,7 +9,7 @@ use holdfast_api::config::ConfigItem;
 use holdfast_api::locks::LockView;
 use holdfast_api::query::{Consistency, ListQuery, ReadQuery};
 use holdfast_api::sessions::{SessionRequest, SessionView};
-use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Seen, cpu, poll};
+use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Polled, cpu, poll};
 
 use crate::durability::evidence::list_all;
 use crate::durability::load::NAMESPACE;
@@ -71,11 +71,11 @@ async fn stand_still(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(follower).pause()?;
     poll("the log to begin after what the follower has", STANDSTILL_LIMIT, async || {
         if let Err(error) = write(&client, "away", WRITES_AWAY).await {
-            return Seen::NotYet(format!("{error:#}"));
+            return Polled::NotYet(format!("{error:#}"));
         }
         match raft_metric(cluster, leader, "purged_index").await {
-            Ok(purged) if last_index < purged => Seen::Ready(()),
-            other => Seen::NotYet(format!("purged {other:?}, the follower ends at {last_index}")),
+            Ok(purged) if last_index < purged => Polled::Ready(()),
+            other => Polled::NotYet(format!("purged {other:?}, the follower ends at {last_index}")),
         }
     })
     .await?;
@@ -209,9 +209,9 @@ async fn wait_applied(cluster: &Cluster, node: usize, leader: usize) -> Result<(
     let goal = cluster.status(leader).await?.applied_index;
     poll("the node to have applied what the leader has", CATCH_UP_LIMIT, async || {
         match cluster.status(node).await {
-            Ok(status) if goal <= status.applied_index && status.phase == "serving" => Seen::Ready(()),
-            Ok(status) => Seen::NotYet(format!("{status:?}, goal {goal:?}")),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(status) if goal <= status.applied_index && status.phase == "serving" => Polled::Ready(()),
+            Ok(status) => Polled::NotYet(format!("{status:?}, goal {goal:?}")),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         }
     })
     .await

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Scratch};
 
 /// No home, no place for temporary files, and a working directory that belongs to the system.

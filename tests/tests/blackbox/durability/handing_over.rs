@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::soak::amount;
-use holdfast_tests::harness::{Cluster, Seen, cpu, poll};
+use holdfast_tests::harness::{Cluster, Polled, cpu, poll};
 
 use crate::durability::load::{Done, Load, LoadOptions, Route};
 
@@ -73,7 +73,7 @@ async fn everybody_writes(load: &Load) -> Result<()> {
             after.get(*index).is_some_and(|count| earlier < *count)
         };
         let idle: Vec<usize> = (0..writers).filter(|index| !wrote(index)).collect();
-        if idle.is_empty() { Seen::Ready(()) } else { Seen::NotYet(format!("idle: {idle:?}")) }
+        if idle.is_empty() { Polled::Ready(()) } else { Polled::NotYet(format!("idle: {idle:?}")) }
     })
     .await
 }

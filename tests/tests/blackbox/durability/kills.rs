@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::soak::amount;
 use holdfast_tests::harness::{Cluster, cpu};
 use tokio::task::JoinSet;

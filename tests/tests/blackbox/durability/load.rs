@@ -9,7 +9,7 @@ use holdfast_api::claims::{ClaimRequest, ClaimView};
 use holdfast_api::client::{Client, ClientError, WriteOptions};
 use holdfast_api::config::WriteGuard;
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Seen, poll};
+use holdfast_tests::harness::{Polled, poll};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -116,13 +116,13 @@ impl Load {
         poll(&what, PROGRESS_LIMIT, async || {
             // A client ends only when it was told to, or when it saw something wrong.
             if let Some(ended) = tasks.try_join_next() {
-                return Seen::Ready(Err(anyhow::anyhow!("a client ended: {ended:?}")));
+                return Polled::Ready(Err(anyhow::anyhow!("a client ended: {ended:?}")));
             }
             let done = evidence.with(|all| Done { writes: all.writes.len(), grants: all.grants.len() });
             if goal.writes <= done.writes && goal.grants <= done.grants {
-                return Seen::Ready(Ok(()));
+                return Polled::Ready(Ok(()));
             }
-            Seen::NotYet(format!("{done:?}; last errors {:?}", evidence.with(|all| all.last_errors())))
+            Polled::NotYet(format!("{done:?}; last errors {:?}", evidence.with(|all| all.last_errors())))
         })
         .await?
     }

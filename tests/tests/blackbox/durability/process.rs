@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -26,8 +26,8 @@ async fn log_lines_that_cannot_be_written_are_counted() -> Result<()> {
     poll("dropped lines to be counted", TIMEOUT, async || {
         let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[0].ops_url()).await;
         match metrics.map(|metrics| metrics.value("holdfast_log_lines_dropped_total", &[])) {
-            Ok(Some(dropped)) if 0.0 < dropped => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
+            Ok(Some(dropped)) if 0.0 < dropped => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     })
     .await?;

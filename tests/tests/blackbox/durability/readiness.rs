@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::query::ReadQuery;
-use holdfast_tests::harness::{Cluster, NodeOptions, Seen, poll};
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 use reqwest::StatusCode;
 
 use crate::durability::load::NAMESPACE;
@@ -36,10 +36,10 @@ async fn probe(cluster: &Cluster, index: usize) -> Result<Probes> {
 async fn wait_ready(cluster: &Cluster, index: usize, wanted: StatusCode) -> Result<String> {
     let what = format!("/readyz of node {index} to answer {wanted}");
     poll(&what, PROBE_LIMIT, async || match probe(cluster, index).await {
-        Ok(probes) if probes.live != StatusCode::OK => Seen::Ready(Err(probes)),
-        Ok(probes) if probes.ready == wanted => Seen::Ready(Ok(probes.reasons)),
-        Ok(probes) => Seen::NotYet(format!("{probes:?}")),
-        Err(error) => Seen::NotYet(format!("{error:#}")),
+        Ok(probes) if probes.live != StatusCode::OK => Polled::Ready(Err(probes)),
+        Ok(probes) if probes.ready == wanted => Polled::Ready(Ok(probes.reasons)),
+        Ok(probes) => Polled::NotYet(format!("{probes:?}")),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
     })
     .await?
     .map_err(|probes| anyhow::anyhow!("the node is not live: {probes:?}"))

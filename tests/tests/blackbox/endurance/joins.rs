@@ -11,7 +11,7 @@ use holdfast_api::cluster::{AddMemberRequest, ClusterView, JoinRole, SnapshotPro
 use holdfast_api::config::{TxnOp, TxnPut, TxnRequest};
 use holdfast_api::query::{Consistency, ListQuery};
 use holdfast_tests::harness::soak::{self, amount};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, cpu, poll};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, cpu, poll};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
@@ -104,17 +104,17 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
     let keys = amount(20_000, 1_000_000);
     let (joining, client, writers) = begin_join(cluster, &options(amount(1, 20)), keys).await?;
     let began = Instant::now();
-    let mut strikes = Vec::new();
+    let mut faults = Vec::new();
     for moment in moments(seed, amount(3, 10)) {
         let seen = wait_stage(cluster, joining, moment.stage).await?;
         tokio::time::sleep(moment.after).await;
         cluster.node_mut(joining).restart()?;
-        strikes.push(seen);
+        faults.push(seen);
         if let Stage::Receiving { .. } = seen {
             wait_resumed(cluster, joining).await?;
         }
     }
-    ensure!(matches!(strikes[0], Stage::Receiving { .. }), "no kill hit the transfer: {strikes:?}");
+    ensure!(matches!(faults[0], Stage::Receiving { .. }), "no kill hit the transfer: {faults:?}");
     wait_stage(cluster, joining, Stage::Following).await?;
     cluster.add_voter(joining).await?;
     let took = began.elapsed();
@@ -137,7 +137,7 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
     ensure!(keys <= first.keys, "{} keys of {keys}", first.keys);
     ensure!(contents.iter().all(|content| *content == first), "the nodes differ: {contents:?}");
     wait_agreed(&client).await?;
-    Ok(format!("{} keys, killed at {strikes:?}, joined in {took:.1?} beside {written} writes", first.keys))
+    Ok(format!("{} keys, killed at {faults:?}, joined in {took:.1?} beside {written} writes", first.keys))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,9 +155,9 @@ async fn join_in_vain(cluster: &mut Cluster, options: &NodeOptions) -> Result<()
     let (observer, mut installed) = (Client::new([cluster.nodes()[joining].api_url()])?, 0.0);
     while installed < SNAPSHOTS_MAX {
         poll("a snapshot to be on its way", STEP_LIMIT, async || match stage(&observer).await {
-            Stage::Receiving { .. } => Seen::Ready(()),
+            Stage::Receiving { .. } => Polled::Ready(()),
             other @ (Stage::Empty | Stage::Installing | Stage::Following) => {
-                Seen::NotYet(format!("{other:?}"))
+                Polled::NotYet(format!("{other:?}"))
             }
         })
         .await?;
@@ -303,8 +303,8 @@ async fn wait_stage(cluster: &Cluster, joining: usize, wanted: Stage) -> Result<
     let client = Client::builder([cluster.nodes()[joining].api_url()]).deadline(Duration::from_secs(1));
     let client = client.build()?;
     poll(&format!("the joining node to be {wanted:?}"), STEP_LIMIT, async || match stage(&client).await {
-        reached if wanted <= reached => Seen::Ready(reached),
-        other => Seen::NotYet(format!("{other:?}")),
+        reached if wanted <= reached => Polled::Ready(reached),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }
@@ -315,11 +315,11 @@ async fn wait_resumed(cluster: &Cluster, joining: usize) -> Result<()> {
     poll("the transfer to go on", STEP_LIMIT, async || {
         let resumed = cluster.metric(joining, "holdfast_raft_snapshots_resumed").await;
         if resumed.as_ref().is_ok_and(|resumed| 0.5 < *resumed) {
-            return Seen::Ready(());
+            return Polled::Ready(());
         }
         match cluster.status(0).await {
-            Ok(status) if status.term != term => Seen::Ready(()),
-            other => Seen::NotYet(format!("{resumed:?}, {other:?}")),
+            Ok(status) if status.term != term => Polled::Ready(()),
+            other => Polled::NotYet(format!("{resumed:?}, {other:?}")),
         }
     })
     .await
@@ -329,9 +329,9 @@ async fn wait_resumed(cluster: &Cluster, joining: usize) -> Result<()> {
 async fn wait_agreed(client: &Client) -> Result<()> {
     poll("all members to agree on their state", STEP_LIMIT, async || match client.cluster().await {
         Ok(answer) if answer.value.members.iter().all(|member| member.state_hash_ok == Some(true)) => {
-            Seen::Ready(())
+            Polled::Ready(())
         }
-        other => Seen::NotYet(format!("{other:?}")),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }

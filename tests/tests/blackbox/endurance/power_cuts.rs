@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::soak::{self, amount};
 use holdfast_tests::harness::{
-    Binary, Cluster, LoopDisk, NodeOptions, Tally, Workload, WorkloadOptions, cpu, keep,
+    Binary, Cluster, LoopDisk, NodeOptions, OperationCounts, Workload, WorkloadOptions, cpu, save_recording,
 };
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, Report, check};
 use rand::rngs::StdRng;
@@ -67,11 +67,11 @@ async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
         let cuts = seeded_cuts(seed, count);
         let (recording, report) = suffer(&Binary::locate()?, &NodeOptions::default(), seed, &cuts).await?;
         let history = &recording.history;
-        let tally = Tally::of(history);
+        let tally = OperationCounts::of(history);
         // Not through `println!`, which the test runner keeps to itself.
         writeln!(std::io::stdout(), "power cuts: seed {seed}, {count} cuts, {tally:?}")?;
         if !report.is_clean() {
-            let kept = keep(&recording)?;
+            let kept = save_recording(&recording)?;
             let why = report.explain(&history.operations);
             anyhow::bail!("seed {seed}; recording kept as {}; it is rejected:\n{why}", kept.display());
         }

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use holdfast_api::gossip::NodeStatus::{Alive, Dead};
 use holdfast_api::gossip::RaftRole;
-use holdfast_tests::harness::{Cluster, Metrics, Node, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Metrics, Node, Polled, Scratch, Shell, poll};
 use serde_json::Value;
 
 use super::{KEY, PATIENCE, heard, wait_heard, with_key};
@@ -43,10 +43,10 @@ async fn lose_one(cluster: &mut Cluster) -> Result<()> {
                     && leaders.next().is_none()
             });
             if !leads {
-                return Seen::NotYet(format!("n{index}: {view:?}"));
+                return Polled::NotYet(format!("n{index}: {view:?}"));
             }
         }
-        Seen::Ready(())
+        Polled::Ready(())
     });
     led.await?;
 
@@ -64,8 +64,8 @@ async fn lose_one(cluster: &mut Cluster) -> Result<()> {
         let view = heard(cluster, leader).await;
         let counted = view.as_ref().ok().and_then(|view| view.nodes.iter().find(|node| node.status == Dead));
         match counted.map(|node| (node.dead_by, node.alive_by)) {
-            Some((2, 0)) => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
+            Some((2, 0)) => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     });
     agreed.await?;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
 use holdfast_api::gossip::NodeStatus::Alive;
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, NodeOptions, Relay, Seen, Shell, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Relay, Shell, poll};
 
 use super::{PATIENCE, wait_heard};
 
@@ -30,8 +30,8 @@ async fn cut_off(cluster: &Cluster, far: usize) -> Result<()> {
 
     drop(line);
     let alone = poll("the node to hear no leader", PATIENCE, async || match cluster.status(far).await {
-        Ok(status) if status.leader.is_none() => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(status) if status.leader.is_none() => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     });
     alone.await?;
     let url = format!("{}/v1/namespaces/default/config/news", cluster.endpoints()[far]);

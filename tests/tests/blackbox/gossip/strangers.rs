@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_api::gossip::NodeStatus::Alive;
-use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
 
 use super::{KEY, PATIENCE, wait_heard, with_key};
 
@@ -29,9 +29,9 @@ async fn a_member_is_heard_while_it_has_the_right_key_and_until_it_is_removed() 
     let counted = poll("both nodes to count the wrong key", PATIENCE, async || {
         let counts = [unheard(&cluster, 0).await, unheard(&cluster, stranger).await];
         if counts.iter().all(|count| count.as_ref().is_ok_and(|count| 1.0 <= *count)) {
-            Seen::Ready(())
+            Polled::Ready(())
         } else {
-            Seen::NotYet(format!("{counts:?}"))
+            Polled::NotYet(format!("{counts:?}"))
         }
     });
     counted.await.map_err(|error| cluster.explain(error))?;

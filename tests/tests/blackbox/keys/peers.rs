@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_tests::harness::{Binary, Cluster, Metrics, Node, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Binary, Cluster, Metrics, Node, Polled, Scratch, Shell, poll};
 
 use super::{PATIENCE, with_file};
 use crate::rest::wire::{ask, exchange};
@@ -28,8 +28,8 @@ async fn hand_out(cluster: &Cluster, file: &Path, keys: &[&str], times: usize) -
     std::fs::write(file, keys.join("\n"))?;
     poll("all nodes to take over the file", PATIENCE, async || {
         match logged(cluster.nodes(), "reloaded secret file") {
-            Ok(taken) if taken.iter().all(|taken| times <= *taken) => Seen::Ready(()),
-            taken => Seen::NotYet(format!("{taken:?}")),
+            Ok(taken) if taken.iter().all(|taken| times <= *taken) => Polled::Ready(()),
+            taken => Polled::NotYet(format!("{taken:?}")),
         }
     })
     .await
@@ -70,8 +70,8 @@ async fn a_key_is_exchanged_without_a_lost_connection_and_who_has_another_one_st
     let shell = Shell::at(&cluster.endpoints())?;
     let added = poll("the stranger to be added", PATIENCE, async || {
         match shell.text(&["cluster", "add", &stranger.api_url()]) {
-            Ok(_) => Seen::Ready(()),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(_) => Polled::Ready(()),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         }
     });
     added.await.with_context(|| stranger.describe())?;
@@ -83,7 +83,7 @@ async fn a_key_is_exchanged_without_a_lost_connection_and_who_has_another_one_st
         }
         let is_counted =
             here.as_ref().is_ok_and(|here| 1.0 <= *here) && there.iter().any(|there| 1.0 <= *there);
-        if is_counted { Seen::Ready(()) } else { Seen::NotYet(format!("{here:?} {there:?}")) }
+        if is_counted { Polled::Ready(()) } else { Polled::NotYet(format!("{here:?} {there:?}")) }
     });
     refused.await?;
     let view = async || exchange(stranger.addresses().api, &ask("GET", "/v1/cluster").bytes()).await;
@@ -93,8 +93,8 @@ async fn a_key_is_exchanged_without_a_lost_connection_and_who_has_another_one_st
     // With the right key it needs no restart.
     std::fs::write(&late, NEW)?;
     let joined = poll("the stranger to join", PATIENCE, async || match view().await {
-        Ok(reply) if reply.value()["phase"] == "serving" => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(reply) if reply.value()["phase"] == "serving" => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     });
     joined.await.with_context(|| stranger.describe())
 }

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Cluster, Metrics, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Metrics, Polled, Scratch, Shell, poll};
 use serde_json::json;
 
 use super::{PATIENCE, with_file};
-use crate::description::{all_refused, refusing};
+use crate::openapi::{all_refused, refusing};
 use crate::rest::wire::{Reply, ask, exchange};
 
 const OLD: &str = "the-old-admin-token";
@@ -36,10 +36,10 @@ async fn all_answer(cluster: &Cluster, token: &str, status: u16) -> Result<()> {
         for node in cluster.nodes() {
             match administer(node.addresses().api, &[&bearer(token)]).await {
                 Ok(reply) if reply.status == status => {}
-                other => return Seen::NotYet(format!("{other:?}")),
+                other => return Polled::NotYet(format!("{other:?}")),
             }
         }
-        Seen::Ready(())
+        Polled::Ready(())
     })
     .await
 }

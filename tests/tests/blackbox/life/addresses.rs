@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
 use holdfast_api::cluster::{ClusterView, NodeId, SetAddressRequest};
-use holdfast_tests::harness::{Cluster, Node, NodeOptions, Scratch, Seen, Shell, poll};
+use holdfast_tests::harness::{Cluster, Node, NodeOptions, Polled, Scratch, Shell, poll};
 
 use crate::life::admin::{Admin, address_request};
 
@@ -61,8 +61,8 @@ async fn move_to(cluster: &mut Cluster, moved: &[usize], host: u8) -> Result<()>
         let api = node.addresses().api.to_string();
         let remedy = format!("`holdfast cluster set-address {api}`");
         poll("the node to log the remedy", START_LIMIT, async || match std::fs::read_to_string(node.log()) {
-            Ok(log) if log.contains(&remedy) => Seen::Ready(()),
-            Ok(_) | Err(_) => Seen::NotYet(node.log_tail()),
+            Ok(log) if log.contains(&remedy) => Polled::Ready(()),
+            Ok(_) | Err(_) => Polled::NotYet(node.log_tail()),
         })
         .await?;
         args.push(api);

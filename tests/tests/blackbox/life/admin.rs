@@ -8,8 +8,8 @@ use holdfast_api::cluster::{
     AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, NodeId, Phase, PromoteRequest,
     SetAddressRequest, TransferRequest,
 };
-use holdfast_tests::harness::description::{WholeAnswer, send};
-use holdfast_tests::harness::{Cluster, Seen, poll};
+use holdfast_tests::harness::openapi::{BufferedResponse, send};
+use holdfast_tests::harness::{Cluster, Polled, poll};
 use reqwest::RequestBuilder;
 
 /// Bound on a look at one node, which may be paused.
@@ -66,7 +66,7 @@ impl Admin {
         &self,
         index: usize,
         request: impl FnOnce(&reqwest::Client, &str) -> RequestBuilder,
-    ) -> Result<WholeAnswer> {
+    ) -> Result<BufferedResponse> {
         let url = format!("{}/v1/cluster", self.endpoints[index]);
         Ok(send(request(&self.http, &url)).await?)
     }
@@ -75,8 +75,8 @@ impl Admin {
     pub(super) async fn make(&self, index: usize, goal: Goal) -> Result<()> {
         // Its id is read once: a node that is wiped meanwhile is another one.
         let own = poll("the node to say who it is", STEP_LIMIT, async || match self.view(index).await {
-            Ok(view) => Seen::Ready(view),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(view) => Polled::Ready(view),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         });
         self.bring(&own.await?, goal).await
     }
@@ -85,9 +85,9 @@ impl Admin {
     pub(super) async fn bring(&self, own: &ClusterView, goal: Goal) -> Result<()> {
         let what = format!("{} to be {goal:?}", own.name);
         poll(&what, STEP_LIMIT, async || match self.step(own, goal).await {
-            Ok(true) => Seen::Ready(()),
-            Ok(false) => Seen::NotYet("asked for it".to_owned()),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(true) => Polled::Ready(()),
+            Ok(false) => Polled::NotYet("asked for it".to_owned()),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         })
         .await
     }
@@ -129,7 +129,7 @@ impl Admin {
         index: usize,
         id: NodeId,
         request: &SetAddressRequest,
-    ) -> Result<WholeAnswer> {
+    ) -> Result<BufferedResponse> {
         self.ask(index, |http, url| http.put(format!("{url}/members/{id}/address")).json(request)).await
     }
 
@@ -142,7 +142,7 @@ impl Admin {
     }
 
     /// Hands the leadership over, to the best voter when none is named.
-    pub(super) async fn transfer(&self, to: Option<NodeId>) -> Result<WholeAnswer> {
+    pub(super) async fn transfer(&self, to: Option<NodeId>) -> Result<BufferedResponse> {
         let (leader, _) = self.leader().await?;
         let request = TransferRequest { to };
         self.ask(leader, |http, url| http.post(format!("{url}/transfer-leader")).json(&request)).await
@@ -152,9 +152,9 @@ impl Admin {
     pub(super) async fn make_lead(&self, index: usize) -> Result<()> {
         let id = self.view(index).await?.node_id;
         poll("the node to lead", STEP_LIMIT, async || match self.transfer(Some(id)).await {
-            Ok(answer) if answer.status.is_success() => Seen::Ready(()),
-            Ok(answer) => Seen::NotYet(answer.text()),
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Ok(answer) if answer.status.is_success() => Polled::Ready(()),
+            Ok(answer) => Polled::NotYet(answer.text()),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         })
         .await
     }
@@ -166,12 +166,12 @@ impl Admin {
             Ok((_, view)) => {
                 let voting = view.members.iter().filter(|member| member.role == MemberRole::Voter).count();
                 if voting == voters && view.joint.is_none() && view.members.iter().all(well) {
-                    Seen::Ready(view)
+                    Polled::Ready(view)
                 } else {
-                    Seen::NotYet(format!("{:?}, joint {:?}", view.members, view.joint))
+                    Polled::NotYet(format!("{:?}, joint {:?}", view.members, view.joint))
                 }
             }
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         })
         .await
     }

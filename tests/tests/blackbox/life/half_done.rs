@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::MemberRole;
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Seen, poll};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, poll};
 use serde_json::json;
 
 use crate::life::admin::{Admin, Goal};
@@ -45,8 +45,8 @@ async fn die_halfway(cluster: &mut Cluster) -> Result<()> {
 
     // Nobody asks again, and the dead one does not come back.
     let finished = poll("the change to be finished", FINISH_LIMIT, async || match admin.leader().await {
-        Ok((_, view)) if view.joint.is_none() => Seen::Ready(view),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok((_, view)) if view.joint.is_none() => Polled::Ready(view),
+        other => Polled::NotYet(format!("{other:?}")),
     });
     let view = finished.await?;
     let member = view.members.iter().find(|member| member.id == own.node_id);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::soak::amount;
 use holdfast_tests::harness::{Cluster, NodeOptions, cpu};
 use serde_json::json;

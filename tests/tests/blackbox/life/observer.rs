@@ -65,7 +65,7 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
     ensure!(
         here.get_config("default", "seen", &ReadQuery::default()).await?.value.bytes == "early".as_bytes()
     );
-    ensure!(stream.next_telling(SHOWN_LIMIT).await?.data.contains("early"));
+    ensure!(stream.next_non_progress(SHOWN_LIMIT).await?.data.contains("early"));
 
     // One voter is left, and the observer does not make a majority with it.
     let leader = cluster.wait_leader().await?;
@@ -86,7 +86,7 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     ensure!(admin.view(OBSERVER).await?.phase == Phase::Electing);
-    let end: serde_json::Value = stream.next_telling(SHOWN_LIMIT).await?.parse()?;
+    let end: serde_json::Value = stream.next_non_progress(SHOWN_LIMIT).await?.parse()?;
     ensure!(end["code"] == "no-leader", "{end}");
     let stale = ReadQuery { consistency: Some(Consistency::Stale), ..ReadQuery::default() };
     ensure!(here.get_config("default", "seen", &stale).await?.value.bytes == "early".as_bytes());
@@ -98,7 +98,7 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
     write(&voters, "late").await?;
     let resumed = EventStream::open(&streaming, &url, end["resume"].as_str()).await?;
     let mut stream = resumed.map_err(|refused| anyhow::anyhow!("no stream: {refused:?}"))?;
-    ensure!(stream.next_telling(SHOWN_LIMIT).await?.data.contains("late"), "the stream resumes");
+    ensure!(stream.next_non_progress(SHOWN_LIMIT).await?.data.contains("late"), "the stream resumes");
     admin.make(OBSERVER, Goal::Gone).await
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use holdfast_api::cluster::Phase;
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Cluster, EventStream, NodeOptions};
 use reqwest::StatusCode;
 use serde_json::json;
@@ -87,7 +87,7 @@ async fn end_streams(cluster: &Cluster) -> Result<()> {
         Err(refused) => bail!("no stream: {refused:?}"),
     };
     admin.make(1, Goal::Gone).await?;
-    let last = stream.next_telling(END_LIMIT).await?;
+    let last = stream.next_non_progress(END_LIMIT).await?;
     ensure!(last.kind == "error" && last.data.contains("shutting-down"), "{last:?}");
     ensure!(last.data.contains("resume"), "{last:?}");
     ensure!(told(&admin, 1).await?.phase == Phase::Removed);

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_api::cluster::Phase;
-use holdfast_tests::harness::description::{WholeAnswer, send};
-use holdfast_tests::harness::{Cluster, Seen, poll};
+use holdfast_tests::harness::openapi::{BufferedResponse, send};
+use holdfast_tests::harness::{Cluster, Polled, poll};
 use reqwest::{RequestBuilder, StatusCode};
 
 use crate::life::admin::Admin;
@@ -23,7 +23,7 @@ async fn a_leader_without_a_majority_refuses_at_once_and_goes_on_when_it_is_back
 }
 
 /// The answer to a request, and how long it took.
-async fn timed(request: RequestBuilder) -> Result<(WholeAnswer, Duration)> {
+async fn timed(request: RequestBuilder) -> Result<(BufferedResponse, Duration)> {
     let sent = Instant::now();
     Ok((send(request).await?, sent.elapsed()))
 }
@@ -39,9 +39,9 @@ async fn stand_still(cluster: &mut Cluster) -> Result<()> {
         cluster.node_mut(follower).pause()?;
     }
     let alone = poll("the leader to notice", NOTICE_LIMIT, async || match admin.view(leader).await {
-        Ok(view) if view.phase == Phase::NoQuorum => Seen::Ready(()),
-        Ok(view) => Seen::NotYet(format!("{:?}", view.phase)),
-        Err(error) => Seen::NotYet(format!("{error:#}")),
+        Ok(view) if view.phase == Phase::NoQuorum => Polled::Ready(()),
+        Ok(view) => Polled::NotYet(format!("{:?}", view.phase)),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
     });
     alone.await?;
     for request in [put("lost"), http.get(&url)] {
@@ -57,9 +57,9 @@ async fn stand_still(cluster: &mut Cluster) -> Result<()> {
         cluster.node_mut(follower).resume()?;
     }
     let back = poll("writes to go on", NOTICE_LIMIT, async || match send(put("after")).await {
-        Ok(answer) if answer.status.is_success() => Seen::Ready(()),
-        Ok(answer) => Seen::NotYet(answer.text()),
-        Err(error) => Seen::NotYet(error.to_string()),
+        Ok(answer) if answer.status.is_success() => Polled::Ready(()),
+        Ok(answer) => Polled::NotYet(answer.text()),
+        Err(error) => Polled::NotYet(error.to_string()),
     });
     back.await?;
     cluster.wait_serving().await

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::{ClusterView, Phase};
 use holdfast_tests::harness::{
-    Binary, Cluster, NodeOptions, Seen, Tally, Workload, WorkloadOptions, cpu, poll, soak,
+    Binary, Cluster, NodeOptions, OperationCounts, Polled, Workload, WorkloadOptions, cpu, poll, soak,
 };
 use holdfast_tests::history::{Budget, Header, Ledger, Recording, check};
 use rand::rngs::StdRng;
@@ -142,8 +142,8 @@ fn needs(voters: &[usize], node: usize) -> bool {
 /// Waits until a node answers: its id.
 pub(super) async fn answering(cluster: &Cluster, index: usize) -> Result<String> {
     poll("the node to answer", START_LIMIT, async || match cluster.status(index).await {
-        Ok(status) => Seen::Ready(status.this.id),
-        Err(error) => Seen::NotYet(format!("{error:#}")),
+        Ok(status) => Polled::Ready(status.this.id),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
     })
     .await
 }
@@ -195,7 +195,7 @@ async fn live(life: &mut Life, seed: u64) -> Result<()> {
             life.replace(index).await?;
             life.shrink(3).await?;
             life.shrink(1).await?;
-            workload.recorder().wait_telling(OPERATIONS_MIN, OPERATIONS_LIMIT).await
+            workload.recorder().wait_informative(OPERATIONS_MIN, OPERATIONS_LIMIT).await
         };
         let changed = changed.await;
         stop.cancel();
@@ -213,7 +213,8 @@ async fn live(life: &mut Life, seed: u64) -> Result<()> {
     };
     let report = check(&recording, Budget::default());
     ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&recording.history.operations));
-    let telling = recording.history.operations.iter().filter(|operation| operation.is_telling()).count();
+    let informative =
+        recording.history.operations.iter().filter(|operation| operation.is_informative()).count();
     let longest = judge(&acknowledged, &life.steps)?;
     let with_standstills = acknowledged.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
     // Not through `println!`, which the test runner keeps to itself.
@@ -226,9 +227,9 @@ async fn live(life: &mut Life, seed: u64) -> Result<()> {
         acknowledged.len(),
         longest.as_millis(),
         with_standstills.as_millis(),
-        Tally::of(&recording.history),
+        OperationCounts::of(&recording.history),
     )?;
-    ensure!(OPERATIONS_MIN <= telling, "{telling} operations");
+    ensure!(OPERATIONS_MIN <= informative, "{informative} operations");
     ensure!(life.kills == 9, "{} kills", life.kills);
     for index in (0..NODES).filter(|index| !life.voters.contains(index)) {
         told(&life.admin, index).await?;
@@ -239,9 +240,9 @@ async fn live(life: &mut Life, seed: u64) -> Result<()> {
 /// Waits until a removed node says that it was.
 pub(super) async fn told(admin: &Admin, index: usize) -> Result<ClusterView> {
     poll("the removed node to know", TOLD_LIMIT, async || match admin.view(index).await {
-        Ok(view) if view.phase == Phase::Removed => Seen::Ready(view),
-        Ok(view) => Seen::NotYet(format!("{view:?}")),
-        Err(error) => Seen::NotYet(format!("{error:#}")),
+        Ok(view) if view.phase == Phase::Removed => Polled::Ready(view),
+        Ok(view) => Polled::NotYet(format!("{view:?}")),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
     })
     .await
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::{ClusterView, NodeId, Phase};
 use holdfast_api::gossip::{GossipView, NodeStatus};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, Metrics, Seen, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, Metrics, Polled, poll};
 
 use crate::life::admin::{Admin, Goal};
 
@@ -44,8 +44,8 @@ async fn wipe_one(cluster: &mut Cluster) -> Result<()> {
     // majority.
     cluster.node_mut(third).kill()?;
     let alone = poll("the leader to miss its majority", PATIENCE, async || match admin.view(leader).await {
-        Ok(view) if view.phase != Phase::Serving => Seen::Ready(()),
-        view => Seen::NotYet(format!("{view:?}")),
+        Ok(view) if view.phase != Phase::Serving => Polled::Ready(()),
+        view => Polled::NotYet(format!("{view:?}")),
     });
     alone.await?;
     refuses_more(cluster, wiped).await.context("votes of the old node")?;
@@ -68,8 +68,8 @@ async fn wipe_one(cluster: &mut Cluster) -> Result<()> {
 /// Waits until a node answers, which must belong to no cluster.
 async fn waiting(admin: &Admin, index: usize) -> Result<ClusterView> {
     let view = poll("the node to answer", PATIENCE, async || match admin.view(index).await {
-        Ok(view) => Seen::Ready(view),
-        Err(error) => Seen::NotYet(format!("{error:#}")),
+        Ok(view) => Polled::Ready(view),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
     });
     let view = view.await?;
     ensure!(view.phase == Phase::Waiting && view.cluster_id.is_none(), "{view:?}");
@@ -80,8 +80,8 @@ async fn waiting(admin: &Admin, index: usize) -> Result<ClusterView> {
 async fn refuses_more(cluster: &Cluster, index: usize) -> Result<()> {
     let before = refused(cluster, index).await?;
     poll("more peers to mean another node", PATIENCE, async || match refused(cluster, index).await {
-        Ok(refused) if before + REFUSALS <= refused => Seen::Ready(()),
-        refused => Seen::NotYet(format!("{refused:?} after {before}")),
+        Ok(refused) if before + REFUSALS <= refused => Polled::Ready(()),
+        refused => Polled::NotYet(format!("{refused:?} after {before}")),
     })
     .await
 }
@@ -102,8 +102,8 @@ async fn wait_heard(admin: &Admin, observer: usize, node: NodeId, wanted: NodeSt
             anyhow::Ok(status)
         };
         match heard.await {
-            Ok(Some(status)) if status == wanted => Seen::Ready(()),
-            heard => Seen::NotYet(format!("{heard:?}")),
+            Ok(Some(status)) if status == wanted => Polled::Ready(()),
+            heard => Polled::NotYet(format!("{heard:?}")),
         }
     })
     .await

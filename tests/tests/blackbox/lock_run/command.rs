@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::Client;
 use holdfast_api::query::ReadQuery;
-use holdfast_tests::harness::{Seen, poll};
+use holdfast_tests::harness::{Polled, poll};
 use tokio::io::AsyncWriteExt;
 
 use crate::lock_run::program::{one_node, texts};
@@ -69,10 +69,10 @@ async fn the_environment_says_what_is_held_and_by_which_token() -> Result<()> {
     let holder = poll("the lock to be held", Duration::from_secs(60), async || {
         match client.get_lock("default", "jobs/nightly", &ReadQuery::default()).await {
             Ok(view) => match view.value.holders.into_iter().next() {
-                Some(holder) => Seen::Ready(holder),
-                None => Seen::NotYet("nobody holds it".to_owned()),
+                Some(holder) => Polled::Ready(holder),
+                None => Polled::NotYet("nobody holds it".to_owned()),
             },
-            Err(error) => Seen::NotYet(error.to_string()),
+            Err(error) => Polled::NotYet(error.to_string()),
         }
     });
     let holder = holder.await?;

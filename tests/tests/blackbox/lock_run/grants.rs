@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
-use holdfast_tests::harness::{Cluster, NodeOptions, Seen, poll};
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 use serde_json::Value;
 
 /// Bound on a grant that must come.
@@ -24,10 +24,10 @@ pub(super) async fn granted_at(cluster: &Cluster, claim: &str) -> Result<SystemT
         let each = cluster.nodes().iter().map(|node| in_log(node.log(), claim));
         match each.collect::<Result<Vec<_>>>() {
             Ok(times) => match times.into_iter().flatten().min() {
-                Some(time) => Seen::Ready(time),
-                None => Seen::NotYet("no node has logged it".to_owned()),
+                Some(time) => Polled::Ready(time),
+                None => Polled::NotYet("no node has logged it".to_owned()),
             },
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         }
     })
     .await

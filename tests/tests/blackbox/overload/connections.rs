@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Scratch, Seen, poll};
+use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, Scratch, poll};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -87,9 +87,9 @@ async fn who_connects_and_says_nothing_makes_room_for_who_does() -> Result<()> {
 async fn wait_served(api: SocketAddr) -> Result<()> {
     let read = ask("GET", "/v1/namespaces/default");
     poll("a new client to be served", SETTLE_LIMIT, async || match exchange(api, &read.bytes()).await {
-        Ok(answer) if answer.status == 200 => Seen::Ready(()),
-        Ok(answer) => Seen::NotYet(answer.shown()),
-        Err(error) => Seen::NotYet(error.to_string()),
+        Ok(answer) if answer.status == 200 => Polled::Ready(()),
+        Ok(answer) => Polled::NotYet(answer.shown()),
+        Err(error) => Polled::NotYet(error.to_string()),
     })
     .await
 }

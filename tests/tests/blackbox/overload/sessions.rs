@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use holdfast_tests::harness::description::send;
+use holdfast_tests::harness::openapi::send;
 use reqwest::{Client, StatusCode};
 use serde_json::json;
 use tokio::sync::oneshot;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, Metrics, Seen, cpu, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, Metrics, Polled, cpu, poll};
 use reqwest::{Client, StatusCode};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -57,8 +57,8 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     }
     let large = poll("room for a large value", SERVED_WITHIN, async || {
         match crowd::put(&http, &endpoints[leader], "after/large", vec![b'x'; LARGE_BYTES]).await {
-            Ok(true) => Seen::Ready(()),
-            other => Seen::NotYet(format!("{other:?}")),
+            Ok(true) => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     });
     large.await?;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Cluster, Seen, poll};
+use holdfast_tests::harness::{Cluster, Polled, poll};
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 
@@ -29,8 +29,8 @@ async fn send(api: SocketAddr, request: Ask) -> Result<Reply> {
 
 async fn wait_metric(cluster: &Cluster, node: usize, name: &str, expected: u32) -> Result<()> {
     poll(name, LIMIT, async || match cluster.metric(node, name).await {
-        Ok(value) if value == f64::from(expected) => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}, not {expected}")),
+        Ok(value) if value == f64::from(expected) => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}, not {expected}")),
     })
     .await
 }

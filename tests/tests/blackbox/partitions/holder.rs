@@ -8,10 +8,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{CallClient, Seen, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{CallClient, Polled, poll};
 use holdfast_tests::history::{
-    Budget, Call, ClaimName, Condition, Key, LockName, Outcome, Recording, Refusal, Rule, SessionName,
+    Budget, Call, CallRejection, ClaimName, Condition, Key, LockName, Outcome, Recording, Rule, SessionName,
     ValueId, check,
 };
 use reqwest::StatusCode;
@@ -89,7 +89,7 @@ async fn keep_alive(client: CallClient, api: String) -> Result<()> {
     let session = SessionName::new(HOLDER);
     loop {
         let kept = client.send(&api, Call::KeepAlive { session: session.clone() }).await?;
-        if matches!(kept, Outcome::Refused { refusal: Refusal::SessionExpired, .. }) {
+        if matches!(kept, Outcome::Refused { refusal: CallRejection::SessionExpired, .. }) {
             return Ok(());
         }
         tokio::time::sleep(KEEPALIVE_PAUSE).await;
@@ -104,8 +104,8 @@ async fn insist(
     is_enough: fn(&Outcome) -> bool,
 ) -> Result<()> {
     poll("an answer that is enough", CHANGE_LIMIT, async || match client.send(api, call()).await {
-        Ok(outcome) if is_enough(&outcome) => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(outcome) if is_enough(&outcome) => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }
@@ -154,8 +154,8 @@ impl Parted {
 /// A leader without a majority says so, answers no more than what it has, and takes no write.
 async fn refuses_at_once(scene: &Scene, old: usize) -> Result<()> {
     let alone = poll("the leader to notice", CHANGE_LIMIT, async || match scene.cluster.status(old).await {
-        Ok(status) if status.phase == "no-quorum" => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(status) if status.phase == "no-quorum" => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     });
     alone.await?;
     let http = scene.cluster.http();

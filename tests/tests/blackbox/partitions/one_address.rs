@@ -17,7 +17,7 @@ use holdfast_api::client::{Client, Watch, WatchItem, Watched, WriteOptions};
 use holdfast_api::lock_sets::LockSetView;
 use holdfast_api::query::{EventsQuery, ReadQuery, WatchQuery};
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Binary, Cluster, Network, NodeOptions, Relay, Seen, Shell, cpu, poll, soak};
+use holdfast_tests::harness::{Binary, Cluster, Network, NodeOptions, Polled, Relay, Shell, cpu, poll, soak};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -203,16 +203,16 @@ async fn wait_at_gate(direct: &Client, address: &str, gate: &str) -> Result<Task
     let queued = poll("all waiters to be queued", SETTLE_LIMIT, async || {
         for lock in &locks {
             if !direct.get_lock(NAMESPACE, lock, &read).await.is_ok_and(|lock| !lock.value.queue.is_empty()) {
-                return Seen::NotYet(format!("no waiter for {lock}"));
+                return Polled::NotYet(format!("no waiter for {lock}"));
             }
         }
         for name in &elections {
             let election = direct.get_election(NAMESPACE, name, &read).await;
             if !election.is_ok_and(|election| !election.value.queue.is_empty()) {
-                return Seen::NotYet(format!("no candidate for {name}"));
+                return Polled::NotYet(format!("no candidate for {name}"));
             }
         }
-        Seen::Ready(())
+        Polled::Ready(())
     });
     queued.await?;
     Ok(tasks)
@@ -258,8 +258,8 @@ async fn remove(client: &Client, id: &str) -> Result<()> {
         Ok(is_member)
     };
     poll("the member to be removed", SETTLE_LIMIT, async || match step().await {
-        Ok(false) => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(false) => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }

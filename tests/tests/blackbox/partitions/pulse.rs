@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Seen, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Polled, poll};
 use reqwest::StatusCode;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -87,7 +87,7 @@ impl Pulse {
         poll(what, ANSWER_LIMIT, async || {
             let beats = self.beats.lock().unwrap_or_else(PoisonError::into_inner);
             let first = beats.iter().filter(|beat| is_it(beat)).min_by_key(|beat| beat.answered);
-            first.map_or_else(|| Seen::NotYet(format!("{:?}", beats.last())), |beat| Seen::Ready(*beat))
+            first.map_or_else(|| Polled::NotYet(format!("{:?}", beats.last())), |beat| Polled::Ready(*beat))
         })
         .await
     }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{
-    Binary, CallClient, Cluster, Network, NodeOptions, Recorder, Scratch, Seen, Tally, Workload,
-    WorkloadOptions, cpu, keep, poll, soak,
+    Binary, CallClient, Cluster, Network, NodeOptions, OperationCounts, Polled, Recorder, Scratch, Workload,
+    WorkloadOptions, cpu, poll, save_recording, soak,
 };
 use holdfast_tests::history::{Budget, ClientId, Header, Ledger, Recording, check};
 use tokio_util::sync::CancellationToken;
@@ -85,9 +85,9 @@ impl Scene {
             }
             states.dedup();
             if let [Some(_)] = states.as_slice() {
-                Seen::Ready(())
+                Polled::Ready(())
             } else {
-                Seen::NotYet(format!("{states:?}"))
+                Polled::NotYet(format!("{states:?}"))
             }
         })
         .await
@@ -110,7 +110,7 @@ pub(super) fn play(
         let key = scratch.path().join("gossip.key");
         std::fs::write(&key, KEY)?;
         let recording = record(about, network, &Binary::locate()?, &with_key(&key)?, scenario).await?;
-        judge(&recording).with_context(|| match keep(&recording) {
+        judge(&recording).with_context(|| match save_recording(&recording) {
             Ok(path) => format!("{about}; recording kept as {}", path.display()),
             Err(unwritten) => format!("{about}; the recording was not kept: {unwritten:#}"),
         })
@@ -172,7 +172,7 @@ async fn record(
     let stop = CancellationToken::new();
     let played = async {
         let played = match scenario(&scene).await {
-            Ok(()) => scene.recorder.wait_telling(OPERATIONS_MIN, EQUAL_LIMIT).await,
+            Ok(()) => scene.recorder.wait_informative(OPERATIONS_MIN, EQUAL_LIMIT).await,
             Err(error) => Err(error),
         };
         // Also after a failure: the clients end with their last calls answered.
@@ -193,17 +193,17 @@ async fn record(
 
 fn judge(recording: &Recording) -> Result<()> {
     let Recording { header, history, .. } = recording;
-    let telling = history.operations.iter().filter(|operation| operation.is_telling()).count();
+    let informative = history.operations.iter().filter(|operation| operation.is_informative()).count();
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
-        "partition: {}, seed {:?}, {telling} telling operations, {:?}",
+        "partition: {}, seed {:?}, {informative} telling operations, {:?}",
         header.about,
         header.seed,
-        Tally::of(history),
+        OperationCounts::of(history),
     )?;
     let report = check(recording, Budget::default());
     ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&history.operations));
-    ensure!(OPERATIONS_MIN <= telling, "{telling} operations");
+    ensure!(OPERATIONS_MIN <= informative, "{informative} operations");
     Ok(())
 }

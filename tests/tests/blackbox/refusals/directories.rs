@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, NodeOptions, Seen, poll};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 use serde_json::json;
 
 use super::refusal::{Ended, addresses, assert_unchanged, run, serve, tree};
@@ -273,8 +273,8 @@ impl Used {
             let put = self.cluster.http().put(format!("{url}/v1/namespaces/default/config/more")).body("x");
             assert!(send(put).await.expect("an answer").status.is_success());
             match newest_snapshot(&snapshots) {
-                Some(path) if before.is_none_or(|before| before < path.as_path()) => Seen::Ready(path),
-                found => Seen::NotYet(format!("{found:?}")),
+                Some(path) if before.is_none_or(|before| before < path.as_path()) => Polled::Ready(path),
+                found => Polled::NotYet(format!("{found:?}")),
             }
         });
         let made = made.await.unwrap_or_else(|error| panic!("{error:#}"));
@@ -330,11 +330,11 @@ async fn a_flipped_bit_in_the_state_is_never_read_as_a_value() {
         used.cluster.node_mut(0).start().unwrap_or_else(|error| panic!("{error:#}"));
         let ended_or_serves = poll("the node to serve or to end", Duration::from_secs(20), async || {
             if !used.cluster.node_mut(0).is_running().expect("the process is looked after") {
-                return Seen::Ready(false);
+                return Polled::Ready(false);
             }
             match used.cluster.status(0).await {
-                Ok(status) if status.phase == "serving" => Seen::Ready(true),
-                other => Seen::NotYet(format!("{other:?}")),
+                Ok(status) if status.phase == "serving" => Polled::Ready(true),
+                other => Polled::NotYet(format!("{other:?}")),
             }
         });
         // Each value is right or not answered; a wrong one fails in here.
@@ -359,9 +359,9 @@ async fn a_node_that_stopped_in_order_goes_on() {
         let answer = send(used.cluster.http().get(format!("{url}/v1/cluster"))).await.expect("an answer");
         let view: serde_json::Value = serde_json::from_slice(&answer.body).expect("JSON");
         if view["cluster_id"] == json!(used.cluster_id) {
-            Seen::Ready(())
+            Polled::Ready(())
         } else {
-            Seen::NotYet(view.to_string())
+            Polled::NotYet(view.to_string())
         }
     });
     again.await.unwrap_or_else(|error| panic!("{error:#}"));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use holdfast_tests::harness::{Cluster, NodeOptions, Seen, poll};
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 use serde_json::{Value, json};
 
 use crate::rest::wire::{Ask, Reply, ask, exchange};
@@ -166,8 +166,8 @@ async fn a_membership_step_names_what_it_changes_and_never_loses_the_quorum() {
     let refused = poll("the change to be finished", Duration::from_secs(5), async || {
         let answer = nodes.send(0, promote(nobody, &second)).await;
         match answer.value()["code"].as_str() {
-            Some("change-in-flight") => Seen::NotYet(answer.shown()),
-            _ => Seen::Ready(answer),
+            Some("change-in-flight") => Polled::NotYet(answer.shown()),
+            _ => Polled::Ready(answer),
         }
     });
     refused.await.unwrap_or_else(|error| panic!("{error:#}")).refused(409, "not-caught-up");
@@ -201,7 +201,7 @@ async fn a_membership_step_names_what_it_changes_and_never_loses_the_quorum() {
         let member =
             view["members"].as_array().expect("members").iter().find(|member| member["id"] == ids[*down]);
         let health = member.map(|member| member["health"].clone()).unwrap_or_default();
-        if health == "unreachable" { Seen::Ready(()) } else { Seen::NotYet(health.to_string()) }
+        if health == "unreachable" { Polled::Ready(()) } else { Polled::NotYet(health.to_string()) }
     });
     noticed.await.unwrap_or_else(|error| panic!("{error:#}"));
     let before = nodes.membership(leader).await;
@@ -239,9 +239,9 @@ async fn a_leader_that_lost_its_majority_changes_no_member() {
     let caught_up = poll("the learner to catch up", Duration::from_secs(20), async || {
         let view = nodes.view(0).await;
         if member(&view, &learner, "health") == Some(json!("ok")) {
-            Seen::Ready(())
+            Polled::Ready(())
         } else {
-            Seen::NotYet(view.to_string())
+            Polled::NotYet(view.to_string())
         }
     });
     caught_up.await.unwrap_or_else(|error| panic!("{error:#}"));
@@ -252,7 +252,7 @@ async fn a_leader_that_lost_its_majority_changes_no_member() {
     let noticed = poll("the leader to notice", Duration::from_secs(20), async || {
         let view = nodes.view(0).await;
         let gone = lost.iter().all(|id| member(&view, id, "health") == Some(json!("unreachable")));
-        if gone { Seen::Ready(()) } else { Seen::NotYet(view.to_string()) }
+        if gone { Polled::Ready(()) } else { Polled::NotYet(view.to_string()) }
     });
     noticed.await.unwrap_or_else(|error| panic!("{error:#}"));
 
@@ -268,8 +268,8 @@ async fn a_leader_that_lost_its_majority_changes_no_member() {
         let transfer = ask("POST", "/v1/cluster/transfer-leader").json(&json!({ "to": lost[0] }));
         let answer = nodes.send(0, transfer).await;
         match answer.value()["code"].as_str() {
-            Some("change-in-flight") => Seen::Ready(()),
-            _ => Seen::NotYet(answer.shown()),
+            Some("change-in-flight") => Polled::Ready(()),
+            _ => Polled::NotYet(answer.shown()),
         }
     });
     under_way.await.unwrap_or_else(|error| panic!("{error:#}"));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use holdfast_tests::harness::{Addresses, Binary, PortReservation, Seen, poll};
+use holdfast_tests::harness::{Addresses, Binary, Polled, PortReservation, poll};
 use serde_json::Value;
 
 /// A refusal is immediate; a process that still runs was not refused.
@@ -67,9 +67,9 @@ pub(crate) async fn run(args: &[String], env: &[(&str, &str)]) -> Ended {
     command.stderr(stderr.try_clone().expect("a second handle"));
     let mut child = command.spawn().expect("the binary starts");
     let ended = poll("the process to end", LIMIT, async || match child.try_wait() {
-        Ok(Some(status)) => Seen::Ready(status),
-        Ok(None) => Seen::NotYet("it runs".to_owned()),
-        Err(error) => Seen::NotYet(error.to_string()),
+        Ok(Some(status)) => Polled::Ready(status),
+        Ok(None) => Polled::NotYet("it runs".to_owned()),
+        Err(error) => Polled::NotYet(error.to_string()),
     });
     let ended = ended.await;
     if ended.is_err() {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Seen, poll};
+use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Polled, poll};
 use serde_json::{Value, json};
 
 use super::wire::{Ask, Reply, ask, exchange};
@@ -44,7 +44,7 @@ async fn past(api: SocketAddr, key: &str) -> Vec<u64> {
 async fn wait_past(api: SocketAddr, key: &str, expected: &[u64]) {
     let reached = poll("the compaction", PATIENCE, async || {
         let found = past(api, key).await;
-        if found == expected { Seen::Ready(()) } else { Seen::NotYet(format!("{found:?}")) }
+        if found == expected { Polled::Ready(()) } else { Polled::NotYet(format!("{found:?}")) }
     });
     reached.await.unwrap_or_else(|error| panic!("{error:#}"));
 }

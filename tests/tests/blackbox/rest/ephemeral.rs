@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_tests::harness::{Seen, poll};
+use holdfast_tests::harness::{Polled, poll};
 use serde_json::{Value, json};
 
 use super::fixture::{Door, Fixture};
@@ -105,7 +105,7 @@ async fn a_session_that_is_not_kept_alive_takes_its_keys_along() {
         door.send(ask("POST", format!("{NAMESPACE}/txn")).json(&written)).await.expect(200);
         let gone = poll("the key to go", Duration::from_secs(20), async || {
             let reply = door.send(ask("GET", &key)).await;
-            if reply.status == 404 { Seen::Ready(()) } else { Seen::NotYet(reply.shown()) }
+            if reply.status == 404 { Polled::Ready(()) } else { Polled::NotYet(reply.shown()) }
         });
         gone.await.unwrap_or_else(|error| panic!("{error:#}"));
         door.send(ask("GET", format!("/v1/sessions/{session}"))).await.refused(410, "session-expired");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_tests::harness::{Seen, poll};
+use holdfast_tests::harness::{Polled, poll};
 use serde_json::Value;
 
 use super::fixture::Fixture;
@@ -32,7 +32,7 @@ async fn a_given_request_id_comes_back_and_is_in_the_log_of_every_node_it_passed
                     .filter(|line| line.contains(&id))
                     .map(str::to_owned)
                     .collect();
-                if lines <= found.len() { Seen::Ready(found) } else { Seen::NotYet(format!("{found:?}")) }
+                if lines <= found.len() { Polled::Ready(found) } else { Polled::NotYet(format!("{found:?}")) }
             });
             let logged = logged.await.unwrap_or_else(|error| panic!("{error:#}"));
             for line in logged {

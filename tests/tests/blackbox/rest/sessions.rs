@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_tests::harness::{Seen, poll};
+use holdfast_tests::harness::{Polled, poll};
 use serde_json::{Value, json};
 
 use super::fixture::Fixture;
@@ -153,7 +153,7 @@ async fn a_session_that_is_not_kept_alive_expires_and_its_claims_are_lost() {
 
         let ended = poll("the session to expire", Duration::from_secs(10), async || {
             let answer = door.send(ask("GET", format!("/v1/sessions/{id}"))).await;
-            if answer.status == 410 { Seen::Ready(answer) } else { Seen::NotYet(answer.shown()) }
+            if answer.status == 410 { Polled::Ready(answer) } else { Polled::NotYet(answer.shown()) }
         });
         let ended = ended.await.expect("a session without keepalives ends");
         assert_eq!(ended.refused(410, "session-expired")["reason"], "expired");

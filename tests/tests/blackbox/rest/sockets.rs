@@ -59,7 +59,7 @@ pub(crate) async fn send_all_then_read(api: SocketAddr, request: &Ask) -> Result
     stream.write_all(&persistent_head(request)).await?;
     stream.write_all(request.body.as_deref().unwrap_or_default()).await?;
     let reply = read_reply(&mut stream).await?;
-    reply.witness(&request.method, &request.target);
+    reply.validate_response(&request.method, &request.target);
     assert_eq!(reply.header("Connection"), Some("close"), "{}", reply.shown());
     Ok(reply)
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use holdfast_tests::harness::description::{Exchange, witness};
+use holdfast_tests::harness::openapi::{Exchange, validate_response};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -119,9 +119,9 @@ impl Reply {
 
     /// Holds it against the description of the API, as the answer to a request.
     #[track_caller]
-    pub(crate) fn witness(&self, method: &str, target: &str) {
+    pub(crate) fn validate_response(&self, method: &str, target: &str) {
         let Self { status, headers, body } = self;
-        witness(&Exchange { method, target, status: *status, headers, body: Some(body) });
+        validate_response(&Exchange { method, target, status: *status, headers, body: Some(body) });
     }
 
     /// Fails unless the status is this one.
@@ -184,7 +184,7 @@ pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<Reply,
     let line = bytes.split(|byte| *byte == b'\r').next().map(String::from_utf8_lossy).unwrap_or_default();
     let mut words = line.split(' ');
     if let (Some(method), Some(target)) = (words.next(), words.next()) {
-        reply.witness(method, target);
+        reply.validate_response(method, target);
     }
     Ok(reply)
 }
@@ -209,7 +209,7 @@ pub(crate) async fn answer_to_head(address: SocketAddr, request: &Ask) -> Reply 
     let reply = read_reply(&mut stream)
         .await
         .unwrap_or_else(|error| panic!("{} {}: {error}", request.method, request.target));
-    reply.witness(&request.method, &request.target);
+    reply.validate_response(&request.method, &request.target);
     reply
 }
 

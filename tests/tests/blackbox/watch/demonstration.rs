@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_tests::harness::soak::amount;
-use holdfast_tests::harness::{Binary, Cluster, Mix, Nemesis, NodeOptions, Schedule, Seen, cpu, poll};
+use holdfast_tests::harness::{Binary, Cluster, FaultMix, Nemesis, NodeOptions, Polled, Schedule, cpu, poll};
 use tokio_util::sync::CancellationToken;
 
 use takers::Takers;
@@ -153,7 +153,7 @@ async fn run(cluster: &mut Cluster, plan: Plan) -> Result<(Ordeal, Evidence)> {
     let mut ordeal = Ordeal::default();
 
     let mut nemesis = Nemesis::default();
-    let mix = Mix {
+    let mix = FaultMix {
         kill_leader: 3,
         kill_node: 2,
         pause_leader: 0,
@@ -164,7 +164,7 @@ async fn run(cluster: &mut Cluster, plan: Plan) -> Result<(Ordeal, Evidence)> {
     };
     let schedule = Schedule::seeded(SEED, plan.kills, 3, mix);
     nemesis.run(&schedule, cluster, &CancellationToken::new()).await?;
-    (ordeal.kills, ordeal.leader_kills) = (nemesis.hits().len(), nemesis.leader_kills());
+    (ordeal.kills, ordeal.leader_kills) = (nemesis.injected().len(), nemesis.leader_kills());
 
     restart(cluster, &mut watchers, &writers, plan.late).await?;
     if plan.snapshot {
@@ -242,8 +242,8 @@ async fn install_snapshot(
             cluster.metric(leader, "holdfast_raft_purged_index").await
         };
         match purged.await {
-            Ok(purged) if last_index < purged => Seen::Ready(()),
-            other => Seen::NotYet(format!("purged {other:?}, the node ends before {last_index}")),
+            Ok(purged) if last_index < purged => Polled::Ready(()),
+            other => Polled::NotYet(format!("purged {other:?}, the node ends before {last_index}")),
         }
     });
     purged.await.with_context(|| format!("away for {:?}", away.elapsed()))?;
@@ -257,9 +257,9 @@ async fn install_snapshot(
     let open = poll("streams on the node", ARRIVAL_LIMIT, async || {
         let connections = watchers.connections(node);
         if PINNED <= connections.len() {
-            Seen::Ready(connections)
+            Polled::Ready(connections)
         } else {
-            Seen::NotYet(connections.len().to_string())
+            Polled::NotYet(connections.len().to_string())
         }
     });
     let open = open.await?;
@@ -281,8 +281,8 @@ async fn wait_compacted(cluster: &Cluster) -> Result<f64> {
             cluster.metric(cluster.wait_leader().await?, "holdfast_config_compacted_revision").await
         };
         match compacted.await {
-            Ok(revision) if 0.5 < revision => Seen::Ready(revision),
-            other => Seen::NotYet(format!("{other:?}")),
+            Ok(revision) if 0.5 < revision => Polled::Ready(revision),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     })
     .await

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Metrics, Seen, poll};
+use holdfast_tests::harness::{Metrics, Polled, poll};
 use reqwest::Method;
 use serde_json::json;
 
@@ -22,13 +22,13 @@ async fn a_node_that_stops_ends_its_streams_with_where_to_resume() -> Result<()>
     }
     let written = nodes.put("a", "1").await?;
     for stream in &mut streams {
-        ensure!(id_of(&stream.next_telling(SOON).await?)?.revision == written, "the write is missing");
+        ensure!(id_of(&stream.next_non_progress(SOON).await?)?.revision == written, "the write is missing");
     }
     let told = Instant::now();
     nodes.cluster.node_mut(1).terminate()?;
     let mut resume = None;
     for stream in &mut streams {
-        let event = stream.next_telling(SOON).await?;
+        let event = stream.next_non_progress(SOON).await?;
         let problem = data(&event, "error")?;
         ensure!(problem["code"] == "shutting-down" && event.id.is_none(), "{event:?}");
         resume = problem["resume"].as_str().map(str::to_owned);
@@ -38,7 +38,10 @@ async fn a_node_that_stops_ends_its_streams_with_where_to_resume() -> Result<()>
     ensure!(status.code() == Some(0) && told.elapsed() < STOP_MAX, "{status} after {:?}", told.elapsed());
     let missed = nodes.put("a", "2").await?;
     let mut resumed = nodes.open_after(2, path, resume.as_deref()).await?;
-    ensure!(id_of(&resumed.next_telling(SOON).await?)?.revision == missed, "{missed} is not the next one");
+    ensure!(
+        id_of(&resumed.next_non_progress(SOON).await?)?.revision == missed,
+        "{missed} is not the next one"
+    );
     Ok(())
 }
 
@@ -53,9 +56,12 @@ async fn a_watch_ends_with_its_namespace_and_another_of_the_name_has_no_past() -
     let seen = beginning(&mut keys).await?;
     nodes.done(Method::DELETE, key, ()).await?;
     nodes.done(Method::DELETE, namespace, ()).await?;
-    ensure!(data(&keys.next_telling(SOON).await?, "change")?["changes"][0]["op"] == "delete", "no delete");
+    ensure!(
+        data(&keys.next_non_progress(SOON).await?, "change")?["changes"][0]["op"] == "delete",
+        "no delete"
+    );
     for stream in [&mut keys, &mut lock] {
-        let event = stream.next_telling(SOON).await?;
+        let event = stream.next_non_progress(SOON).await?;
         let problem = data(&event, "error")?;
         ensure!(problem["code"] == "namespace-not-found" && problem.get("resume").is_none(), "{event:?}");
         ensure!(stream.next().await?.is_none(), "more after an error");
@@ -91,8 +97,8 @@ async fn the_streams_of_a_node_are_counted_and_forgotten_with_their_readers() ->
     ensure!((open().await? - 5.0).abs() < 0.5, "{} streams are open", open().await?);
     drop(streams);
     poll("the streams to be forgotten", SOON, async || match open().await {
-        Ok(open) if open < 0.5 => Seen::Ready(()),
-        other => Seen::NotYet(format!("{other:?}")),
+        Ok(open) if open < 0.5 => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     })
     .await
 }

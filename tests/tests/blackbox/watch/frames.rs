@@ -22,7 +22,7 @@ async fn every_revision_is_one_event_with_all_its_changes_in_the_order_of_keys()
 
     nodes.put("b/x", "of another prefix").await?;
     let put = nodes.put("a/x", "a line\nand \"another\"").await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     ensure!(id_of(&event)?.history_id == began.history_id && id_of(&event)?.revision == put, "{event:?}");
     let expected = json!({"revision": put, "changes": [{
         "op": "put", "key": "a/x", "value": "a line\nand \"another\"", "content_type": "text/plain",
@@ -31,7 +31,7 @@ async fn every_revision_is_one_event_with_all_its_changes_in_the_order_of_keys()
     ensure!(data(&event, "change")? == expected, "{event:?}");
 
     let bytes = nodes.put("a/y", vec![0xff, 0]).await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     let change = &data(&event, "change")?["changes"][0];
     ensure!(change["value_base64"] == "/wA=" && change["mod_revision"] == bytes, "{event:?}");
 
@@ -39,7 +39,7 @@ async fn every_revision_is_one_event_with_all_its_changes_in_the_order_of_keys()
         {"put": {"key": "a/z", "value": "new"}}, {"put": {"key": "b/z", "value": "new"}}, {"delete": {"key": "a/x"}},
     ]});
     let txn = nodes.done(Method::POST, "/v1/namespaces/default/txn", ops).await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     let ChangeEvent { revision, changes } = event.parse::<ChangeEvent<Change>>()?;
     let told: Vec<_> = changes.iter().map(|change| (change.op(), change.key())).collect();
     ensure!(revision == txn && told == [("delete", "a/x"), ("put", "a/z")], "{event:?}");
@@ -50,10 +50,10 @@ async fn every_revision_is_one_event_with_all_its_changes_in_the_order_of_keys()
     nodes.done(Method::PUT, "/v1/sessions/s", json!({"ttl_ms": 60_000})).await?;
     let owned = "/v1/namespaces/default/config/a/s?session=s";
     nodes.done(Method::PUT, owned, Body::Bytes(b"here".to_vec())).await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     ensure!(data(&event, "change")?["changes"][0]["session"] == "s", "{event:?}");
     let ended = nodes.done(Method::DELETE, "/v1/sessions/s", ()).await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     let expire = json!({"op": "expire", "key": "a/s", "mod_revision": ended});
     ensure!(data(&event, "change")?["changes"] == json!([expire]), "{event:?}");
     Ok(())
@@ -88,7 +88,7 @@ async fn the_state_comes_first_in_parts_and_then_what_changed_since() -> Result<
     expected.push("c".to_owned());
     ensure!(keys == expected && 2 < parts && last <= revision, "{parts} parts at {revision}: {keys:?}");
     let put = nodes.put("a/000", "changed").await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     ensure!(id_of(&event)?.revision == put && event.kind == "change", "{event:?}");
 
     let mut empty = nodes.open(&format!("{WATCH}?initial=state&prefix=nothing/")).await?;
@@ -103,7 +103,7 @@ async fn a_stream_resumes_after_the_last_event_that_its_reader_has() -> Result<(
     let mut stream = nodes.open(WATCH).await?;
     beginning(&mut stream).await?;
     nodes.put("a", "1").await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     let id = event.id.unwrap_or_default();
     drop(stream);
     let missed = [nodes.put("a", "2").await?, nodes.put("b", "1").await?];
@@ -112,12 +112,12 @@ async fn a_stream_resumes_after_the_last_event_that_its_reader_has() -> Result<(
         let mut stream = nodes.open_after(0, &path, Some(&id)).await?;
         ensure!(beginning(&mut stream).await?.to_string() == id, "{path} does not begin at {id}");
         for revision in missed {
-            let event = stream.next_telling(SOON).await?;
+            let event = stream.next_non_progress(SOON).await?;
             ensure!(id_of(&event)?.revision == revision && event.kind == "change", "{path}: {event:?}");
         }
     }
     let mut stream = nodes.open(&format!("{WATCH}?from_revision={}", missed[1])).await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     ensure!(id_of(&event)?.revision == missed[1], "from_revision is not the first one: {event:?}");
     Ok(())
 }

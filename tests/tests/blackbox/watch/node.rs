@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::watch::{EventId, Progress};
-use holdfast_tests::harness::description::send;
-use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, RefusedStream, SentEvent};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, RejectedStream, SentEvent};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ pub(super) struct Nodes {
 
 /// The answer to a request.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct NodeResponse {
     pub(super) status: u16,
     pub(super) revision: u64,
     pub(super) body: String,
@@ -41,7 +41,12 @@ impl Nodes {
     }
 
     /// A request to the first node.
-    pub(super) async fn send(&self, method: Method, path: &str, body: impl Into<Body>) -> Result<Answer> {
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: impl Into<Body>,
+    ) -> Result<NodeResponse> {
         self.send_to(0, method, path, body).await
     }
 
@@ -51,7 +56,7 @@ impl Nodes {
         method: Method,
         path: &str,
         body: impl Into<Body>,
-    ) -> Result<Answer> {
+    ) -> Result<NodeResponse> {
         let request = self.http.request(method, self.url(node, path)).timeout(SOON);
         let request = match body.into() {
             Body::None => request,
@@ -60,7 +65,7 @@ impl Nodes {
         };
         let answer = send(request).await.with_context(|| format!("ask for {path}"))?;
         let revision = answer.headers.get("revision").context("no revision")?.to_str()?.parse()?;
-        Ok(Answer { status: answer.status.as_u16(), revision, body: answer.text() })
+        Ok(NodeResponse { status: answer.status.as_u16(), revision, body: answer.text() })
     }
 
     /// Sends what must succeed: the revision after it.
@@ -92,7 +97,7 @@ impl Nodes {
     }
 
     /// Opens a stream that must be refused: its status and code.
-    pub(super) async fn refused(&self, path: &str, last_event_id: Option<&str>) -> Result<RefusedStream> {
+    pub(super) async fn refused(&self, path: &str, last_event_id: Option<&str>) -> Result<RejectedStream> {
         match EventStream::open(&self.http, &self.url(0, path), last_event_id).await? {
             Ok(_) => anyhow::bail!("{path} was not refused"),
             Err(refused) => Ok(refused),
@@ -121,7 +126,7 @@ impl From<Value> for Body {
 }
 
 /// The status and the code of a refusal.
-pub(super) fn code(refused: &RefusedStream) -> (u16, &str) {
+pub(super) fn code(refused: &RejectedStream) -> (u16, &str) {
     (refused.status.as_u16(), refused.problem["code"].as_str().unwrap_or_default())
 }
 

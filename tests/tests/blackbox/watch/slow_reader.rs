@@ -55,7 +55,10 @@ async fn a_slow_reader_is_let_go_with_where_to_resume_and_costs_writers_nothing(
     );
     let mut resumed = nodes.open_after(0, WATCH, Some(resume)).await?;
     for revision in &written[seen.len()..] {
-        ensure!(id_of(&resumed.next_telling(SOON).await?)?.revision == *revision, "{revision} is missing");
+        ensure!(
+            id_of(&resumed.next_non_progress(SOON).await?)?.revision == *revision,
+            "{revision} is missing"
+        );
     }
 
     ensure!((cut - 1.0).abs() < 0.5, "{cut} slow readers were let go");

@@ -1,7 +1,7 @@
 //! Where a watch may begin, and through which node.
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Metrics, Seen, poll};
+use holdfast_tests::harness::{Metrics, Polled, poll};
 use reqwest::Method;
 
 use crate::watch::node::{Nodes, SOON, beginning, code, id_of};
@@ -40,7 +40,7 @@ async fn a_watch_that_cannot_begin_says_why() -> Result<()> {
     let mut stream = nodes.open(&from(revision + 1)).await?;
     beginning(&mut stream).await?;
     let next = nodes.put("a", "2").await?;
-    ensure!(id_of(&stream.next_telling(SOON).await?)?.revision == next, "the next revision is missing");
+    ensure!(id_of(&stream.next_non_progress(SOON).await?)?.revision == next, "the next revision is missing");
     let posted = nodes.send(Method::POST, WATCH, ()).await?;
     ensure!(posted.status == 405, "{posted:?}");
     let head = nodes.send(Method::HEAD, WATCH, ()).await?;
@@ -63,8 +63,8 @@ async fn what_is_compacted_cannot_be_watched_and_the_oldest_revision_is_named() 
         let compacted =
             metrics.ok().and_then(|metrics| metrics.value("holdfast_config_compacted_revision", &[]));
         match compacted {
-            Some(compacted) if newest as f64 <= compacted => Seen::Ready(()),
-            other => Seen::NotYet(format!("compacted {other:?} of {newest}")),
+            Some(compacted) if newest as f64 <= compacted => Polled::Ready(()),
+            other => Polled::NotYet(format!("compacted {other:?} of {newest}")),
         }
     })
     .await?;
@@ -103,7 +103,10 @@ async fn a_watch_through_any_node_begins_after_what_was_answered_before_it() -> 
     id.revision = missed - 1;
     nodes.cluster.node_mut(behind).resume()?;
     let mut resumed = nodes.open_after(behind, WATCH, Some(&id.to_string())).await?;
-    ensure!(id_of(&resumed.next_telling(SOON).await?)?.revision == missed, "{missed} is not the next one");
+    ensure!(
+        id_of(&resumed.next_non_progress(SOON).await?)?.revision == missed,
+        "{missed} is not the next one"
+    );
     let mut local = nodes.open_after(behind, &format!("{WATCH}?consistency=stale"), None).await?;
     beginning(&mut local).await?;
     Ok(())
@@ -120,7 +123,7 @@ async fn a_stream_goes_on_without_a_leader_from_what_its_node_has() -> Result<()
     nodes.cluster.node_mut(2).kill()?;
     id.revision = written - 1;
     let mut stream = nodes.open_after(1, WATCH, Some(&id.to_string())).await?;
-    ensure!(id_of(&stream.next_telling(SOON).await?)?.revision == written, "the write is missing");
+    ensure!(id_of(&stream.next_non_progress(SOON).await?)?.revision == written, "the write is missing");
     let mut stale = nodes.open_after(1, &format!("{WATCH}?initial=state&consistency=stale"), None).await?;
     ensure!(stale.next_within(SOON).await?.kind == "state", "no state without a leader");
     Ok(())

@@ -42,21 +42,21 @@ async fn a_lock_and_an_election_tell_who_waits_who_is_granted_and_who_ends() -> 
         ensure!(id_of(&event)?.revision == state["revision"], "{event:?}");
 
         let token = claim(&nodes, &claims, "c1", "s1").await?;
-        let event = stream.next_telling(SOON).await?;
+        let event = stream.next_non_progress(SOON).await?;
         let granted = json!({"op": "granted", "claim": "c1", "session": "s1", "mode": "exclusive", "fencing_token": token});
         ensure!(op(&data(&event, "change")?) == granted, "{event:?}");
         claim(&nodes, &claims, "c2", "s2").await?;
-        let event = stream.next_telling(SOON).await?;
+        let event = stream.next_non_progress(SOON).await?;
         ensure!(
             op(&data(&event, "change")?)
                 == json!({"op": "queued", "claim": "c2", "session": "s2", "mode": "exclusive"})
         );
 
         nodes.done(Method::DELETE, &format!("{claims}/c1"), ()).await?;
-        let event = stream.next_telling(SOON).await?;
+        let event = stream.next_non_progress(SOON).await?;
         let ended = json!({"op": "ended", "claim": "c1", "session": "s1", "reason": "released", "fencing_token": token});
         ensure!(op(&data(&event, "change")?) == ended, "{event:?}");
-        let event = stream.next_telling(SOON).await?;
+        let event = stream.next_non_progress(SOON).await?;
         let next = op(&data(&event, "change")?);
         ensure!(next["op"] == "granted" && next["claim"] == "c2", "{event:?}");
         ensure!(next["fencing_token"] == id_of(&event)?.revision, "{event:?}");
@@ -65,7 +65,7 @@ async fn a_lock_and_an_election_tell_who_waits_who_is_granted_and_who_ends() -> 
         let ops: Vec<String> = {
             let mut ops = Vec::new();
             for _ in 0..4 {
-                let event = past.next_telling(SOON).await?;
+                let event = past.next_non_progress(SOON).await?;
                 ops.push(op(&data(&event, "change")?)["op"].as_str().unwrap_or_default().to_owned());
             }
             ops
@@ -116,7 +116,7 @@ async fn a_session_tells_of_its_claims_and_its_stream_ends_with_it() -> Result<(
         ensure!(code(&refused) == (410, "session-expired"), "{id:?}: {refused:?}");
     }
     let mut rest = nodes.open(&format!("/v1/sessions/s2/events?from_revision={ended}")).await?;
-    let event = rest.next_telling(SOON).await?;
+    let event = rest.next_non_progress(SOON).await?;
     ensure!(event.data.contains("session-ended"), "{event:?}");
     ensure!(rest.next().await?.is_none(), "more after the end");
     Ok(())
@@ -130,7 +130,7 @@ async fn a_session_that_a_claim_made_is_told_of_from_its_beginning() -> Result<(
         serde_json::from_str::<Value>(&made.body)?["session"].as_str().unwrap_or_default().to_owned();
     let path = format!("/v1/sessions/{session}/events?from_revision={}", made.revision);
     let mut stream = nodes.open(&path).await?;
-    let event = stream.next_telling(SOON).await?;
+    let event = stream.next_non_progress(SOON).await?;
     let changes = data(&event, "change")?["changes"].clone();
     ensure!(changes[0] == json!({"op": "created", "session": session, "ttl_ms": 60_000}), "{event:?}");
     ensure!(changes[1]["op"] == "granted" && changes[1]["claim"] == "c", "{event:?}");

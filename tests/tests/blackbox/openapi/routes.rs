@@ -5,7 +5,7 @@ use std::io::{Seek as _, Write as _};
 use std::process::Command;
 use std::time::Duration;
 
-use holdfast_tests::harness::description::{Operation, Sample, description};
+use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest, document};
 use holdfast_tests::harness::{Binary, EventStream};
 
 use crate::rest::fixture::Fixture;
@@ -15,8 +15,8 @@ use crate::rest::wire::{Reply, ask};
 async fn every_path_takes_the_methods_that_the_description_has() {
     let fixture = Fixture::shared().await;
     let mut paths: BTreeMap<&str, (String, BTreeSet<String>)> = BTreeMap::new();
-    for operation in &description().operations {
-        let target = Sample::of(operation).target();
+    for operation in &document().operations {
+        let target = SampleRequest::of(operation).target();
         let path = target.split('?').next().unwrap_or_default().to_owned();
         let (_, methods) = paths.entry(&operation.path).or_insert((path, BTreeSet::new()));
         methods.insert(operation.method.clone());
@@ -47,7 +47,7 @@ async fn every_node_serves_the_description_and_the_command_line_prints_it() {
     texts.insert(String::from_utf8(printed.stdout).expect("it is text"));
     assert_eq!(texts.len(), 1, "nodes and command line differ");
     let text: serde_json::Value = serde_json::from_str(&texts.pop_first().unwrap_or_default()).expect("JSON");
-    assert_eq!(text, description().document);
+    assert_eq!(text, document().document);
 }
 
 #[tokio::test]
@@ -55,12 +55,12 @@ async fn every_stream_begins_with_an_event_that_is_described() {
     let fixture = Fixture::shared().await;
     let http = reqwest::Client::builder().no_proxy().build().expect("a client");
     let is_stream =
-        |operation: &&Operation| operation.path.ends_with("/events") || operation.path.ends_with("/watch");
+        |operation: &&ApiOperation| operation.path.ends_with("/events") || operation.path.ends_with("/watch");
     for door in fixture.both().await {
         let session = format!("streamed-{}", door.via);
         door.session(&session).await;
-        for operation in description().operations.iter().filter(is_stream) {
-            let mut sample = Sample::of(operation);
+        for operation in document().operations.iter().filter(is_stream) {
+            let mut sample = SampleRequest::of(operation);
             if let Some(parameter) = sample.path.get_mut("session") {
                 parameter.clone_from(&session);
             }

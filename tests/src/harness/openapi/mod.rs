@@ -7,19 +7,19 @@
 //!   sample: requests made of the description's own examples
 //! ```
 //!
-//! Whoever gets an answer shows it to [`witness()`]. An answer that the description does not have is a failure of the test
+//! Whoever gets an answer shows it to [`validate_response()`]. An answer that the description does not have is a failure of the test
 //! that got it; one that the description has and nobody ever got is a failure of the whole suite.
 
-mod answer;
-mod ledger;
+mod client;
+mod coverage;
 mod operations;
 mod sample;
 mod schemas;
-mod witness;
+mod validation;
 
-pub(crate) use answer::send_only;
-pub use answer::{WholeAnswer, send};
-pub use ledger::report;
-pub use operations::{Description, Operation, description};
-pub use sample::Sample;
-pub use witness::{Exchange, witness, witness_event};
+pub(crate) use client::send_only;
+pub use client::{BufferedResponse, send};
+pub use coverage::report;
+pub use operations::{ApiOperation, OpenApiDocument, document};
+pub use sample::SampleRequest;
+pub use validation::{Exchange, validate_event, validate_response};

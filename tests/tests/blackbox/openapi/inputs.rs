@@ -1,6 +1,6 @@
 //! Every route refuses bad input as its description says: what the description shows is sent, spoilt in one place.
 
-use holdfast_tests::harness::description::Sample;
+use holdfast_tests::harness::openapi::SampleRequest;
 use serde_json::{Value, json};
 
 use super::{refusing, request};
@@ -18,7 +18,7 @@ const BYTES_TOO_MANY: usize = 8 << 20;
 struct Fault {
     status: u16,
     code: &'static str,
-    spoil: fn(&mut Sample<'_>),
+    spoil: fn(&mut SampleRequest<'_>),
 }
 
 const FAULTS: [Fault; 17] = [
@@ -53,32 +53,32 @@ const FAULTS: [Fault; 17] = [
     Fault { status: 422, code: "out-of-range", spoil: leave_the_range },
 ];
 
-fn set_path(sample: &mut Sample<'_>, name: &str, value: &str) {
+fn set_path(sample: &mut SampleRequest<'_>, name: &str, value: &str) {
     if let Some(parameter) = sample.path.get_mut(name) {
         value.clone_into(parameter);
     }
 }
 
 /// Changes the parameter that the path ends with.
-fn set_last(sample: &mut Sample<'_>, value: &str) {
+fn set_last(sample: &mut SampleRequest<'_>, value: &str) {
     let name = sample.operation.path.rsplit('{').next().unwrap_or_default().trim_end_matches('}').to_owned();
     set_path(sample, &name, value);
 }
 
-fn set_header(sample: &mut Sample<'_>, name: &str, value: &str) {
+fn set_header(sample: &mut SampleRequest<'_>, name: &str, value: &str) {
     sample.headers.retain(|(found, _)| found != name);
     sample.headers.push((name.to_owned(), value.to_owned()));
 }
 
-fn set_text(sample: &mut Sample<'_>, media_type: &str, text: &str) {
+fn set_text(sample: &mut SampleRequest<'_>, media_type: &str, text: &str) {
     sample.body = Some((media_type.to_owned(), text.into()));
 }
 
-fn set_json(sample: &mut Sample<'_>, body: &Value) {
+fn set_json(sample: &mut SampleRequest<'_>, body: &Value) {
     set_text(sample, "application/json", &body.to_string());
 }
 
-fn mislabel_body(sample: &mut Sample<'_>) {
+fn mislabel_body(sample: &mut SampleRequest<'_>) {
     let takes_any_type =
         sample.operation.text["requestBody"]["content"]["application/octet-stream"].is_object();
     if takes_any_type {
@@ -88,7 +88,7 @@ fn mislabel_body(sample: &mut Sample<'_>) {
     }
 }
 
-fn break_name(sample: &mut Sample<'_>) {
+fn break_name(sample: &mut SampleRequest<'_>) {
     match sample.path.values_mut().next() {
         // Not UTF-8 once it is decoded.
         Some(parameter) => "%FF".clone_into(parameter),
@@ -97,7 +97,7 @@ fn break_name(sample: &mut Sample<'_>) {
     }
 }
 
-fn break_header(sample: &mut Sample<'_>) {
+fn break_header(sample: &mut SampleRequest<'_>) {
     for (name, value) in [("Idempotency-Key", ""), ("Last-Event-ID", "x"), ("If-Match", "x")] {
         if sample.takes("header", name) {
             return set_header(sample, name, value);
@@ -108,7 +108,7 @@ fn break_header(sample: &mut Sample<'_>) {
     sample.headers.extend([(name.to_owned(), "*".to_owned()), (name.to_owned(), "*".to_owned())]);
 }
 
-fn ask_for_the_future(sample: &mut Sample<'_>) {
+fn ask_for_the_future(sample: &mut SampleRequest<'_>) {
     for name in ["at_revision", "from_revision", "from"] {
         if sample.takes("query", name) {
             sample.query = vec![format!("{name}={FUTURE}")];
@@ -119,7 +119,7 @@ fn ask_for_the_future(sample: &mut Sample<'_>) {
 }
 
 /// Names a session wherever a route takes one.
-fn name_session(sample: &mut Sample<'_>, session: &str) {
+fn name_session(sample: &mut SampleRequest<'_>, session: &str) {
     let path = sample.operation.path.as_str();
     if sample.path.contains_key("session") {
         set_path(sample, "session", session);
@@ -138,14 +138,14 @@ fn name_session(sample: &mut Sample<'_>, session: &str) {
     }
 }
 
-fn guard_by_nothing(sample: &mut Sample<'_>) {
+fn guard_by_nothing(sample: &mut SampleRequest<'_>) {
     // What only a leader may do is shown with the token of one that is not there.
     if !sample.headers.iter().any(|(name, _)| name == "Holdfast-Guard") {
         set_header(sample, "Holdfast-Guard", "lock=never-taken; token=1");
     }
 }
 
-fn leave_the_range(sample: &mut Sample<'_>) {
+fn leave_the_range(sample: &mut SampleRequest<'_>) {
     let path = sample.operation.path.as_str();
     if sample.takes("query", "limit") {
         sample.query.push("limit=0".to_owned());
@@ -181,7 +181,7 @@ async fn a_request_that_is_spoilt_in_one_place_is_refused_for_just_that() {
         prepare(&door).await;
         for Fault { status, code, spoil } in &FAULTS {
             for operation in refusing(code) {
-                let mut sample = Sample::of(operation);
+                let mut sample = SampleRequest::of(operation);
                 set_path(&mut sample, "namespace", NAMESPACE);
                 spoil(&mut sample);
                 let answer = door.send(request(&sample)).await;
@@ -198,7 +198,7 @@ async fn a_body_that_is_too_large_is_refused_before_it_comes() {
     let fixture = Fixture::shared().await;
     let [follower, _] = fixture.both().await;
     for operation in refusing("too-large") {
-        let mut sample = Sample::of(operation);
+        let mut sample = SampleRequest::of(operation);
         sample.headers.push(("Content-Length".to_owned(), BYTES_TOO_MANY.to_string()));
         let answer = answer_to_head(follower.api(), &request(&sample)).await;
         answer.refused(413, "too-large");
@@ -211,7 +211,7 @@ async fn a_key_that_comes_back_with_another_request_is_refused() {
     for door in fixture.both().await {
         prepare(&door).await;
         for (number, operation) in refusing("idempotency-key-reused").into_iter().enumerate() {
-            let mut sample = Sample::of(operation);
+            let mut sample = SampleRequest::of(operation);
             set_path(&mut sample, "namespace", NAMESPACE);
             set_path(&mut sample, "lock", &format!("reused-{}-{number}", door.via));
             if !operation.path.ends_with("/value") {
@@ -244,7 +244,7 @@ async fn a_read_that_wants_a_revision_that_does_not_come_says_so() {
     let [follower, _] = fixture.both().await;
     let mut reads = tokio::task::JoinSet::new();
     for operation in refusing("revision-not-reached") {
-        let mut sample = Sample::of(operation);
+        let mut sample = SampleRequest::of(operation);
         if !sample.takes("query", "min_revision") {
             // A stream waits for what the leader has, not for what the caller names.
             continue;

@@ -1,7 +1,7 @@
 //! Whatever takes locks goes through the same things: taken, refused, waited for, given up, replayed, ended. Each route that
 //! does is taken through all of them.
 
-use holdfast_tests::harness::description::{Operation, Sample};
+use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest};
 use holdfast_tests::harness::{Cluster, NodeOptions};
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ use crate::rest::wire::{Reply, ask, exchange};
 
 /// A route that takes locks.
 struct Taker<'a> {
-    operation: &'a Operation,
+    operation: &'a ApiOperation,
     /// Sets this run apart from others.
     mark: String,
 }
@@ -32,8 +32,8 @@ impl Taker<'_> {
     }
 
     /// The sample that claims a lock for a session. A claim that the server names is told by its idempotency key.
-    fn claim(&self, lock: &str, claim: &str, session: &str, more: &Value) -> Sample<'_> {
-        let mut sample = Sample::of(self.operation);
+    fn claim(&self, lock: &str, claim: &str, session: &str, more: &Value) -> SampleRequest<'_> {
+        let mut sample = SampleRequest::of(self.operation);
         let lock = format!("{}-{lock}", self.mark);
         let mut body = json!({ "session": self.session(session) });
         if self.operation.path.contains("/lock-sets/") {
@@ -125,7 +125,7 @@ async fn every_route_that_takes_locks_finds_a_full_queue() {
     let options = NodeOptions { args: vec!["--found-queue".to_owned(), "1".to_owned()], env: vec![] };
     let cluster = Cluster::start_with(1, &options).await.unwrap_or_else(|error| panic!("{error:#}"));
     let api = cluster.nodes()[0].addresses().api;
-    let send = async |sample: &Sample<'_>| {
+    let send = async |sample: &SampleRequest<'_>| {
         let answer = exchange(api, &request(sample).bytes()).await;
         answer.unwrap_or_else(|error| panic!("{}: {error}", sample.operation.name()))
     };

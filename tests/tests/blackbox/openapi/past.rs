@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use holdfast_tests::harness::description::Sample;
-use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, Seen, poll};
+use holdfast_tests::harness::openapi::SampleRequest;
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, Polled, poll};
 use serde_json::json;
 
 use super::{refusing, request};
@@ -45,7 +45,7 @@ async fn what_was_compacted_is_gone_on_every_route() {
         }
     }
     for operation in refusing("revision-compacted") {
-        let mut sample = Sample::of(operation);
+        let mut sample = SampleRequest::of(operation);
         let query =
             ["at_revision", "from_revision", "from"].into_iter().find(|name| sample.takes("query", name));
         match query {
@@ -61,20 +61,20 @@ async fn what_was_compacted_is_gone_on_every_route() {
                 let url = format!("http://{api}{}", sample.target());
                 let opened = EventStream::open(cluster.http(), &url, None).await;
                 match opened.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name())) {
-                    Ok(_) => return Seen::NotYet("the stream begins".to_owned()),
+                    Ok(_) => return Polled::NotYet("the stream begins".to_owned()),
                     Err(refused) => refused.problem,
                 }
             } else {
                 let reply = send(request(&sample)).await;
                 if reply.status < 300 {
-                    return Seen::NotYet(reply.shown());
+                    return Polled::NotYet(reply.shown());
                 }
                 reply.value()
             };
             if problem["code"] == "revision-compacted" {
-                Seen::Ready(())
+                Polled::Ready(())
             } else {
-                Seen::NotYet(problem.to_string())
+                Polled::NotYet(problem.to_string())
             }
         });
         gone.await.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use crate::harness::description::schemas::Schemas;
 use crate::harness::in_checkout;
+use crate::harness::openapi::schemas::Schemas;
 
 /// The description, as it is in the repository. A test of the service keeps it equal to what is served.
 const PATH: &str = "docs/openapi.json";
@@ -16,17 +16,17 @@ const REST: &str = "{key}";
 
 /// The description of the API.
 #[derive(Debug)]
-pub struct Description {
+pub struct OpenApiDocument {
     /// The whole document.
     pub document: Value,
     /// Its routes.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<ApiOperation>,
     pub(super) schemas: Schemas,
 }
 
 /// One route of the description.
 #[derive(Debug)]
-pub struct Operation {
+pub struct ApiOperation {
     /// The method, in capitals.
     pub method: String,
     /// The path with its parameters in braces.
@@ -34,12 +34,12 @@ pub struct Operation {
     /// What the document says of it.
     pub text: Value,
     /// What it may answer, by status.
-    pub responses: BTreeMap<u16, Response>,
+    pub responses: BTreeMap<u16, ResponseSpec>,
 }
 
 /// What a route answers with one status.
 #[derive(Debug)]
-pub struct Response {
+pub struct ResponseSpec {
     /// The codes of a refusal; none for any other answer.
     pub codes: BTreeSet<String>,
     /// The headers, each with its schema.
@@ -51,16 +51,16 @@ pub struct Response {
 }
 
 /// The description, read once.
-pub fn description() -> &'static Description {
-    static DESCRIPTION: LazyLock<Description> = LazyLock::new(|| {
+pub fn document() -> &'static OpenApiDocument {
+    static DESCRIPTION: LazyLock<OpenApiDocument> = LazyLock::new(|| {
         let text = std::fs::read_to_string(in_checkout(PATH)).expect("the description is there");
         let document: Value = serde_json::from_str(&text).expect("the description is JSON");
-        Description::of(document)
+        OpenApiDocument::of(document)
     });
     &DESCRIPTION
 }
 
-impl Description {
+impl OpenApiDocument {
     fn of(document: Value) -> Self {
         let mut schemas = Vec::new();
         let mut operations = Vec::new();
@@ -68,9 +68,9 @@ impl Description {
             for (method, text) in members(methods) {
                 let responses = members(&text["responses"]).map(|(status, response)| {
                     let status = status.parse().expect("statuses are numbers");
-                    (status, Response::of(&document, resolve(&document, response), &mut schemas))
+                    (status, ResponseSpec::of(&document, resolve(&document, response), &mut schemas))
                 });
-                operations.push(Operation {
+                operations.push(ApiOperation {
                     method: method.to_uppercase(),
                     path: path.to_owned(),
                     responses: responses.collect(),
@@ -83,12 +83,12 @@ impl Description {
     }
 
     /// The routes of a path, whatever their method. The path is as it was sent, without its query.
-    pub fn at<'a>(&'a self, path: &'a str) -> impl Iterator<Item = &'a Operation> {
+    pub fn at<'a>(&'a self, path: &'a str) -> impl Iterator<Item = &'a ApiOperation> {
         self.operations.iter().filter(move |operation| is_of(path, &operation.path))
     }
 }
 
-impl Operation {
+impl ApiOperation {
     /// The name under which the ledger has it.
     pub fn name(&self) -> String {
         format!("{} {}", self.method, self.path)
@@ -100,7 +100,7 @@ impl Operation {
     }
 }
 
-impl Response {
+impl ResponseSpec {
     fn of(document: &Value, response: &Value, schemas: &mut Vec<Value>) -> Self {
         let mut note = |schema: Value| {
             schemas.push(schema);
@@ -164,7 +164,7 @@ fn is_of(path: &str, template: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{description, is_of};
+    use super::{document, is_of};
 
     #[test]
     fn a_path_is_told_by_its_segments_and_a_key_takes_the_rest() {
@@ -187,16 +187,16 @@ mod tests {
 
     #[test]
     fn every_route_has_answers_and_at_most_one_is_meant_by_a_request() {
-        let description = description();
-        assert!(40 <= description.operations.len());
-        for operation in &description.operations {
+        let spec = document();
+        assert!(40 <= spec.operations.len());
+        for operation in &spec.operations {
             assert!(
                 operation.responses.values().any(|response| response.codes.is_empty()),
                 "{}",
                 operation.name()
             );
             let path = operation.path.replace(['{', '}'], "");
-            let meant = description.at(&path).filter(|other| other.method == operation.method);
+            let meant = spec.at(&path).filter(|other| other.method == operation.method);
             assert_eq!(meant.count(), 1, "{}", operation.name());
         }
     }

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use reqwest::header::HeaderMap;
 use reqwest::{RequestBuilder, Response, StatusCode};
 
-use crate::harness::description::witness::{Exchange, witness};
+use crate::harness::openapi::validation::{Exchange, validate_response};
 
 /// An answer with its whole body.
 #[derive(Clone, Debug)]
-pub struct WholeAnswer {
+pub struct BufferedResponse {
     /// The status.
     pub status: StatusCode,
     /// The headers.
@@ -18,44 +18,44 @@ pub struct WholeAnswer {
 }
 
 /// Sends a request and reads the whole answer, which must be one that the description has.
-pub async fn send(request: RequestBuilder) -> reqwest::Result<WholeAnswer> {
+pub async fn send(request: RequestBuilder) -> reqwest::Result<BufferedResponse> {
     let (sent, response) = send_only(request).await?;
     let (status, headers) = (response.status(), response.headers().clone());
     let body = response.bytes().await?;
-    sent.witness(status, &headers, Some(&body));
-    Ok(WholeAnswer { status, headers, body })
+    sent.validate_response(status, &headers, Some(&body));
+    Ok(BufferedResponse { status, headers, body })
 }
 
 /// What was asked for.
-pub(crate) struct Sent {
+pub(crate) struct RequestLine {
     method: String,
     pub(crate) target: String,
 }
 
 /// Sends a request whose answer the caller reads, and shows.
-pub(crate) async fn send_only(request: RequestBuilder) -> reqwest::Result<(Sent, Response)> {
+pub(crate) async fn send_only(request: RequestBuilder) -> reqwest::Result<(RequestLine, Response)> {
     let (client, request) = request.build_split();
     let request = request?;
     let url = request.url();
     let query = url.query().map_or_else(String::new, |query| format!("?{query}"));
-    let sent = Sent { method: request.method().to_string(), target: format!("{}{query}", url.path()) };
+    let sent = RequestLine { method: request.method().to_string(), target: format!("{}{query}", url.path()) };
     Ok((sent, client.execute(request).await?))
 }
 
-impl Sent {
+impl RequestLine {
     /// Shows the answer.
     #[track_caller]
-    pub(crate) fn witness(&self, status: StatusCode, headers: &HeaderMap, body: Option<&[u8]>) {
+    pub(crate) fn validate_response(&self, status: StatusCode, headers: &HeaderMap, body: Option<&[u8]>) {
         let text =
             |value: &reqwest::header::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
         let headers: Vec<(String, String)> =
             headers.iter().map(|(name, value)| (name.as_str().to_owned(), text(value))).collect();
         let Self { method, target } = self;
-        witness(&Exchange { method, target, status: status.as_u16(), headers: &headers, body });
+        validate_response(&Exchange { method, target, status: status.as_u16(), headers: &headers, body });
     }
 }
 
-impl WholeAnswer {
+impl BufferedResponse {
     /// The body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::harness::description::ledger::{self, Seen};
-use crate::harness::description::operations::{Description, Operation, Response, description};
+use crate::harness::openapi::coverage::{self, Observation};
+use crate::harness::openapi::operations::{ApiOperation, OpenApiDocument, ResponseSpec, document};
 
 /// Headers that belong to the connection, to caches and to browsers, not to the API.
 const NOT_OF_THE_API: [&str; 12] = [
@@ -43,18 +43,18 @@ pub struct Exchange<'a> {
 /// # Panics
 /// If the API should not have answered that.
 #[track_caller]
-pub fn witness(exchange: &Exchange<'_>) {
+pub fn validate_response(exchange: &Exchange<'_>) {
     if exchange.header("request-id").is_none() {
         return;
     }
-    match check(description(), exchange) {
-        Ok(Some(seen)) => ledger::note(&seen),
+    match check(document(), exchange) {
+        Ok(Some(seen)) => coverage::note(&seen),
         Ok(None) => {}
         Err(complaint) => {
             let body = exchange.body.map(String::from_utf8_lossy).unwrap_or_default();
             let body: String = body.chars().take(600).collect();
             let Exchange { method, target, status, headers, .. } = exchange;
-            ledger::complain(&format!("{method} {target} answered {status}: {complaint}"));
+            coverage::complain(&format!("{method} {target} answered {status}: {complaint}"));
             panic!("{method} {target} answered {status}: {complaint}\n{headers:?}\n{body}");
         }
     }
@@ -65,16 +65,16 @@ pub fn witness(exchange: &Exchange<'_>) {
 /// # Panics
 /// If it is not.
 #[track_caller]
-pub fn witness_event(target: &str, kind: &str, data: &str) {
-    let description = description();
+pub fn validate_event(target: &str, kind: &str, data: &str) {
+    let spec = document();
     let path = target.split('?').next().unwrap_or_default();
-    let stream = description.at(path).find_map(|operation| operation.responses.get(&200));
+    let stream = spec.at(path).find_map(|operation| operation.responses.get(&200));
     let stream = stream.unwrap_or_else(|| panic!("{target} is no stream"));
     let schema =
         stream.events.get(kind).unwrap_or_else(|| panic!("{target} has no events of the kind {kind}"));
     let data: Value =
         serde_json::from_str(data).unwrap_or_else(|error| panic!("{target}: {error} in {data}"));
-    if let Some(complaint) = description.schemas.complaint(*schema, &data) {
+    if let Some(complaint) = spec.schemas.complaint(*schema, &data) {
         panic!("{target} sent a {kind}: {complaint}\n{data}");
     }
 }
@@ -92,7 +92,7 @@ impl Exchange<'_> {
 }
 
 /// What was seen, when it is of a route, or what is wrong with it.
-fn check(description: &Description, exchange: &Exchange<'_>) -> Result<Option<Seen>, String> {
+fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<Observation>, String> {
     // `GET` answers `HEAD`, without its body.
     let is_head = exchange.method == "HEAD";
     let method = if is_head { "GET" } else { exchange.method };
@@ -101,7 +101,7 @@ fn check(description: &Description, exchange: &Exchange<'_>) -> Result<Option<Se
     if exchange.status == 403 && (is_head || exchange.json()?["code"] == "forbidden") {
         return Ok(None);
     }
-    let mut others = description.at(path).peekable();
+    let mut others = spec.at(path).peekable();
     let is_path = others.peek().is_some();
     let Some(operation) = others.find(|operation| operation.method == method) else {
         return check_missing(exchange, is_path, is_head).map(|()| None);
@@ -111,11 +111,11 @@ fn check(description: &Description, exchange: &Exchange<'_>) -> Result<Option<Se
         let lost_its_disk = exchange.status == 504 && exchange.json()?["code"] == "outcome-unknown";
         return if lost_its_disk { Ok(None) } else { Err("it never answers that".to_owned()) };
     };
-    check_headers(description, exchange, response)?;
+    check_headers(spec, exchange, response)?;
     if is_head {
         return Ok(None);
     }
-    check_body(description, exchange, operation, response).map(Some)
+    check_body(spec, exchange, operation, response).map(Some)
 }
 
 /// What no route is for is refused as that, or for what comes before: a path that is no text, a node that ends or has too
@@ -137,9 +137,9 @@ fn check_missing(exchange: &Exchange<'_>, is_path: bool, is_head: bool) -> Resul
 }
 
 fn check_headers(
-    description: &Description,
+    spec: &OpenApiDocument,
     exchange: &Exchange<'_>,
-    response: &Response,
+    response: &ResponseSpec,
 ) -> Result<(), String> {
     for (name, value) in exchange.headers {
         let name = name.to_ascii_lowercase();
@@ -151,7 +151,7 @@ fn check_headers(
         // A header is text; what its schema wants may be the number in it.
         let readings = [Some(Value::from(value.as_str())), value.parse::<u64>().ok().map(Value::from)];
         let complaints: Vec<Option<String>> =
-            readings.iter().flatten().map(|value| description.schemas.complaint(*schema, value)).collect();
+            readings.iter().flatten().map(|value| spec.schemas.complaint(*schema, value)).collect();
         if let Some(complaint) = complaints.into_iter().reduce(Option::and).flatten() {
             return Err(format!("its header {name}: {complaint}"));
         }
@@ -160,12 +160,13 @@ fn check_headers(
 }
 
 fn check_body(
-    description: &Description,
+    spec: &OpenApiDocument,
     exchange: &Exchange<'_>,
-    operation: &Operation,
-    response: &Response,
-) -> Result<Seen, String> {
-    let seen = |code: &str| Seen { route: operation.name(), status: exchange.status, code: code.to_owned() };
+    operation: &ApiOperation,
+    response: &ResponseSpec,
+) -> Result<Observation, String> {
+    let seen =
+        |code: &str| Observation { route: operation.name(), status: exchange.status, code: code.to_owned() };
     let Some((media_type, schema)) = &response.content else {
         return match exchange.body {
             None | Some([]) => Ok(seen("")),
@@ -178,7 +179,7 @@ fn check_body(
     }
     let Some(schema) = schema else { return Ok(seen("")) };
     let body = exchange.json()?;
-    if let Some(complaint) = description.schemas.complaint(*schema, &body) {
+    if let Some(complaint) = spec.schemas.complaint(*schema, &body) {
         return Err(complaint);
     }
     Ok(seen(if response.codes.is_empty() { "" } else { body["code"].as_str().unwrap_or_default() }))
@@ -196,7 +197,7 @@ fn is_a(media_type: &str, range: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Exchange, check, description};
+    use super::{Exchange, check, document};
 
     const BODY: &str = r#"{"name":"a","create_revision":7}"#;
 
@@ -215,7 +216,7 @@ mod tests {
     ) -> Result<String, String> {
         let headers = headers(media_type);
         let exchange = Exchange { method, target, status, headers: &headers, body: Some(body.as_bytes()) };
-        let seen = check(description(), &exchange)?;
+        let seen = check(document(), &exchange)?;
         Ok(seen.map_or_else(String::new, |seen| seen.to_string()))
     }
 
@@ -267,6 +268,6 @@ mod tests {
         let body = Some(BODY.as_bytes());
         let exchange =
             Exchange { method: "GET", target: "/v1/namespaces/a", status: 200, headers: &undescribed, body };
-        assert!(check(description(), &exchange).is_err());
+        assert!(check(document(), &exchange).is_err());
     }
 }

@@ -14,13 +14,13 @@ mod routes;
 
 use std::net::SocketAddr;
 
-use holdfast_tests::harness::description::{Operation, Sample, description};
+use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest, document};
 use tokio::task::JoinSet;
 
 use crate::rest::wire::{Ask, ask, exchange};
 
 /// The request of a sample.
-fn request(sample: &Sample<'_>) -> Ask {
+fn request(sample: &SampleRequest<'_>) -> Ask {
     let mut request = ask(&sample.operation.method, sample.target());
     for (name, value) in &sample.headers {
         request = request.header(name, value);
@@ -32,8 +32,8 @@ fn request(sample: &Sample<'_>) -> Ask {
 }
 
 /// The routes that can be refused with a code. There are some, else the test that asks proves nothing.
-pub(crate) fn refusing(code: &str) -> Vec<&'static Operation> {
-    let operations: Vec<_> = description().operations.iter().filter(|route| route.refuses(code)).collect();
+pub(crate) fn refusing(code: &str) -> Vec<&'static ApiOperation> {
+    let operations: Vec<_> = document().operations.iter().filter(|route| route.refuses(code)).collect();
     assert!(!operations.is_empty(), "no route is refused with {code}");
     operations
 }
@@ -41,14 +41,14 @@ pub(crate) fn refusing(code: &str) -> Vec<&'static Operation> {
 /// Sends what the description shows for each of these routes, all at once, and fails unless each is refused with the code.
 pub(crate) async fn all_refused(
     address: SocketAddr,
-    operations: Vec<&'static Operation>,
+    operations: Vec<&'static ApiOperation>,
     status: u16,
     code: &'static str,
 ) {
     let mut asked = JoinSet::new();
     for operation in operations {
         asked.spawn(async move {
-            let answer = exchange(address, &request(&Sample::of(operation)).bytes()).await;
+            let answer = exchange(address, &request(&SampleRequest::of(operation)).bytes()).await;
             let answer = answer.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));
             assert_eq!(answer.value()["code"], code, "{}: {}", operation.name(), answer.shown());
             assert_eq!(answer.status, status, "{}: {}", operation.name(), answer.shown());

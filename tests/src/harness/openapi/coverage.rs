@@ -10,7 +10,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 
-use crate::harness::description::operations::description;
+use crate::harness::openapi::operations::document;
 
 /// Names the directory of the run's ledger. Without it nothing is written, so that a part of the tests can be run alone.
 const DIRECTORY_ENV: &str = "HOLDFAST_LEDGER";
@@ -19,7 +19,7 @@ const COMPLAINT: &str = "! ";
 
 /// An answer as the ledger has it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Seen {
+pub(super) struct Observation {
     /// The method and the path of the route.
     pub(super) route: String,
     /// The status.
@@ -28,7 +28,7 @@ pub(super) struct Seen {
     pub(super) code: String,
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for Observation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { route, status, code } = self;
         let blank = if code.is_empty() { "" } else { " " };
@@ -37,22 +37,22 @@ impl fmt::Display for Seen {
 }
 
 /// What this process has written.
-struct Book {
+struct CoverageLog {
     file: Option<File>,
     lines: BTreeSet<String>,
 }
 
-static BOOK: LazyLock<Mutex<Book>> = LazyLock::new(|| {
+static LOG: LazyLock<Mutex<CoverageLog>> = LazyLock::new(|| {
     let file = std::env::var_os(DIRECTORY_ENV).map(|directory| {
         let path = Path::new(&directory).join(std::process::id().to_string());
         let file = OpenOptions::new().create(true).append(true).open(&path);
         file.unwrap_or_else(|error| panic!("open the ledger {}: {error}", path.display()))
     });
-    Mutex::new(Book { file, lines: BTreeSet::new() })
+    Mutex::new(CoverageLog { file, lines: BTreeSet::new() })
 });
 
 /// Notes an answer.
-pub(super) fn note(seen: &Seen) {
+pub(super) fn note(seen: &Observation) {
     write(seen.to_string());
 }
 
@@ -62,7 +62,7 @@ pub(super) fn complain(complaint: &str) {
 }
 
 fn write(line: String) {
-    let mut book = BOOK.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut book = LOG.lock().unwrap_or_else(PoisonError::into_inner);
     if book.lines.contains(&line) {
         return;
     }
@@ -87,11 +87,11 @@ pub fn report(directory: &Path) -> Result<(usize, Vec<String>)> {
 /// A line for every answer of the description.
 fn expected() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
-    for operation in &description().operations {
+    for operation in &document().operations {
         for (status, response) in &operation.responses {
             let plain = response.codes.is_empty().then(String::new);
             for code in response.codes.iter().cloned().chain(plain) {
-                lines.insert(Seen { route: operation.name(), status: *status, code }.to_string());
+                lines.insert(Observation { route: operation.name(), status: *status, code }.to_string());
             }
         }
     }

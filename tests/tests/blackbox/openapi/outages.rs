@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use holdfast_tests::harness::description::Sample;
-use holdfast_tests::harness::{Binary, Cluster, Node, NodeOptions, Relay, Scratch, Seen, poll};
+use holdfast_tests::harness::openapi::SampleRequest;
+use holdfast_tests::harness::{Binary, Cluster, Node, NodeOptions, Polled, Relay, Scratch, poll};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -57,21 +57,21 @@ async fn a_node_that_ends_takes_no_new_request_on_any_route() {
     // Their heads have begun, so the node answers them; it has not seen what they want.
     let mut begun = Vec::new();
     for operation in refusing("shutting-down") {
-        let bytes = request(&Sample::of(operation)).bytes();
+        let bytes = request(&SampleRequest::of(operation)).bytes();
         let mut stream = connect(api).await;
         stream.write_all(&bytes[..4]).await.expect("it goes out");
         begun.push((operation, stream, bytes));
     }
     let read = poll("the node to read them", Duration::from_secs(20), async || match unread(api) {
-        (connections, 0) if begun.len() <= connections => Seen::Ready(()),
-        other => Seen::NotYet(format!("connections and bytes: {other:?}")),
+        (connections, 0) if begun.len() <= connections => Polled::Ready(()),
+        other => Polled::NotYet(format!("connections and bytes: {other:?}")),
     });
     read.await.unwrap_or_else(|error| panic!("{error:#}"));
     cluster.node_mut(0).terminate().unwrap_or_else(|error| panic!("{error:#}"));
     let closed = poll("the node to take no connection", Duration::from_secs(5), async || {
         match TcpStream::connect(api).await {
-            Ok(_) => Seen::NotYet("it takes one".to_owned()),
-            Err(_) => Seen::Ready(()),
+            Ok(_) => Polled::NotYet("it takes one".to_owned()),
+            Err(_) => Polled::Ready(()),
         }
     });
     closed.await.unwrap_or_else(|error| panic!("{error:#}"));
@@ -79,7 +79,7 @@ async fn a_node_that_ends_takes_no_new_request_on_any_route() {
         stream.write_all(&bytes[4..]).await.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));
         let answer = read_reply(&mut stream).await;
         let answer = answer.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));
-        answer.witness(&operation.method, &Sample::of(operation).target());
+        answer.validate_response(&operation.method, &SampleRequest::of(operation).target());
         answer.refused(503, "shutting-down");
         assert!(answer.header("Retry-After").is_some(), "{}", answer.shown());
     }
@@ -112,8 +112,8 @@ async fn a_stream_on_a_node_that_hears_nothing_new_does_not_begin() {
 
     let up = poll("the node to answer", Duration::from_secs(20), async || {
         match exchange(near.api, &ask("GET", "/v1/cluster").bytes()).await {
-            Ok(answer) => Seen::Ready(answer.value()["self"].clone()),
-            Err(error) => Seen::NotYet(error.to_string()),
+            Ok(answer) => Polled::Ready(answer.value()["self"].clone()),
+            Err(error) => Polled::NotYet(error.to_string()),
         }
     });
     let own = up.await.unwrap_or_else(|error| panic!("{error:#}"));
@@ -128,7 +128,7 @@ async fn a_stream_on_a_node_that_hears_nothing_new_does_not_begin() {
     let newest = revision(&sent(leader, ask("GET", "/v1/cluster")).await.value());
     let joined = poll("the node to have everything", Duration::from_secs(20), async || {
         let view = sent(near.api, ask("GET", "/v1/cluster")).await.value();
-        if newest <= revision(&view) { Seen::Ready(()) } else { Seen::NotYet(view.to_string()) }
+        if newest <= revision(&view) { Polled::Ready(()) } else { Polled::NotYet(view.to_string()) }
     });
     joined.await.unwrap_or_else(|error| panic!("{error:#}"));
 
@@ -136,6 +136,7 @@ async fn a_stream_on_a_node_that_hears_nothing_new_does_not_begin() {
     drop(line);
     sent(leader, ask("PUT", "/v1/namespaces/default/config/news").body("x")).await.expect(201);
     let streams = refusing("revision-not-reached").into_iter();
-    let streams = streams.filter(|operation| !Sample::of(operation).takes("query", "min_revision")).collect();
+    let streams =
+        streams.filter(|operation| !SampleRequest::of(operation).takes("query", "min_revision")).collect();
     all_refused(near.api, streams, 503, "revision-not-reached").await;
 }

@@ -1,6 +1,6 @@
 //! Every route rejects the conditions that the OpenAPI document does not list for it.
 
-use holdfast_tests::harness::description::{Sample, description};
+use holdfast_tests::harness::openapi::{SampleRequest, document};
 
 use super::request;
 use crate::rest::fixture::Fixture;
@@ -30,8 +30,8 @@ async fn no_route_ignores_a_condition() {
     let fixture = Fixture::alone().await;
     for node in fixture.both().await {
         let before = node.revision().await;
-        for operation in &description().operations {
-            let sample = Sample::of(operation);
+        for operation in &document().operations {
+            let sample = SampleRequest::of(operation);
             let shortcuts = READ_SHORTCUTS.iter().filter(|_| operation.method != "GET");
             for (name, value) in CONDITIONS.iter().chain(shortcuts) {
                 if sample.takes("header", name) {

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_tests::harness::description::{Operation, Sample};
-use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Seen, cpu, poll, raise_open_files};
+use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest};
+use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Polled, cpu, poll, raise_open_files};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
@@ -18,7 +18,7 @@ const URGENT_PLACES: usize = 512;
 /// More requests than there are places, of each kind: one that gives up leaves its place to the next.
 const SPARE: usize = 128;
 
-fn is_stream(operation: &Operation) -> bool {
+fn is_stream(operation: &ApiOperation) -> bool {
     operation.path.ends_with("/events") || operation.path.ends_with("/watch")
 }
 
@@ -34,11 +34,11 @@ async fn insist(mut stream: tokio::net::TcpStream, request: Vec<u8>) {
 }
 
 /// Asks until it is refused for being too much: when places become free, this request may be the one that gets one.
-async fn overloaded_in_the_end(api: SocketAddr, operation: &'static Operation) {
+async fn overloaded_in_the_end(api: SocketAddr, operation: &'static ApiOperation) {
     let refused = poll("it to be refused", Duration::from_secs(40), async || {
-        match exchange(api, &request(&Sample::of(operation)).bytes()).await {
-            Ok(answer) if answer.status == 429 => Seen::Ready(answer),
-            other => Seen::NotYet(format!("{other:?}")),
+        match exchange(api, &request(&SampleRequest::of(operation)).bytes()).await {
+            Ok(answer) if answer.status == 429 => Polled::Ready(answer),
+            other => Polled::NotYet(format!("{other:?}")),
         }
     });
     let refused = refused.await.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));
@@ -82,10 +82,10 @@ async fn a_node_without_a_free_place_refuses_everything_but_keepalives_and_relea
     let full = poll("all places to be taken", Duration::from_secs(30), async || {
         match Metrics::scrape(&http, &ops).await {
             Ok(metrics) => match metrics.value("holdfast_raft_proposals_pending", &[]) {
-                Some(pending) if pending == places => Seen::Ready(()),
-                pending => Seen::NotYet(format!("{pending:?} of {places}")),
+                Some(pending) if pending == places => Polled::Ready(()),
+                pending => Polled::NotYet(format!("{pending:?} of {places}")),
             },
-            Err(error) => Seen::NotYet(format!("{error:#}")),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
         }
     });
     full.await.unwrap_or_else(|error| panic!("{error:#}"));

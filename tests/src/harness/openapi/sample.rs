@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::harness::description::operations::{Operation, members};
+use crate::harness::openapi::operations::{ApiOperation, members};
 
 /// A request of a route, in parts that can be spoilt one by one.
 #[derive(Clone, Debug)]
-pub struct Sample<'a> {
+pub struct SampleRequest<'a> {
     /// The route.
-    pub operation: &'a Operation,
+    pub operation: &'a ApiOperation,
     /// The parameters of its path by name, as text.
     pub path: BTreeMap<String, String>,
     /// The query, one `name=value` each.
@@ -21,9 +21,9 @@ pub struct Sample<'a> {
     pub body: Option<(String, Vec<u8>)>,
 }
 
-impl<'a> Sample<'a> {
+impl<'a> SampleRequest<'a> {
     /// The request with what must be there, and nothing else.
-    pub fn of(operation: &'a Operation) -> Self {
+    pub fn of(operation: &'a ApiOperation) -> Self {
         let mut sample =
             Self { operation, path: BTreeMap::new(), query: Vec::new(), headers: Vec::new(), body: None };
         for parameter in operation.text["parameters"].as_array().into_iter().flatten() {
