@@ -442,7 +442,8 @@ pub struct Problem {
     status: u16,
     /// Human-readable explanation of this occurrence. The wording may change; match on `code` instead.
     pub detail: String,
-    code: ErrorCode,
+    #[cfg_attr(feature = "schema", schema(value_type = ErrorCode))]
+    code: WireCode,
     /// Whether the request was applied.
     pub applied: Applied,
     /// Whether retrying the identical request may succeed.
@@ -493,6 +494,14 @@ pub struct Problem {
     pub request_id: Option<String>,
 }
 
+/// The `code` of a problem document, which may come from a newer server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum WireCode {
+    Known(ErrorCode),
+    Unknown(String),
+}
+
 /// One wait in a deadlock cycle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
@@ -516,7 +525,7 @@ impl Problem {
             title: code.title().to_owned(),
             status: code.status(),
             detail: detail.into(),
-            code,
+            code: WireCode::Known(code),
             applied: code.applied(),
             retryable: code.default_retryable(),
             pointer: None,
@@ -536,9 +545,39 @@ impl Problem {
     }
 
     /// Returns the error code.
+    ///
+    /// For a code that this version does not know, returns a generic code that says nothing about any key,
+    /// lock or session: `outcome-unknown` if the request may have been applied, and otherwise
+    /// `unauthenticated` for status 401, `forbidden` for 403, `overloaded` for 429 and 5xx, and
+    /// `invalid-field` for the rest. Use [`known_code`](Self::known_code) to detect that case.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
-        self.code
+        match (self.known_code(), self.applied, self.status) {
+            (Some(code), _, _) => code,
+            (None, Applied::Yes | Applied::Unknown, _) => ErrorCode::OutcomeUnknown,
+            (None, Applied::No, 401) => ErrorCode::Unauthenticated,
+            (None, Applied::No, 403) => ErrorCode::Forbidden,
+            (None, Applied::No, 429 | 500..) => ErrorCode::Overloaded,
+            (None, Applied::No, _) => ErrorCode::InvalidField,
+        }
+    }
+
+    /// Returns the error code, or `None` if it comes from a newer server and this version does not know it.
+    #[must_use]
+    pub const fn known_code(&self) -> Option<ErrorCode> {
+        match self.code {
+            WireCode::Known(code) => Some(code),
+            WireCode::Unknown(_) => None,
+        }
+    }
+
+    /// Returns the error code as the server sent it, whether or not this version knows it.
+    #[must_use]
+    pub fn code_text(&self) -> &str {
+        match &self.code {
+            WireCode::Known(code) => code.as_str(),
+            WireCode::Unknown(text) => text,
+        }
     }
 
     /// Returns the HTTP status.
@@ -630,7 +669,7 @@ impl Problem {
 
     /// Sets `type` to the code's page under the path at which a proxy publishes the API, such as `/holdfast`.
     pub fn with_type_prefix(mut self, prefix: &str) -> Self {
-        self.type_uri = format!("{prefix}/errors/{}", self.code);
+        self.type_uri = format!("{prefix}/errors/{}", self.code_text());
         self
     }
 
@@ -643,7 +682,7 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({}): {}", self.title, self.code, self.detail)
+        write!(f, "{} ({}): {}", self.title, self.code_text(), self.detail)
     }
 }
 

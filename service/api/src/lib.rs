@@ -9,8 +9,7 @@
 //! | `watch` | the events of watches |
 //! | `gossip` | node status as reported by gossip |
 //! | `client` (feature `client`) | an async client with failover, retries, lock guards and watches |
-//! | `draft` (feature `client`) | atomic file writes, used for backups |
-//! | `duration`, `terminal` | duration parsing and text formatting for command-line tools |
+//! | `duration`, `log_level`, `text` | parsing of durations, log levels and text files for command-line tools |
 //!
 //! The feature `schema` adds JSON schemas for the types, from which the OpenAPI document is generated.
 //!
@@ -40,6 +39,7 @@ pub mod gossip;
 
 pub mod duration;
 pub mod log_level;
+#[doc(hidden)]
 pub mod terminal;
 pub mod text;
 
@@ -49,6 +49,7 @@ mod schema;
 #[cfg(feature = "client")]
 pub mod client;
 #[cfg(feature = "client")]
+#[doc(hidden)]
 pub mod draft;
 
 pub use error::{Applied, ErrorCode, Problem};

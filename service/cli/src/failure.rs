@@ -50,12 +50,26 @@ const fn meaning(ending: ExitReason) -> &'static str {
 /// How a client command ends after this.
 pub fn ending(error: &ClientError) -> ExitReason {
     match error {
-        ClientError::Problem(problem) => ending_of(problem.code()),
+        ClientError::Problem(problem) => {
+            problem.known_code().map_or_else(|| exit_reason_of_status(problem.status()), ending_of)
+        }
         // What answers is not this service, so the service was not reached.
         ClientError::OutcomeUnknown { .. }
         | ClientError::Unreachable { .. }
         | ClientError::Protocol { .. } => ExitReason::Unavailable,
         ClientError::InvalidRequest(_) => ExitReason::Usage,
+    }
+}
+
+/// Returns the exit reason for an error code that this version does not know.
+const fn exit_reason_of_status(status: u16) -> ExitReason {
+    match status {
+        400 | 422 => ExitReason::Usage,
+        401 | 403 => ExitReason::Denied,
+        409 | 412 => ExitReason::Conflict,
+        408 | 429 | 500.. => ExitReason::Unavailable,
+        // This includes 404 and 410: a script would take `NotFound` to mean that its key does not exist.
+        _ => ExitReason::Refused,
     }
 }
 
@@ -166,7 +180,10 @@ fn holders(problem: &Problem) -> String {
 /// What to do about it, where there is more to say than the message does.
 pub fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
-        ClientError::Problem(problem) => advice_on(problem.code()),
+        ClientError::Problem(problem) => problem.known_code().map_or(
+            Some("the node is newer than this client; upgrade holdfast for advice on this error"),
+            advice_on,
+        ),
         ClientError::Unreachable { .. } => Some(
             "check that the node is running and that --endpoint or HOLDFAST_ENDPOINT is its API address; \
              --timeout sets how long to retry",
@@ -282,6 +299,17 @@ mod tests {
             assert!(text.contains(&format!("\n  {exit_code}  ")), "{code}: {text}");
         }
         assert!(!text.contains("  \n"), "an exit code without a meaning: {text}");
+    }
+
+    #[test]
+    fn an_unknown_code_exits_by_its_status_but_never_as_not_found_or_held() {
+        for (status, exit_code) in [(400, 2), (403, 6), (404, 1), (409, 4), (410, 1), (423, 1), (503, 5)] {
+            let mut json = serde_json::json!(Problem::new(ErrorCode::LockHeld, "x"));
+            (json["code"], json["status"]) = ("brand-new".into(), status.into());
+            let error = serde_json::from_value::<Problem>(json).unwrap().into();
+            assert_eq!(ending(&error).code(), exit_code, "{status}");
+            assert!(account(&error).contains("(brand-new)"));
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Reports failed attempts on standard error while the client keeps retrying.
+//! Warnings on standard error about failed attempts that are retried, and about values of a newer server.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use holdfast_api::terminal::printable;
 
 use crate::{failure, output};
 
-/// The minimum time between two warnings about one endpoint.
+/// The minimum time between two warnings about one endpoint or field.
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
 
 /// Warns about the first failure of each endpoint, and again from time to time while it keeps failing.
@@ -28,17 +28,27 @@ impl RetryWarnings {
         }
     }
 
+    /// Reports a value that the client has replaced or skipped because it does not know it.
+    pub(crate) fn report_unknown(&self, field: &str, value: &str) {
+        if self.is_due(field, Instant::now()) {
+            output::warning(&format!(
+                "the node is newer than this client: {field} {value:?} is unknown, and is skipped or shown as \
+                 a known value; upgrade holdfast"
+            ));
+        }
+    }
+
     /// Suppresses all further warnings.
     pub(crate) fn mute(&self) {
         self.is_muted.store(true, Ordering::Relaxed);
     }
 
-    fn is_due(&self, endpoint: &str, now: Instant) -> bool {
+    fn is_due(&self, subject: &str, now: Instant) -> bool {
         let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = !self.is_muted.load(Ordering::Relaxed)
-            && warned_at.get(endpoint).is_none_or(|at| *at + REPEAT_AFTER <= now);
+            && warned_at.get(subject).is_none_or(|at| *at + REPEAT_AFTER <= now);
         if is_due {
-            warned_at.insert(endpoint.to_owned(), now);
+            warned_at.insert(subject.to_owned(), now);
         }
         is_due
     }

@@ -105,6 +105,8 @@ impl Endpoints {
     pub fn asked(endpoints: &[String], token: Option<&str>, retries: Retries) -> Result<Self, Fatal> {
         let mut client = Client::builder(endpoints);
         if let Some(warnings) = retries.warnings.clone() {
+            let unknown = Arc::clone(&warnings);
+            client = client.on_unknown(move |field, value| unknown.report_unknown(field, value));
             client = client.on_retry(move |endpoint, error| warnings.report(endpoint, error));
         }
         let client = token.into_iter().fold(client, ClientBuilder::admin_token);

@@ -6,8 +6,11 @@ use bytes::{Bytes, BytesMut};
 use reqwest::{Method, StatusCode, Url, header::HeaderMap};
 
 use crate::{
-    client::error::{AttemptError, ClientError, ProtocolError},
-    error::{ErrorCode, Problem},
+    client::{
+        compat::Decoder,
+        error::{AttemptError, ClientError, ProtocolError},
+    },
+    error::{Applied, ErrorCode, Problem},
 };
 
 /// The largest answer that is read. The service's pages and values are far smaller; this bounds what anything else that
@@ -142,14 +145,25 @@ async fn read_body(mut response: reqwest::Response) -> Result<Bytes, AttemptErro
 /// The status law, read from the client's side.
 fn conclude(answer: &WireAnswer) -> Conclusion {
     let status = answer.status;
-    let problem = serde_json::from_slice::<Problem>(&answer.body)
-        .ok()
-        .filter(|problem| problem.status() == status && problem.code().status() == status);
+    let problem = Decoder::default().decode::<Problem>(&answer.body).ok().filter(|problem| {
+        problem.status() == status && problem.known_code().is_none_or(|code| code.status() == status)
+    });
     let Some(problem) = problem else { return conclude_foreign(status) };
     let retry_after = retry_after(&problem, &answer.headers);
-    let boxed = Box::new(problem);
+    let mut boxed = Box::new(problem);
+    if status == 504 && boxed.applied == Applied::No {
+        boxed.applied = Applied::Unknown;
+    }
+    let is_known = boxed.known_code().is_some();
     match status {
-        503 => {
+        _ if boxed.applied == Applied::Yes || !(is_known || boxed.retryable) => {
+            Conclusion::Failure(ClientError::Problem(boxed))
+        }
+        _ if boxed.applied == Applied::Unknown && (!is_known || matches!(status, 429 | 503 | 504)) => {
+            let replays = boxed.replayable != Some(false);
+            Conclusion::Uncertain { error: AttemptError::Problem(boxed), retry_after, replays }
+        }
+        500.. if status == 503 || !is_known => {
             let connection = answer.headers.get(reqwest::header::CONNECTION);
             let place = if connection.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
                 NextPlace::NewConnection
@@ -165,10 +179,6 @@ fn conclude(answer: &WireAnswer) -> Conclusion {
             retry_after,
             place: NextPlace::SameEndpoint,
         },
-        504 => {
-            let replays = boxed.replayable != Some(false);
-            Conclusion::Uncertain { error: AttemptError::Problem(boxed), retry_after, replays }
-        }
         // An earlier attempt with the same key is still under way: its outcome is this call's.
         409 if boxed.code() == ErrorCode::IdempotencyInFlight => {
             Conclusion::Uncertain { error: AttemptError::Problem(boxed), retry_after, replays: true }

@@ -145,11 +145,12 @@ impl ClientError {
         }
     }
 
-    /// Returns the server's error code, if this is a [`Problem`](Self::Problem).
+    /// Returns the server's error code, if this is a [`Problem`](Self::Problem) with a code that this version
+    /// knows. [`Problem::code_text`] returns any code.
     #[must_use]
     pub fn code(&self) -> Option<crate::ErrorCode> {
         match self {
-            Self::Problem(problem) => Some(problem.code()),
+            Self::Problem(problem) => problem.known_code(),
             Self::OutcomeUnknown { .. }
             | Self::Unreachable { .. }
             | Self::Protocol { .. }

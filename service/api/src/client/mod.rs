@@ -42,6 +42,7 @@ mod backup;
 mod claims;
 mod clock;
 mod cluster;
+mod compat;
 mod config;
 mod error;
 mod guard;
@@ -69,6 +70,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     client::{
         attempt::WireRequest,
+        compat::Decoder,
         hedge::Hedge,
         pool::Pool,
         transport::{Limits, OnRetry, Reply, Transport},
@@ -145,6 +147,7 @@ pub struct ClientBuilder {
     clock: Arc<dyn LeaseClock>,
     limits: Limits,
     on_retry: Option<OnRetry>,
+    decoder: Decoder,
 }
 
 impl ClientBuilder {
@@ -188,6 +191,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets a callback that receives the name and value of each field of a successful response or an event
+    /// that the client replaced or skipped because it does not know the value. This happens only with a newer
+    /// server. The callback must not block.
+    pub fn on_unknown(mut self, callback: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
+        self.decoder = Decoder(Some(Arc::new(callback)));
+        self
+    }
+
     /// Sets the clock on which leases are measured. The default is [`BootClock`].
     pub fn clock(mut self, clock: Arc<dyn LeaseClock>) -> Self {
         self.clock = clock;
@@ -209,7 +220,7 @@ impl ClientBuilder {
             every_call.insert(AUTHORIZATION, authorization.map_err(|_| BuildError::Token)?);
         }
         let pool = Pool::new(every_call, self.limits.attempt.min(CONNECT_TIMEOUT_MAX))?;
-        let transport = Arc::new(Transport::new(pool, endpoints, self.on_retry));
+        let transport = Arc::new(Transport::new(pool, endpoints, self.on_retry, self.decoder));
         Ok(Client { transport, clock: self.clock, limits: self.limits })
     }
 }
@@ -242,6 +253,7 @@ impl Client {
                 overdue: OVERDUE_AFTER,
             },
             on_retry: None,
+            decoder: Decoder::default(),
         }
     }
 
@@ -380,7 +392,7 @@ fn random_id() -> String {
 }
 
 fn read_json<T: DeserializeOwned>(reply: &Reply) -> Result<Answer<T>, ClientError> {
-    let value = serde_json::from_slice(&reply.wire.body).map_err(|error| ClientError::Protocol {
+    let value = reply.decoder.decode(&reply.wire.body).map_err(|error| ClientError::Protocol {
         status: reply.wire.status,
         detail: ProtocolError::Body(error),
     })?;

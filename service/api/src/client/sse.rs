@@ -1,7 +1,7 @@
-//! Server-sent events as bytes: the format of `text/event-stream` (WHATWG HTML §9.2.6), read piece by piece.
+//! An incremental parser of server-sent events (`text/event-stream`, WHATWG HTML §9.2.6).
 //!
-//! Stricter than a browser: bytes that are not UTF-8, a frame larger than any that this API sends, and fields with a name
-//! that the format does not know end the stream, because each of them shows that something else than this API answers.
+//! It is stricter than a browser. Invalid UTF-8, an oversized frame and a line that is not a field end the
+//! stream, because each of them shows that the peer is not a Holdfast server.
 
 use std::{collections::VecDeque, mem};
 
@@ -25,13 +25,13 @@ pub enum StreamFault {
     /// A line is not valid UTF-8.
     #[error("a line is not valid UTF-8")]
     NotText,
-    /// A line has a field that the server-sent events format does not define.
+    /// A line is neither a comment nor of the form `name: value`.
     #[error("unknown field")]
     UnknownField,
     /// An event exceeds the client's size limit.
     #[error("an event is larger than {FRAME_BYTES_MAX} bytes")]
     TooLarge,
-    /// An event has an unknown type.
+    /// An event has no type. Events of a type that this version does not know are skipped.
     #[error("unknown event type")]
     UnknownEvent,
     /// An event's id is missing, is malformed, or does not match the revision in its data.
@@ -119,10 +119,16 @@ impl Parser {
             }
             // How long a browser waits before it reconnects; this client has its own rule.
             "retry" => {}
+            // A field that a newer server may add.
+            _ if name.len() < line.len() && name.bytes().all(is_name_byte) => {}
             _ => return Err(StreamFault::UnknownField),
         }
         Ok(None)
     }
+}
+
+const fn is_name_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
 }
 
 #[cfg(test)]

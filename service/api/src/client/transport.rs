@@ -25,6 +25,7 @@ use crate::{
         Call,
         attempt::{Conclusion, NextPlace, WireAnswer, WireRequest, attempt, open},
         clock::{CallDeadline, LeaseClock, LeaseTime},
+        compat::Decoder,
         error::{AttemptError, ClientError, InvalidRequest},
         hedge::{Hedge, Round},
         pool::Pool,
@@ -87,12 +88,14 @@ pub(crate) struct Reply {
     pub(crate) sent_at: LeaseTime,
     /// Whether an earlier attempt of this call may have had its effect.
     pub(crate) repeated: bool,
+    pub(crate) decoder: Decoder,
 }
 
 /// The endpoints and the connections to them.
 #[derive(Debug)]
 pub(crate) struct Transport {
     pub(super) pool: Pool,
+    pub(super) decoder: Decoder,
     endpoints: Vec<Url>,
     on_retry: Option<OnRetry>,
     /// Index of the endpoint that answered last; calls begin there.
@@ -100,9 +103,9 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    pub(crate) fn new(pool: Pool, endpoints: Vec<Url>, on_retry: Option<OnRetry>) -> Self {
+    pub(crate) fn new(pool: Pool, endpoints: Vec<Url>, on_retry: Option<OnRetry>, decoder: Decoder) -> Self {
         assert!(!endpoints.is_empty(), "a transport has at least one endpoint");
-        Self { pool, endpoints, on_retry, current: AtomicUsize::new(0) }
+        Self { pool, decoder, endpoints, on_retry, current: AtomicUsize::new(0) }
     }
 
     /// Makes attempts until the outcome is definite or the deadline has passed.
@@ -132,7 +135,12 @@ impl Transport {
             let (retry_after, place) = match result {
                 Ok((wire, sent_at)) => {
                     self.current.store(endpoint, Ordering::Relaxed);
-                    return Ok(Reply { wire, sent_at, repeated: progress.uncertain });
+                    return Ok(Reply {
+                        wire,
+                        sent_at,
+                        repeated: progress.uncertain,
+                        decoder: self.decoder.clone(),
+                    });
                 }
                 Err(Conclusion::Failure(error)) => {
                     self.current.store(endpoint, Ordering::Relaxed);
@@ -269,12 +277,15 @@ impl Progress {
         no_answer(attempts, last)
     }
 
-    /// The call ends with a refusal. It stands for all attempts only where the service remembers the first answer, and looked
-    /// whether it does: without room on the disk it does not look.
+    /// Ends the call with a rejection. The rejection covers earlier attempts only if the server looked up the
+    /// idempotency record. It does not when its disk is full, and may not have for an unknown code.
     fn refused(self, mut error: ClientError) -> ClientError {
         if let ClientError::Problem(problem) = &mut error
             && self.uncertain
-            && (self.replay == Replay::ById || problem.code() == ErrorCode::DiskReserve)
+            && self.replay != Replay::Read
+            && problem.applied == Applied::No
+            && (self.replay == Replay::ById
+                || matches!(problem.known_code(), Some(ErrorCode::DiskReserve) | None))
         {
             problem.applied = Applied::Unknown;
         }

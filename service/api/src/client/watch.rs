@@ -16,7 +16,7 @@ use reqwest::{
     Method,
     header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue},
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::{
@@ -60,10 +60,22 @@ pub trait Watched: DeserializeOwned + Debug + Send + sealed::Sealed {
 }
 
 mod sealed {
-    pub trait Sealed {}
-    impl Sealed for crate::watch::Change {}
-    impl Sealed for crate::watch::LockChange {}
-    impl Sealed for crate::watch::SessionChange {}
+    pub trait Sealed {
+        /// The values of `op` that this type has variants for.
+        const OPS: &[&str];
+    }
+
+    impl Sealed for crate::watch::Change {
+        const OPS: &[&str] = &["put", "delete", "expire"];
+    }
+
+    impl Sealed for crate::watch::LockChange {
+        const OPS: &[&str] = &["queued", "granted", "proclaimed", "ended"];
+    }
+
+    impl Sealed for crate::watch::SessionChange {
+        const OPS: &[&str] = &["created", "queued", "granted", "ended", "session-ended"];
+    }
 }
 
 impl Watched for Change {
@@ -411,21 +423,35 @@ impl<C: Watched> Watch<C> {
     /// Makes an item of a frame; none if there is nothing to give out.
     fn take(&mut self, frame: Frame) -> Result<Option<WatchItem<C>>, WatchError> {
         let kind = EventKind::ALL.into_iter().find(|kind| kind.as_str() == frame.event);
-        let item = match kind.ok_or_else(|| protocol(StreamFault::UnknownEvent))? {
+        let Some(kind) = kind else { return self.take_unknown(&frame) };
+        let item = match kind {
             EventKind::Error => return self.take_problem(&frame).map(|()| None),
             EventKind::State => self.take_state(&frame)?,
             EventKind::Change => self.take_change(&frame)?,
-            EventKind::Progress => self.take_progress(&frame)?,
+            EventKind::Progress => self.take_progress(&frame, self.read_data(&frame)?)?,
         };
         self.retry = Retry { reached: true, ..Retry::default() };
         Ok(item)
+    }
+
+    /// Skips an event of an unknown type. Its id counts as progress, like the id of any event.
+    fn take_unknown(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
+        if frame.event.is_empty() {
+            return Err(protocol(StreamFault::UnknownEvent));
+        }
+        self.client.transport.decoder.report("event", &frame.event);
+        // A position would make the next connection skip the initial state.
+        let Some(id) = frame.id.as_ref().filter(|_| !self.expects_state()) else { return Ok(None) };
+        let EventId { revision, .. } = id.parse::<EventId>().map_err(|_| protocol(StreamFault::Id))?;
+        self.retry = Retry { reached: true, ..Retry::default() };
+        self.take_progress(frame, Progress { revision })
     }
 
     fn take_state(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
         if !self.expects_state() {
             return Err(protocol(StreamFault::State));
         }
-        let part: C::State = read_data(frame)?;
+        let part: C::State = self.read_data(frame)?;
         let revision = C::revision(&part);
         let state = match self.state.take() {
             None => part,
@@ -444,7 +470,11 @@ impl<C: Watched> Watch<C> {
     }
 
     fn take_change(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
-        let event: ChangeEvent<C> = read_data(frame)?;
+        let event: ChangeEvent<C> = self.read_data(frame)?;
+        if event.changes.is_empty() {
+            // All changes of this revision are of unknown kinds.
+            return self.take_progress(frame, Progress { revision: event.revision });
+        }
         let id = self.advance(frame, event.revision)?;
         let seen = self.position.is_some_and(|position| id.revision <= position.revision);
         let unwanted = self.query.from_revision.is_some_and(|from| id.revision < from);
@@ -459,8 +489,11 @@ impl<C: Watched> Watch<C> {
         Ok(Some(WatchItem::Change(event)))
     }
 
-    fn take_progress(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
-        let progress: Progress = read_data(frame)?;
+    fn take_progress(
+        &mut self,
+        frame: &Frame,
+        progress: Progress,
+    ) -> Result<Option<WatchItem<C>>, WatchError> {
         let id = self.advance(frame, progress.revision)?;
         if self.position.is_some_and(|position| id.revision < position.revision) {
             return Ok(None);
@@ -484,13 +517,18 @@ impl<C: Watched> Watch<C> {
         }
     }
 
+    fn read_data<T: DeserializeOwned>(&self, frame: &Frame) -> Result<T, WatchError> {
+        let data = self.client.transport.decoder.decode_event(frame.data.as_bytes(), C::OPS);
+        data.map_err(|error| ClientError::Protocol { status: 200, detail: ProtocolError::Body(error) }.into())
+    }
+
     fn expects_state(&self) -> bool {
         self.query.initial.is_some() && self.position.is_none()
     }
 
     /// The service ends the stream.
     fn take_problem(&mut self, frame: &Frame) -> Result<(), WatchError> {
-        let problem: Problem = read_data(frame)?;
+        let problem: Problem = self.read_data(frame)?;
         if !problem.retryable {
             return Err(refused(problem.into()));
         }
@@ -532,11 +570,6 @@ impl Connection {
         }
         Ok(())
     }
-}
-
-fn read_data<T: for<'de> Deserialize<'de>>(frame: &Frame) -> Result<T, WatchError> {
-    serde_json::from_str(&frame.data)
-        .map_err(|error| ClientError::Protocol { status: 200, detail: ProtocolError::Body(error) }.into())
 }
 
 /// The id of a frame, which must be that of its data.

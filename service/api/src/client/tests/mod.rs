@@ -1,6 +1,7 @@
 //! The client against a scripted server: what it sends, what it repeats, what it concludes.
 
 mod backup;
+mod compat;
 mod config;
 mod failover;
 mod guard;

@@ -366,7 +366,7 @@ async fn a_stream_that_is_not_of_this_api_ends_the_watch() {
     let is = |expected: StreamFault, found: ProtocolError| {
         assert!(matches!(&found, ProtocolError::Stream(fault) if *fault == expected), "{found}");
     };
-    is(StreamFault::UnknownEvent, fault("event: hello\ndata: 1\n\n", None).await);
+    is(StreamFault::UnknownEvent, fault("data: 1\n\n", None).await);
     is(StreamFault::Id, fault(&change(5).replace("ab-5", "ab-6"), None).await);
     is(StreamFault::Id, fault(&change(5).replace("id: ab-5\n", ""), None).await);
     is(StreamFault::State, fault(&state(5, &["a"], false), None).await);
