@@ -21,14 +21,14 @@ enum CompactError {
     Propose(#[from] ProposeError),
     /// The store takes no compaction yet.
     #[error("compaction rejected: {0:?}")]
-    Refused(Rejection),
+    Rejected(Rejection),
     /// A bug.
     #[error("unexpected result for a compaction command: {0:?}")]
-    Stray(Box<Success>),
+    UnexpectedResult(Box<Success>),
 }
 
 /// What a slice did.
-struct Slice {
+struct CompactedBatch {
     rows: u64,
     compacted_revision: Revision,
     more: bool,
@@ -36,10 +36,10 @@ struct Slice {
 
 /// Compacts what is due, every `period` while this node leads. Runs for the life of the node.
 pub async fn run(handle: Handle, metrics: Arc<Metrics>, period: Duration) {
-    let mut looks = tokio::time::interval(period);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         if handle.status().leading.is_none() {
             continue;
         }
@@ -57,12 +57,12 @@ async fn compact(handle: &Handle, metrics: &Metrics, due: Compact) {
     let (mut slices, mut rows) = (0_u64, 0_u64);
     loop {
         match propose(handle, due).await {
-            Ok(slice) => {
-                metrics.compacted(slice.rows);
+            Ok(batch) => {
+                metrics.compacted(batch.rows);
                 slices += 1;
-                rows += slice.rows;
-                if !slice.more {
-                    let compacted_revision = slice.compacted_revision.as_u64();
+                rows += batch.rows;
+                if !batch.more {
+                    let compacted_revision = batch.compacted_revision.as_u64();
                     tracing::info!(slices, rows, compacted_revision, "compacted config history");
                     return;
                 }
@@ -77,10 +77,12 @@ async fn compact(handle: &Handle, metrics: &Metrics, due: Compact) {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
-async fn propose(handle: &Handle, due: Compact) -> Result<Slice, CompactError> {
+async fn propose(handle: &Handle, due: Compact) -> Result<CompactedBatch, CompactError> {
     let applied = handle.propose(Command::Compact(due), None).await?;
-    match applied.outcome.map_err(CompactError::Refused)? {
-        Success::Compacted { rows, compacted_revision, more } => Ok(Slice { rows, compacted_revision, more }),
-        other => Err(CompactError::Stray(Box::new(other))),
+    match applied.outcome.map_err(CompactError::Rejected)? {
+        Success::Compacted { rows, compacted_revision, more } => {
+            Ok(CompactedBatch { rows, compacted_revision, more })
+        }
+        other => Err(CompactError::UnexpectedResult(Box::new(other))),
     }
 }

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_where_it_was_heard_unless_its_address_is_no_name() {
+    fn the_last_seen_host_replaces_a_dns_name_but_not_an_ip_address() {
         let [two, three] = [2, 3].map(|id| NodeId::new(id).unwrap());
         let mut address_book = AddressBook::default();
         address_book.note(two, Source::Gossip, at("[::ffff:10.0.0.7]:7702"));

@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 
 use crate::CallChannel;
 use crate::address_book::Source;
-use crate::test_support::{ECHO, PATIENCE, TestNode, id, pool};
+use crate::test_support::{ECHO, TIMEOUT, TestNode, id, pool};
 
 fn at(host: &str, port: u16) -> SocketAddr {
     SocketAddr::new(host.parse().unwrap(), port)
@@ -18,20 +18,20 @@ async fn assert_found(port: u16, host: &str) {
     let (pool, _) = pool(id(1));
     pool.note_address(id(2), Source::Gossip, at(host, 7702));
     let peer = pool.peer(id(2), &format!("localhost:{port}"));
-    let answer = peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"found"), PATIENCE).await;
+    let answer = peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"found"), TIMEOUT).await;
     assert_eq!(answer.unwrap(), "found", "heard at {host}");
     pool.close().await;
 }
 
 #[tokio::test]
-async fn a_peer_is_found_where_it_was_heard_and_not_where_its_name_says() {
+async fn the_last_seen_address_is_preferred_to_dns() {
     let node = TestNode::start_at(id(2), at("127.0.0.2", 0)).await;
     assert_found(node.address.port(), "127.0.0.2").await;
     node.stop().await;
 }
 
 #[tokio::test]
-async fn a_peer_that_left_where_it_was_heard_is_found_by_its_name() {
+async fn a_stale_address_falls_back_to_dns() {
     let node = TestNode::start_at(id(2), at("127.0.0.1", 0)).await;
     let port = node.address.port();
     let other = TestNode::start_at(id(3), at("127.0.0.3", port)).await;
@@ -50,7 +50,7 @@ async fn a_peer_that_moves_while_it_is_dialed_is_dialed_again_at_once() {
     let (pool, _) = pool(id(1));
     pool.note_address(id(2), Source::Gossip, at("127.0.0.4", 7702));
     let peer = pool.peer(id(2), &format!("localhost:{port}"));
-    let call = peer.start(CallChannel::Control, ECHO, Bytes::from_static(b"found"), PATIENCE).unwrap();
+    let call = peer.start(CallChannel::Control, ECHO, Bytes::from_static(b"found"), TIMEOUT).unwrap();
     let dialed = left.accept().await.unwrap();
     pool.note_address(id(2), Source::Inbound, at("127.0.0.5", 40_001));
     // Whoever waits for an answer to the first greeting gives up in the end, and fails the call.

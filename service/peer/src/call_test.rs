@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use tokio::net::TcpListener;
 
 use crate::frame::FrameType;
-use crate::test_support::{ECHO, NEVER, PANIC, PATIENCE, TestNode, WAIT, accept, id, pool, receive};
+use crate::test_support::{ECHO, NEVER, PANIC, TIMEOUT, TestNode, WAIT, accept, id, pool, receive};
 use crate::{
     CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX, CallChannel, CallError, Channel, ChannelMetrics, DialError,
     FrameError, IN_FLIGHT_BYTES_MAX, Lost, NotSent, Peer, PeerIdentity, PeerMetrics, PeerPool, PendingCall,
@@ -16,15 +16,15 @@ use crate::{
 };
 
 async fn echo(peer: &Peer, channel: CallChannel) -> Result<Bytes, CallError> {
-    peer.call(channel, ECHO, Bytes::from_static(b"hello"), PATIENCE).await
+    peer.call(channel, ECHO, Bytes::from_static(b"hello"), TIMEOUT).await
 }
 
 fn start(peer: &Peer, channel: CallChannel, kind: u8, payload: impl Into<Bytes>) -> PendingCall {
-    peer.start(channel, kind, payload.into(), PATIENCE).unwrap()
+    peer.start(channel, kind, payload.into(), TIMEOUT).unwrap()
 }
 
 #[tokio::test]
-async fn pipelined_calls_get_their_own_answers_in_any_order() {
+async fn pipelined_calls_get_their_own_responses_in_any_order() {
     let node = TestNode::start(id(2)).await;
     let (pool, metrics) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());
@@ -101,7 +101,7 @@ async fn a_peer_that_does_not_answer_the_handshake_is_unreachable() {
 }
 
 #[tokio::test]
-async fn a_peer_that_owes_an_answer_and_is_silent_is_dialed_again() {
+async fn a_peer_that_is_silent_with_a_call_in_flight_is_dialed_again() {
     let node = TestNode::start(id(2)).await;
     let (pool, metrics) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());
@@ -143,13 +143,13 @@ async fn the_window_is_bounded_in_bytes_too() {
     let calls: Vec<_> = (0..IN_FLIGHT_BYTES_MAX / CALL_BYTES_MAX)
         .map(|_| start(&peer, CallChannel::Append, WAIT, large.clone()))
         .collect();
-    let refused = peer.call(CallChannel::Append, ECHO, large.clone(), PATIENCE).await;
+    let refused = peer.call(CallChannel::Append, ECHO, large.clone(), TIMEOUT).await;
     assert!(matches!(refused, Err(CallError::NotSent(NotSent::WindowFull))), "{refused:?}");
     node.service.gate.add_permits(calls.len());
     for call in calls {
         assert_eq!(call.answer().await.unwrap(), large);
     }
-    let too_large = peer.call(CallChannel::Append, ECHO, vec![0; CALL_BYTES_MAX + 1].into(), PATIENCE).await;
+    let too_large = peer.call(CallChannel::Append, ECHO, vec![0; CALL_BYTES_MAX + 1].into(), TIMEOUT).await;
     assert!(matches!(too_large, Err(CallError::NotSent(NotSent::TooLarge { .. }))), "{too_large:?}");
     pool.close().await;
     node.stop().await;
@@ -221,7 +221,7 @@ async fn a_broken_connection_fails_its_calls_at_once_and_the_next_call_reconnect
     assert!(matches!(refused, Err(CallError::NotSent(NotSent::Unreachable(_)))), "{refused:?}");
 
     let node = TestNode::start_at(id(2), address).await;
-    let reached = tokio::time::timeout(PATIENCE, async {
+    let reached = tokio::time::timeout(TIMEOUT, async {
         while echo(&peer, CallChannel::Append).await.is_err() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -233,7 +233,7 @@ async fn a_broken_connection_fails_its_calls_at_once_and_the_next_call_reconnect
 }
 
 #[tokio::test]
-async fn calls_fail_fast_while_the_line_backs_off() {
+async fn calls_fail_fast_during_backoff() {
     let gone = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let (pool, metrics) = pool(id(1));
     let peer = pool.peer(id(2), &gone.to_string());
@@ -279,7 +279,7 @@ async fn every_refusal_reaches_the_dialer_with_its_reason() {
 }
 
 #[tokio::test]
-async fn a_node_that_knocks_learns_what_the_peer_runs_and_that_it_was_removed() {
+async fn a_probe_learns_the_version_of_the_peer_and_a_removal() {
     let node = TestNode::start(id(2)).await;
     let address = node.address.to_string();
     let (pool, _) = pool(id(1));
@@ -296,7 +296,7 @@ async fn a_node_that_knocks_learns_what_the_peer_runs_and_that_it_was_removed() 
 }
 
 #[tokio::test]
-async fn a_dialer_that_means_another_node_or_cluster_is_told_who_answers() {
+async fn a_dialer_of_the_wrong_node_or_cluster_learns_the_actual_one() {
     let node = TestNode::start(id(2)).await;
     let (pool, _) = pool(id(1));
     let wrong_node = echo(&pool.peer(id(7), &node.address.to_string()), CallChannel::Control).await;
@@ -305,12 +305,12 @@ async fn a_dialer_that_means_another_node_or_cluster_is_told_who_answers() {
 
     let identity = PeerIdentity { node: id(1), software: "0.1.0".to_owned(), keys: None };
     let pool = PeerPool::new(identity, Arc::<PeerMetrics>::default());
-    let stranger = pool.peer(id(2), &node.address.to_string());
-    let no_cluster = echo(&stranger, CallChannel::Append).await;
+    let outsider = pool.peer(id(2), &node.address.to_string());
+    let no_cluster = echo(&outsider, CallChannel::Append).await;
     assert_eq!(refusal_of(no_cluster), Refusal::WrongCluster { actual: "cluster-a".to_owned() });
     pool.join_cluster("cluster-b").unwrap();
     assert_eq!(pool.join_cluster("cluster-a"), Err("cluster-b".to_owned()));
-    let wrong_cluster = echo(&stranger, CallChannel::Control).await;
+    let wrong_cluster = echo(&outsider, CallChannel::Control).await;
     assert_eq!(refusal_of(wrong_cluster), Refusal::WrongCluster { actual: "cluster-a".to_owned() });
     pool.close().await;
     node.stop().await;
@@ -355,7 +355,7 @@ async fn peers_of_one_id_share_connections_and_another_address_starts_over() {
 }
 
 #[tokio::test]
-async fn a_closed_pool_fails_what_runs_and_what_comes() {
+async fn a_closed_pool_fails_running_and_new_calls() {
     let node = TestNode::start(id(2)).await;
     let (pool, _) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());

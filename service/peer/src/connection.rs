@@ -10,15 +10,15 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::frame::{Frame, FrameError, FrameReader, FrameType, FrameWriter, Link};
-use crate::line::{CallError, Lost, NotSent, Request};
+use crate::frame::{Frame, FrameError, FrameReader, FrameType, FrameWriter, FramedStream};
 use crate::metrics::PeerMetrics;
+use crate::rpc_channel::{CallError, Lost, NotSent, QueuedRequest};
 
 /// Answers that nobody waits for are kept until there are this many, then forgotten together.
-const FORGET_ABOVE: usize = 1_024;
+const PRUNE_THRESHOLD: usize = 1_024;
 
 /// How a connection is used and when it is given up.
-pub(super) struct Terms {
+pub(super) struct ConnectionOptions {
     /// Longest time without a byte from the peer while it owes an answer.
     pub(super) silence_max: Duration,
     /// Where round trips are counted, when they are.
@@ -29,51 +29,51 @@ pub(super) struct Terms {
 
 /// How a connection ended.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct ConnectionEnd {
     /// Why; nothing when this side wanted it.
     pub(super) cause: Option<Arc<FrameError>>,
     /// Whether the peer ever answered on it.
-    pub(super) answered: bool,
+    pub(super) has_responded: bool,
 }
 
 /// What writer, reader and watchdog of one connection share.
 #[derive(Default)]
-struct Owed {
-    waiting: HashMap<u64, Waiting>,
+struct InFlight {
+    waiting: HashMap<u64, InFlightCall>,
     /// Since when the peer owes an answer and has sent nothing.
     silent_since: Option<Instant>,
-    answered: bool,
+    has_responded: bool,
 }
 
-struct Waiting {
+struct InFlightCall {
     reply: oneshot::Sender<Result<Bytes, CallError>>,
     since: Instant,
 }
 
-/// Runs the connection until it breaks, `terms.stop` fires or every handle to the line is gone. All calls on
+/// Runs the connection until it breaks, `options.stop` fires or every handle to the line is gone. All calls on
 /// it and all that are queued have failed when this returns.
 pub(super) async fn run<S>(
-    link: Link<S>,
-    first: Request,
-    requests: &mut mpsc::UnboundedReceiver<Request>,
-    terms: &Terms,
-) -> Ended
+    link: FramedStream<S>,
+    first: QueuedRequest,
+    requests: &mut mpsc::UnboundedReceiver<QueuedRequest>,
+    options: &ConnectionOptions,
+) -> ConnectionEnd
 where
     S: AsyncRead + AsyncWrite,
 {
-    let owed = Mutex::new(Owed::default());
-    let Link { reader, writer } = link;
+    let in_flight = Mutex::new(InFlight::default());
+    let FramedStream { reader, writer } = link;
     // The reader goes first: after a pause of this process, answers that have arrived count before the
     // watchdog looks.
     let cause = tokio::select! {
         biased;
-        cause = read(reader, &owed, terms) => Some(cause),
-        cause = write(writer, first, requests, &owed) => cause,
-        cause = watch(&owed, terms.silence_max) => Some(cause),
-        () = terms.stop.cancelled() => None,
+        cause = read(reader, &in_flight, options) => Some(cause),
+        cause = write(writer, first, requests, &in_flight) => cause,
+        cause = watchdog(&in_flight, options.silence_max) => Some(cause),
+        () = options.stop.cancelled() => None,
     };
     let cause = cause.map(Arc::new);
-    let Owed { waiting, answered, .. } = std::mem::take(&mut *lock(&owed));
+    let InFlight { waiting, has_responded, .. } = std::mem::take(&mut *lock(&in_flight));
     for (_, call) in waiting {
         let lost = cause.as_ref().map_or(Lost::Closed, |cause| Lost::Broken(Arc::clone(cause)));
         // The caller may have gone.
@@ -82,15 +82,15 @@ where
     while let Ok(request) = requests.try_recv() {
         request.refuse(cause.as_ref().map_or(NotSent::Closed, |cause| NotSent::Broken(Arc::clone(cause))));
     }
-    Ended { cause, answered }
+    ConnectionEnd { cause, has_responded }
 }
 
 /// Returns only when the connection failed, or nothing when every handle to the line is gone.
 async fn write<W: AsyncWrite + Unpin>(
     mut writer: FrameWriter<W>,
-    first: Request,
-    requests: &mut mpsc::UnboundedReceiver<Request>,
-    owed: &Mutex<Owed>,
+    first: QueuedRequest,
+    requests: &mut mpsc::UnboundedReceiver<QueuedRequest>,
+    in_flight: &Mutex<InFlight>,
 ) -> Option<FrameError> {
     let mut next_id = 1;
     let mut next = Some(first);
@@ -111,25 +111,29 @@ async fn write<W: AsyncWrite + Unpin>(
         let id = next_id;
         next_id += 1;
         let Some(claimed) = request.claim() else { continue };
-        expect_answer(owed, id, claimed.reply);
+        register_call(in_flight, id, claimed.reply);
         if let Err(error) = writer.write(FrameType::Request, id, &[claimed.kind], &claimed.payload).await {
             return Some(error);
         }
     }
 }
 
-fn expect_answer(owed: &Mutex<Owed>, id: u64, reply: oneshot::Sender<Result<Bytes, CallError>>) {
-    let mut owed = lock(owed);
+fn register_call(in_flight: &Mutex<InFlight>, id: u64, reply: oneshot::Sender<Result<Bytes, CallError>>) {
+    let mut in_flight = lock(in_flight);
     let since = Instant::now();
-    if FORGET_ABOVE <= owed.waiting.len() {
-        owed.waiting.retain(|_, call| !call.reply.is_closed());
+    if PRUNE_THRESHOLD <= in_flight.waiting.len() {
+        in_flight.waiting.retain(|_, call| !call.reply.is_closed());
     }
-    owed.waiting.insert(id, Waiting { reply, since });
-    owed.silent_since.get_or_insert(since);
+    in_flight.waiting.insert(id, InFlightCall { reply, since });
+    in_flight.silent_since.get_or_insert(since);
 }
 
 /// Returns only when the connection failed.
-async fn read<R>(mut reader: FrameReader<R>, owed: &Mutex<Owed>, terms: &Terms) -> FrameError
+async fn read<R>(
+    mut reader: FrameReader<R>,
+    in_flight: &Mutex<InFlight>,
+    options: &ConnectionOptions,
+) -> FrameError
 where
     R: AsyncRead + Unpin,
 {
@@ -141,9 +145,9 @@ where
         if kind != FrameType::Response {
             return FrameError::Unexpected { kind: kind.code() };
         }
-        let Some(call) = take_waiting(owed, id) else { continue };
-        if let Some(metrics) = &terms.rtt {
-            metrics.control_answered(call.since.elapsed());
+        let Some(call) = take_waiting(in_flight, id) else { continue };
+        if let Some(metrics) = &options.rtt {
+            metrics.record_control_rtt(call.since.elapsed());
         }
         // The caller may have gone.
         let _ = call.reply.send(Ok(payload));
@@ -151,19 +155,19 @@ where
 }
 
 /// The call that an answer is for; nothing when it was given up and forgotten.
-fn take_waiting(owed: &Mutex<Owed>, id: u64) -> Option<Waiting> {
-    let mut owed = lock(owed);
-    let call = owed.waiting.remove(&id);
-    owed.answered = true;
-    owed.silent_since = if owed.waiting.is_empty() { None } else { Some(Instant::now()) };
+fn take_waiting(in_flight: &Mutex<InFlight>, id: u64) -> Option<InFlightCall> {
+    let mut in_flight = lock(in_flight);
+    let call = in_flight.waiting.remove(&id);
+    in_flight.has_responded = true;
+    in_flight.silent_since = if in_flight.waiting.is_empty() { None } else { Some(Instant::now()) };
     call
 }
 
 /// Returns when the peer owed an answer and sent nothing for `silence_max`.
-async fn watch(owed: &Mutex<Owed>, silence_max: Duration) -> FrameError {
+async fn watchdog(in_flight: &Mutex<InFlight>, silence_max: Duration) -> FrameError {
     loop {
         let now = Instant::now();
-        let due = lock(owed).silent_since.map_or(now, |since| since) + silence_max;
+        let due = lock(in_flight).silent_since.map_or(now, |since| since) + silence_max;
         if due <= now {
             return FrameError::Silent { after: silence_max };
         }
@@ -172,6 +176,6 @@ async fn watch(owed: &Mutex<Owed>, silence_max: Duration) -> FrameError {
 }
 
 /// The data stays whole when a holder panics: every section is one step.
-fn lock(owed: &Mutex<Owed>) -> MutexGuard<'_, Owed> {
-    owed.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(in_flight: &Mutex<InFlight>) -> MutexGuard<'_, InFlight> {
+    in_flight.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -67,7 +67,7 @@ pub(super) enum FrameType {
     /// The receiver is alive and still at it.
     TransferWorking = 11,
     /// What the installation answered.
-    TransferAnswer = 12,
+    TransferResponse = 12,
     /// The receiver gave up, and why.
     TransferFailed = 13,
     /// The acceptor wants a proof that the dialer knows the key.
@@ -89,7 +89,7 @@ impl FrameType {
         Self::TransferFileEnd,
         Self::TransferFinish,
         Self::TransferWorking,
-        Self::TransferAnswer,
+        Self::TransferResponse,
         Self::TransferFailed,
         Self::HelloChallenge,
         Self::HelloProof,
@@ -163,7 +163,7 @@ pub enum FrameError {
 impl FrameError {
     /// Whether the bytes received cannot come from a healthy node: worth a warning. A connection that merely
     /// broke is not.
-    pub(super) const fn is_garbage(&self) -> bool {
+    pub(super) const fn is_protocol_violation(&self) -> bool {
         match self {
             Self::TooLong { .. }
             | Self::TooShort { .. }
@@ -258,12 +258,12 @@ const fn check_version(version: u8) -> Result<(), FrameError> {
 
 /// Both directions of one connection.
 #[derive(Debug)]
-pub(super) struct Link<S> {
+pub(super) struct FramedStream<S> {
     pub(super) reader: FrameReader<ReadHalf<S>>,
     pub(super) writer: FrameWriter<WriteHalf<S>>,
 }
 
-impl<S: AsyncRead + AsyncWrite> Link<S> {
+impl<S: AsyncRead + AsyncWrite> FramedStream<S> {
     /// A link that takes only handshake frames until [`Self::opened`].
     pub(super) fn new(stream: S, write_stall: Duration) -> Self {
         let (read, write) = tokio::io::split(stream);

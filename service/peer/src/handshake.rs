@@ -27,9 +27,9 @@ use holdfast_core::NodeId;
 use holdfast_runtime::keys::{Key, Keys};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::frame::{Frame, FrameError, FrameType, Link, PROTOCOL_VERSION};
+use crate::frame::{Frame, FrameError, FrameType, FramedStream, PROTOCOL_VERSION};
 use crate::limits::{CLUSTER_ID_BYTES_MAX, HANDSHAKE_TIMEOUT, SOFTWARE_BYTES_MAX};
-use crate::proof::{NONCE_BYTES, Nonce, Proof, Side, Statement};
+use crate::proof::{HandshakeRole, NONCE_BYTES, Nonce, Proof, Transcript};
 
 /// What a node says it runs, in both directions.
 pub const SOFTWARE: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
@@ -125,20 +125,20 @@ impl Hello {
     }
 
     /// The same of a dialer with a key, who wants a proof for `nonce`.
-    pub(super) fn encode_asking(&self, versions: &RangeInclusive<u8>, nonce: &Nonce) -> Bytes {
+    pub(super) fn encode_with_nonce(&self, versions: &RangeInclusive<u8>, nonce: &Nonce) -> Bytes {
         [&self.encode(versions)[..], &[NONCE_BYTES], nonce].concat().into()
     }
 }
 
 /// A Hello as the acceptor hears it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Greeting {
+pub(super) struct ReceivedHello {
     pub(super) hello: Hello,
     /// What a dialer with a key wants a proof for.
     pub(super) nonce: Option<Nonce>,
 }
 
-impl Greeting {
+impl ReceivedHello {
     /// The versions that the dialer offers, and the rest once the versions fit.
     fn decode(mut payload: Bytes) -> Result<Result<Self, Refusal>, FrameError> {
         const BROKEN: FrameError = FrameError::Malformed { what: "hello message" };
@@ -326,7 +326,7 @@ impl Refusal {
 
 /// How the dialer's half of the handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum GreetError {
+pub(super) enum HandshakeError {
     #[error("peer rejected the connection: {0}")]
     Refused(Refusal),
     #[error("handshake failed: {0}")]
@@ -334,83 +334,90 @@ pub(super) enum GreetError {
     #[error("handshake timed out")]
     TimedOut,
     #[error("peer failed to authenticate with the peer key")]
-    Unproved,
+    Unauthenticated,
 }
 
 /// The dialer's half: says hello and waits for the answer, which tells the peer's software. With `keys` both sides prove that
 /// they know the first of them.
 ///
 /// # Errors
-/// See [`GreetError`].
-pub(super) async fn greet<S>(
-    link: &mut Link<S>,
+/// See [`HandshakeError`].
+pub(super) async fn initiate<S>(
+    link: &mut FramedStream<S>,
     hello: &Hello,
     keys: Option<&Keys>,
-) -> Result<String, GreetError>
+) -> Result<String, HandshakeError>
 where
     S: AsyncRead + AsyncWrite,
 {
     let exchange = async {
         match keys {
-            None => greet_openly(link, hello).await,
-            Some(keys) => greet_by_key(link, hello, keys.first()).await,
+            None => initiate_without_key(link, hello).await,
+            Some(keys) => initiate_with_key(link, hello, keys.first()).await,
         }
     };
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange).await.map_err(|_| GreetError::TimedOut)?
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange).await.map_err(|_| HandshakeError::TimedOut)?
 }
 
-async fn greet_openly<S>(link: &mut Link<S>, hello: &Hello) -> Result<String, GreetError>
+async fn initiate_without_key<S>(link: &mut FramedStream<S>, hello: &Hello) -> Result<String, HandshakeError>
 where
     S: AsyncRead + AsyncWrite,
 {
-    say(link, FrameType::Hello, &hello.encode(&VERSIONS)).await?;
-    let Answer { decided, proof } = Answer::of(link.reader.next().await?)?;
+    send_frame(link, FrameType::Hello, &hello.encode(&VERSIONS)).await?;
+    let HelloResponse { decision, proof } = HelloResponse::of(link.reader.next().await?)?;
     if !proof.is_empty() {
         return Err(FrameError::Malformed { what: "hello response" }.into());
     }
-    decided.map_err(GreetError::Refused)
+    decision.map_err(HandshakeError::Refused)
 }
 
-async fn greet_by_key<S>(link: &mut Link<S>, hello: &Hello, key: &Key) -> Result<String, GreetError>
+async fn initiate_with_key<S>(
+    link: &mut FramedStream<S>,
+    hello: &Hello,
+    key: &Key,
+) -> Result<String, HandshakeError>
 where
     S: AsyncRead + AsyncWrite,
 {
-    let of_dialer: Nonce = rand::random();
-    say(link, FrameType::Hello, &hello.encode_asking(&VERSIONS, &of_dialer)).await?;
+    let dialer_nonce: Nonce = rand::random();
+    send_frame(link, FrameType::Hello, &hello.encode_with_nonce(&VERSIONS, &dialer_nonce)).await?;
     let challenge = link.reader.next().await?;
     if challenge.kind != FrameType::HelloChallenge {
         // Whoever asks for no proof can give none.
-        return believed(Answer::of(challenge)?.decided, false);
+        return trusted_decision(HelloResponse::of(challenge)?.decision, false);
     }
-    let of_acceptor = Nonce::try_from(&challenge.payload[..])
+    let acceptor_nonce = Nonce::try_from(&challenge.payload[..])
         .map_err(|_| FrameError::Malformed { what: "handshake challenge" })?;
-    let statement = Statement { hello, of_dialer, of_acceptor };
-    say(link, FrameType::HelloProof, &statement.prove(Side::Dialer, key)).await?;
-    let Answer { decided, proof } = Answer::of(link.reader.next().await?)?;
-    believed(decided, statement.is_proved(Side::Acceptor, key, &proof))
+    let transcript = Transcript { hello, dialer_nonce, acceptor_nonce };
+    send_frame(link, FrameType::HelloProof, &transcript.prove(HandshakeRole::Dialer, key)).await?;
+    let HelloResponse { decision, proof } = HelloResponse::of(link.reader.next().await?)?;
+    trusted_decision(decision, transcript.is_valid_proof(HandshakeRole::Acceptor, key, &proof))
 }
 
 /// What counts of a decision. Whoever does not know the key may be anybody: it can refuse this node, but neither take it in nor
 /// tell it that it was removed, which is for ever.
-fn believed(decided: Result<String, Refusal>, is_proved: bool) -> Result<String, GreetError> {
-    match decided {
-        Ok(_) | Err(Refusal::Removed) if !is_proved => Err(GreetError::Unproved),
-        decided => decided.map_err(GreetError::Refused),
+fn trusted_decision(
+    decision: Result<String, Refusal>,
+    is_valid_proof: bool,
+) -> Result<String, HandshakeError> {
+    match decision {
+        Ok(_) | Err(Refusal::Removed) if !is_valid_proof => Err(HandshakeError::Unauthenticated),
+        decision => decision.map_err(HandshakeError::Refused),
     }
 }
 
 /// What an acceptor says in the end.
-struct Answer {
+struct HelloResponse {
     /// Its software, or why it wants no connection.
-    decided: Result<String, Refusal>,
+    decision: Result<String, Refusal>,
     /// What shows that it knows the key; empty where it does not, or where there is none.
     proof: Bytes,
 }
 
-impl Answer {
+impl HelloResponse {
     fn of(frame: Frame) -> Result<Self, FrameError> {
         let mut payload = frame.payload;
-        let decided = match frame.kind {
+        let decision = match frame.kind {
             FrameType::HelloAck => Ok(decode_ack(&mut payload)
                 .ok_or(FrameError::Malformed { what: "negotiated protocol version" })?),
             FrameType::HelloRefused => Err(Refusal::decode(&mut payload)?),
@@ -425,12 +432,12 @@ impl Answer {
             | FrameType::TransferFileEnd
             | FrameType::TransferFinish
             | FrameType::TransferWorking
-            | FrameType::TransferAnswer
+            | FrameType::TransferResponse
             | FrameType::TransferFailed => {
                 return Err(FrameError::Unexpected { kind: frame.kind.code() });
             }
         };
-        Ok(Self { decided, proof: payload })
+        Ok(Self { decision, proof: payload })
     }
 }
 
@@ -453,11 +460,13 @@ fn decode_ack(payload: &mut Bytes) -> Option<String> {
 ///
 /// # Errors
 /// Not a Hello of any version, or none within [`HANDSHAKE_TIMEOUT`].
-pub(super) async fn read_hello<S>(link: &mut Link<S>) -> Result<Result<Greeting, Refusal>, FrameError>
+pub(super) async fn read_hello<S>(
+    link: &mut FramedStream<S>,
+) -> Result<Result<ReceivedHello, Refusal>, FrameError>
 where
     S: AsyncRead + AsyncWrite,
 {
-    Greeting::decode(hear(link, FrameType::Hello).await?)
+    ReceivedHello::decode(expect_frame(link, FrameType::Hello).await?)
 }
 
 /// The acceptor's second part: lets a dialer prove that it knows one of `keys`. Gives this node's own proof, by the same key:
@@ -466,49 +475,49 @@ where
 /// # Errors
 /// Not a proof, or none within [`HANDSHAKE_TIMEOUT`].
 pub(super) async fn challenge<S>(
-    link: &mut Link<S>,
-    greeting: &Greeting,
+    link: &mut FramedStream<S>,
+    greeting: &ReceivedHello,
     keys: Option<&Keys>,
 ) -> Result<Result<Option<Proof>, Refusal>, FrameError>
 where
     S: AsyncRead + AsyncWrite,
 {
-    let (keys, of_dialer) = match (keys, greeting.nonce) {
+    let (keys, dialer_nonce) = match (keys, greeting.nonce) {
         (None, None) => return Ok(Ok(None)),
         (Some(_), None) => return Ok(Err(Refusal::KeyRequired)),
         (None, Some(_)) => return Ok(Err(Refusal::NoKey)),
         (Some(keys), Some(nonce)) => (keys, nonce),
     };
-    let of_acceptor: Nonce = rand::random();
-    say(link, FrameType::HelloChallenge, &of_acceptor).await?;
-    let proof = hear(link, FrameType::HelloProof).await?;
-    let statement = Statement { hello: &greeting.hello, of_dialer, of_acceptor };
-    let known = statement.known(Side::Dialer, keys, &proof);
-    Ok(known.map(|key| Some(statement.prove(Side::Acceptor, key))).ok_or(Refusal::WrongKey))
+    let acceptor_nonce: Nonce = rand::random();
+    send_frame(link, FrameType::HelloChallenge, &acceptor_nonce).await?;
+    let proof = expect_frame(link, FrameType::HelloProof).await?;
+    let transcript = Transcript { hello: &greeting.hello, dialer_nonce, acceptor_nonce };
+    let matching_key = transcript.matching_key(HandshakeRole::Dialer, keys, &proof);
+    Ok(matching_key.map(|key| Some(transcript.prove(HandshakeRole::Acceptor, key))).ok_or(Refusal::WrongKey))
 }
 
 /// The acceptor's last part: agrees or refuses, with its own proof for a dialer that gave one.
 ///
 /// # Errors
 /// The connection broke.
-pub(super) async fn answer_hello<S>(
-    link: &mut Link<S>,
-    decided: Result<(), &Refusal>,
+pub(super) async fn respond<S>(
+    link: &mut FramedStream<S>,
+    decision: Result<(), &Refusal>,
     proof: Option<&Proof>,
 ) -> Result<(), FrameError>
 where
     S: AsyncRead + AsyncWrite,
 {
-    let (kind, answer) = match decided {
+    let (kind, payload) = match decision {
         Ok(()) => (FrameType::HelloAck, encode_ack(SOFTWARE)),
         Err(refusal) => (FrameType::HelloRefused, refusal.encode()),
     };
     let proof = proof.map(|proof| &proof[..]).unwrap_or_default();
-    link.writer.write(kind, 0, &answer, proof).await?;
+    link.writer.write(kind, 0, &payload, proof).await?;
     link.writer.flush().await
 }
 
-async fn say<S>(link: &mut Link<S>, kind: FrameType, payload: &[u8]) -> Result<(), FrameError>
+async fn send_frame<S>(link: &mut FramedStream<S>, kind: FrameType, payload: &[u8]) -> Result<(), FrameError>
 where
     S: AsyncRead + AsyncWrite,
 {
@@ -517,7 +526,7 @@ where
 }
 
 /// The payload of the next frame, which must be of this type.
-async fn hear<S>(link: &mut Link<S>, kind: FrameType) -> Result<Bytes, FrameError>
+async fn expect_frame<S>(link: &mut FramedStream<S>, kind: FrameType) -> Result<Bytes, FrameError>
 where
     S: AsyncRead + AsyncWrite,
 {

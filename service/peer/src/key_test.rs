@@ -7,42 +7,42 @@ use futures_util::FutureExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::call_test::refusal_of;
-use crate::frame::{FrameType, Link};
+use crate::frame::{FrameType, FramedStream};
 use crate::handshake::{VERSIONS, encode_ack};
 use crate::limits::WRITE_STALL;
-use crate::proof::{Nonce, Side, Statement};
-use crate::test_support::{ECHO, PATIENCE, TestNode, accept, hello, id, keys, pool_with, receive, send};
+use crate::proof::{HandshakeRole, Nonce, Transcript};
+use crate::test_support::{ECHO, TIMEOUT, TestNode, accept, hello, id, keys, pool_with, receive, send};
 use crate::{
     CallChannel, CallError, Channel, DialError, Hello, NotSent, PeerPool, Refusal, RefusalReason, SOFTWARE,
 };
 
 async fn echo(pool: &PeerPool, address: SocketAddr) -> Result<Bytes, CallError> {
     let peer = pool.peer(id(2), &address.to_string());
-    peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"hello"), PATIENCE).await
+    peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"hello"), TIMEOUT).await
 }
 
-fn assert_unproved(answer: &Result<Bytes, CallError>) {
-    let unproved =
-        matches!(answer, Err(CallError::NotSent(NotSent::Unreachable(DialError::Unproved { .. }))));
-    assert!(unproved, "{answer:?}");
+fn assert_unauthenticated(answer: &Result<Bytes, CallError>) {
+    let unauthenticated =
+        matches!(answer, Err(CallError::NotSent(NotSent::Unreachable(DialError::Unauthenticated { .. }))));
+    assert!(unauthenticated, "{answer:?}");
 }
 
-async fn connected(address: SocketAddr) -> Link<TcpStream> {
-    Link::new(TcpStream::connect(address).await.unwrap(), WRITE_STALL)
+async fn connected(address: SocketAddr) -> FramedStream<TcpStream> {
+    FramedStream::new(TcpStream::connect(address).await.unwrap(), WRITE_STALL)
 }
 
 #[test]
 fn a_proof_is_good_for_one_side_of_one_handshake_by_one_key() {
     let said = hello(id(1), id(2), Channel::Control);
-    let (of_dialer, of_acceptor): (Nonce, Nonce) = ([3; 32], [4; 32]);
-    let statement = Statement { hello: &said, of_dialer, of_acceptor };
+    let (dialer_nonce, acceptor_nonce): (Nonce, Nonce) = ([3; 32], [4; 32]);
+    let transcript = Transcript { hello: &said, dialer_nonce, acceptor_nonce };
     let (own, other) = (keys(&[1]).current(), keys(&[2]).current());
-    let proof = statement.prove(Side::Dialer, own.first());
-    assert!(statement.is_proved(Side::Dialer, own.first(), &proof));
-    assert!(!statement.is_proved(Side::Acceptor, own.first(), &proof));
-    assert!(!statement.is_proved(Side::Dialer, other.first(), &proof));
+    let proof = transcript.prove(HandshakeRole::Dialer, own.first());
+    assert!(transcript.is_valid_proof(HandshakeRole::Dialer, own.first(), &proof));
+    assert!(!transcript.is_valid_proof(HandshakeRole::Acceptor, own.first(), &proof));
+    assert!(!transcript.is_valid_proof(HandshakeRole::Dialer, other.first(), &proof));
     for cut in [&proof[..31], &[], &[&proof[..], &[0]].concat()] {
-        assert!(!statement.is_proved(Side::Dialer, own.first(), cut));
+        assert!(!transcript.is_valid_proof(HandshakeRole::Dialer, own.first(), cut));
     }
     for hello in [
         Hello { from: id(3), ..said.clone() },
@@ -50,17 +50,19 @@ fn a_proof_is_good_for_one_side_of_one_handshake_by_one_key() {
         Hello { channel: Channel::Append, ..said.clone() },
         Hello { cluster_id: "cluster-b".to_owned(), ..said.clone() },
     ] {
-        let altered = Statement { hello: &hello, of_dialer, of_acceptor };
-        assert!(!altered.is_proved(Side::Dialer, own.first(), &proof), "{hello:?}");
+        let altered = Transcript { hello: &hello, dialer_nonce, acceptor_nonce };
+        assert!(!altered.is_valid_proof(HandshakeRole::Dialer, own.first(), &proof), "{hello:?}");
     }
-    for (of_dialer, of_acceptor) in [([4; 32], of_acceptor), (of_dialer, [3; 32]), (of_acceptor, of_dialer)] {
-        let altered = Statement { hello: &said, of_dialer, of_acceptor };
-        assert!(!altered.is_proved(Side::Dialer, own.first(), &proof), "{altered:?}");
+    for (dialer_nonce, acceptor_nonce) in
+        [([4; 32], acceptor_nonce), (dialer_nonce, [3; 32]), (acceptor_nonce, dialer_nonce)]
+    {
+        let altered = Transcript { hello: &said, dialer_nonce, acceptor_nonce };
+        assert!(!altered.is_valid_proof(HandshakeRole::Dialer, own.first(), &proof), "{altered:?}");
     }
 }
 
 #[tokio::test]
-async fn nodes_talk_at_every_step_of_an_exchange_of_keys() {
+async fn nodes_connect_at_every_step_of_a_key_rotation() {
     let steps: [&[u8]; 4] = [&[1], &[1, 2], &[2, 1], &[2]];
     for neighbours in steps.windows(2) {
         for (here, there) in [(0, 1), (1, 0), (0, 0), (1, 1)] {
@@ -74,7 +76,7 @@ async fn nodes_talk_at_every_step_of_an_exchange_of_keys() {
 }
 
 #[tokio::test]
-async fn who_does_not_share_a_key_is_refused_in_words_and_changes_nothing() {
+async fn a_peer_without_a_shared_key_is_rejected_without_side_effects() {
     for (here, there, expected) in [
         (None, Some(1), Refusal::KeyRequired),
         (Some(1), None, Refusal::NoKey),
@@ -88,8 +90,8 @@ async fn who_does_not_share_a_key_is_refused_in_words_and_changes_nothing() {
         let (known, known_metrics) = pool_with(id(1), there);
         echo(&known, node.address).await.unwrap();
         // It says that it is the same node, whose connection a new one would replace.
-        let (stranger, metrics) = pool_with(id(1), here);
-        assert_eq!(refusal_of(echo(&stranger, node.address).await), expected);
+        let (outsider, metrics) = pool_with(id(1), here);
+        assert_eq!(refusal_of(echo(&outsider, node.address).await), expected);
         assert_eq!(metrics.refused_there(expected.reason()), 1);
         assert_eq!(node.metrics.refused_here(expected.reason()), 1);
         echo(&known, node.address).await.unwrap();
@@ -99,33 +101,33 @@ async fn who_does_not_share_a_key_is_refused_in_words_and_changes_nothing() {
             1,
             "the service is not asked about strangers"
         );
-        stranger.close().await;
+        outsider.close().await;
         known.close().await;
         node.stop().await;
     }
 }
 
 #[tokio::test]
-async fn a_peer_that_asks_for_no_proof_is_not_taken_for_a_node() {
+async fn an_acceptor_that_sends_no_challenge_is_rejected() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (pool, metrics) = pool_with(id(1), Some(keys(&[1])));
     let (answer, _) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), accept(&listener));
-    assert_unproved(&answer);
+    assert_unauthenticated(&answer);
     assert_eq!(metrics.refused_here(RefusalReason::WrongKey), 1);
     pool.close().await;
 }
 
 #[tokio::test]
-async fn only_who_proves_the_key_can_tell_a_node_that_it_was_removed() {
+async fn only_an_authenticated_peer_can_report_a_removal() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (pool, _) = pool_with(id(1), Some(keys(&[1])));
-    let stranger = async {
-        let mut dialed = Link::new(listener.accept().await.unwrap().0, WRITE_STALL);
+    let outsider = async {
+        let mut dialed = FramedStream::new(listener.accept().await.unwrap().0, WRITE_STALL);
         assert_eq!(receive(&mut dialed).await.kind, FrameType::Hello);
         send(&mut dialed, FrameType::HelloRefused, &Refusal::Removed.encode()).await;
     };
-    let (answer, ()) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), stranger);
-    assert_unproved(&answer);
+    let (answer, ()) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), outsider);
+    assert_unauthenticated(&answer);
     assert!(pool.removed().now_or_never().is_none());
 
     let node = TestNode::start_with(id(2), keys(&[1])).await;
@@ -137,18 +139,18 @@ async fn only_who_proves_the_key_can_tell_a_node_that_it_was_removed() {
 }
 
 #[tokio::test]
-async fn what_a_node_proves_is_of_no_use_to_who_sends_it_back() {
+async fn a_reflected_proof_is_rejected() {
     let node = TestNode::start_with(id(1), keys(&[1])).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (pool, _) = pool_with(id(1), Some(keys(&[1])));
     let attack = async {
         // Node 1 greets what it takes for node 2, which greets node 1 with the same nonce and hands its challenge on.
-        let mut dialed = Link::new(listener.accept().await.unwrap().0, WRITE_STALL);
+        let mut dialed = FramedStream::new(listener.accept().await.unwrap().0, WRITE_STALL);
         let greeting = receive(&mut dialed).await.payload;
         let nonce = Nonce::try_from(&greeting[greeting.len() - 32..]).unwrap();
         let mut back = connected(node.address).await;
         let posing = hello(id(2), id(1), Channel::Control);
-        send(&mut back, FrameType::Hello, &posing.encode_asking(&VERSIONS, &nonce)).await;
+        send(&mut back, FrameType::Hello, &posing.encode_with_nonce(&VERSIONS, &nonce)).await;
         let challenge = receive(&mut back).await;
         assert_eq!(challenge.kind, FrameType::HelloChallenge);
         send(&mut dialed, FrameType::HelloChallenge, &challenge.payload).await;
@@ -160,25 +162,25 @@ async fn what_a_node_proves_is_of_no_use_to_who_sends_it_back() {
         send(&mut dialed, FrameType::HelloAck, &returned).await;
     };
     let (answer, ()) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), attack);
-    assert_unproved(&answer);
+    assert_unauthenticated(&answer);
     pool.close().await;
     node.stop().await;
 }
 
 #[tokio::test]
-async fn a_proof_that_was_overheard_is_of_no_use_later() {
+async fn a_replayed_proof_is_rejected() {
     let node = TestNode::start_with(id(2), keys(&[1])).await;
     let said = hello(id(1), id(2), Channel::Control);
-    let of_dialer: Nonce = [7; 32];
-    let greeting = said.encode_asking(&VERSIONS, &of_dialer);
+    let dialer_nonce: Nonce = [7; 32];
+    let greeting = said.encode_with_nonce(&VERSIONS, &dialer_nonce);
     let mut overheard = Vec::new();
     for expected in [FrameType::HelloAck, FrameType::HelloRefused] {
         let mut link = connected(node.address).await;
         send(&mut link, FrameType::Hello, &greeting).await;
-        let of_acceptor = Nonce::try_from(&receive(&mut link).await.payload[..]).unwrap();
+        let acceptor_nonce = Nonce::try_from(&receive(&mut link).await.payload[..]).unwrap();
         if overheard.is_empty() {
-            let statement = Statement { hello: &said, of_dialer, of_acceptor };
-            overheard = statement.prove(Side::Dialer, keys(&[1]).current().first()).to_vec();
+            let transcript = Transcript { hello: &said, dialer_nonce, acceptor_nonce };
+            overheard = transcript.prove(HandshakeRole::Dialer, keys(&[1]).current().first()).to_vec();
         }
         send(&mut link, FrameType::HelloProof, &overheard).await;
         assert_eq!(receive(&mut link).await.kind, expected);
@@ -188,7 +190,7 @@ async fn a_proof_that_was_overheard_is_of_no_use_later() {
 }
 
 #[tokio::test]
-async fn a_key_does_not_open_another_node_than_the_one_that_was_meant() {
+async fn an_authenticated_dialer_is_rejected_by_the_wrong_node() {
     let node = TestNode::start_with(id(3), keys(&[1])).await;
     let (pool, _) = pool_with(id(1), Some(keys(&[1])));
     assert_eq!(refusal_of(echo(&pool, node.address).await), Refusal::WrongNode { actual: id(3) });

@@ -23,10 +23,10 @@ mod connection;
 mod frame;
 mod handshake;
 mod limits;
-mod line;
 mod metrics;
 mod pool;
 mod proof;
+mod rpc_channel;
 mod server;
 mod service;
 mod stream;
@@ -54,14 +54,14 @@ pub use handshake::{CallChannel, Channel, Hello, Refusal, RefusalReason, SOFTWAR
 #[cfg(test)]
 pub(crate) use limits::{CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX, IN_FLIGHT_BYTES_MAX};
 #[cfg(test)]
-pub(crate) use line::PendingCall;
-pub use line::{CallError, Lost, NotSent};
-#[cfg(test)]
 pub(crate) use metrics::ChannelMetrics;
 pub use metrics::PeerMetrics;
 #[cfg(test)]
 pub(crate) use pool::DialError;
 pub use pool::{Peer, PeerIdentity, PeerPool};
+#[cfg(test)]
+pub(crate) use rpc_channel::PendingCall;
+pub use rpc_channel::{CallError, Lost, NotSent};
 pub use server::serve;
 pub use service::PeerService;
 pub use transfer::{FileSpec, SourceFile, TransferError};

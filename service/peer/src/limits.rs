@@ -66,7 +66,7 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time to connect to an address at which a peer was seen, before the next one is tried. It takes one round trip; an
 /// address that is out of use may never respond.
-pub(super) const HEARD_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const HINT_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time for the other side's half of the handshake. A waiting node fsyncs the cluster id before it answers.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

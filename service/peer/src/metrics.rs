@@ -71,7 +71,7 @@ impl PeerMetrics {
         self.refused_there.count(reason);
     }
 
-    pub(super) fn control_answered(&self, rtt: Duration) {
+    pub(super) fn record_control_rtt(&self, rtt: Duration) {
         let micros = u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX);
         add(&self.control_rtt_count, 1);
         add(&self.control_rtt_micros_sum, micros);

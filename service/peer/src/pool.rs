@@ -16,16 +16,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::address_book::{AddressBook, Source};
-use crate::frame::{FrameError, Link};
-use crate::handshake::{self, CallChannel, Channel, GreetError, Hello, Refusal, RefusalReason};
-use crate::limits::{CONNECT_TIMEOUT, HEARD_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
-use crate::line::{CallError, Line, PendingCall};
+use crate::frame::{FrameError, FramedStream};
+use crate::handshake::{self, CallChannel, Channel, HandshakeError, Hello, Refusal, RefusalReason};
+use crate::limits::{CONNECT_TIMEOUT, HINT_CONNECT_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
 use crate::metrics::PeerMetrics;
+use crate::rpc_channel::{CallError, PendingCall, RpcChannel};
 use crate::stream::{self, PeerStream};
-use crate::transfer::{self, Conduct, Pace, SourceFile, TransferError};
+use crate::transfer::{self, RateLimiter, SendOptions, SourceFile, TransferError};
 
 /// How long a listener whose process is dead may keep a connection.
-const DROP_PATIENCE: Duration = Duration::from_millis(100);
+const DROP_TIMEOUT: Duration = Duration::from_millis(100);
 /// How many it may drop before it counts as something else that listens there.
 const DROPS_MAX: usize = 20;
 
@@ -57,7 +57,7 @@ pub enum DialError {
     Silent { address: Arc<str> },
     /// Something answered as a node does, and does not know the peer key.
     #[error("rejected {address}: it failed to authenticate with the peer key")]
-    Unproved { address: Arc<str> },
+    Unauthenticated { address: Arc<str> },
 }
 
 impl DialError {
@@ -67,7 +67,7 @@ impl DialError {
             Self::Unreachable { .. }
             | Self::Handshake { .. }
             | Self::Silent { .. }
-            | Self::Unproved { .. } => true,
+            | Self::Unauthenticated { .. } => true,
             Self::Refused { refusal, .. } => match refusal {
                 Refusal::WrongNode { .. }
                 | Refusal::WrongCluster { .. }
@@ -100,7 +100,7 @@ struct PoolShared {
     /// Cancelled once a peer said that this node was removed from the cluster.
     removed: CancellationToken,
     /// Of all transfers of files together.
-    pace: OnceLock<Pace>,
+    rate_limiter: OnceLock<RateLimiter>,
     metrics: Arc<PeerMetrics>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -115,7 +115,7 @@ impl PeerPool {
             address_book: watch::Sender::default(),
             software: Mutex::default(),
             removed: CancellationToken::new(),
-            pace: OnceLock::new(),
+            rate_limiter: OnceLock::new(),
             metrics,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -134,7 +134,7 @@ impl PeerPool {
 
     /// From now on files go at this rate, to all peers together. Only the first call counts.
     pub fn limit_transfer_rate(&self, bytes_per_second: NonZeroU64) {
-        self.shared.pace.get_or_init(|| Pace::new(bytes_per_second));
+        self.shared.rate_limiter.get_or_init(|| RateLimiter::new(bytes_per_second));
     }
 
     /// The addresses at which peers were last seen. They are dialed before the peers' names.
@@ -172,7 +172,7 @@ impl PeerPool {
     /// See [`DialError`].
     pub async fn verify(&self, id: NodeId, address: &str) -> Result<SocketAddr, DialError> {
         let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
-        let (_, at) = dialer.greet_at(&dialer.address, CONNECT_TIMEOUT, Channel::Append).await?;
+        let (_, at) = dialer.connect_at(&dialer.address, CONNECT_TIMEOUT, Channel::Append).await?;
         Ok(at)
     }
 
@@ -204,8 +204,8 @@ impl PeerPool {
     /// Whether the host of a peer answers that nobody listens there: then no process of ours runs behind it.
     pub async fn is_refused_by(&self, id: NodeId, address: &str) -> bool {
         // The name may still lead to a host that the peer has left, and that says nothing of it.
-        let heard_at = self.address_book().borrow().confirmed(id, address).map(|place| place.to_string());
-        let address = heard_at.as_deref().unwrap_or(address);
+        let seen_at = self.address_book().borrow().confirmed(id, address).map(|at| at.to_string());
+        let address = seen_at.as_deref().unwrap_or(address);
         for _ in 0..DROPS_MAX {
             let mut connected = match stream::connect(address, CONNECT_TIMEOUT, WRITE_STALL).await {
                 Ok(connected) => connected,
@@ -213,7 +213,7 @@ impl PeerPool {
             };
             // The kernel closes what a dead process had open one by one: its listener may still take connections, and drops
             // them a moment later. A node that lives says nothing before it is greeted.
-            let dropped = tokio::time::timeout(DROP_PATIENCE, connected.read(&mut [0])).await;
+            let dropped = tokio::time::timeout(DROP_TIMEOUT, connected.read(&mut [0])).await;
             if dropped.is_err() {
                 return false;
             }
@@ -255,16 +255,16 @@ pub struct Peer {
 #[derive(Debug)]
 struct PeerInner {
     dialer: Dialer,
-    append: Line,
-    control: Line,
+    append: RpcChannel,
+    control: RpcChannel,
     /// Two transfers at once would fight for the acceptor's one connection of that kind.
     transfer: tokio::sync::Mutex<()>,
 }
 
 impl Peer {
     fn new(dialer: Dialer) -> Self {
-        let (append, append_task) = Line::new(CallChannel::Append, dialer.clone());
-        let (control, control_task) = Line::new(CallChannel::Control, dialer.clone());
+        let (append, append_task) = RpcChannel::new(CallChannel::Append, dialer.clone());
+        let (control, control_task) = RpcChannel::new(CallChannel::Control, dialer.clone());
         dialer.shared.tasks.spawn(append_task.run());
         dialer.shared.tasks.spawn(control_task.run());
         Self {
@@ -291,11 +291,11 @@ impl Peer {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<PendingCall, CallError> {
-        let line = match channel {
+        let rpc = match channel {
             CallChannel::Append => &self.inner.append,
             CallChannel::Control => &self.inner.control,
         };
-        line.start(kind, payload, timeout)
+        rpc.start(kind, payload, timeout)
     }
 
     /// Sends a request and waits for its answer, `timeout` in all: connecting is part of it.
@@ -314,7 +314,7 @@ impl Peer {
 
     /// Sends files on a connection of their own and returns what the receiver's installation answered.
     /// `header` is opaque. There is no limit for the whole, only for standing still (30 s); a broken transfer goes
-    /// on where it ended when the caller sends the same files again. `moved` is called at each sign that the peer takes them.
+    /// on where it ended when the caller sends the same files again. `on_progress` is called at each sign that the peer takes them.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -323,14 +323,15 @@ impl Peer {
         header: &Bytes,
         files: &[SourceFile],
         cancel: &CancellationToken,
-        moved: &(dyn Fn() + Send + Sync),
+        on_progress: &(dyn Fn() + Send + Sync),
     ) -> Result<Bytes, TransferError> {
         let Ok(_only) = self.inner.transfer.try_lock() else { return Err(TransferError::InProgress) };
         let shared = &self.inner.dialer.shared;
         let sending = async {
             let link = self.inner.dialer.dial(Channel::Snapshot).await.map_err(TransferError::Unreachable)?;
-            let conduct = Conduct { idle_max: TRANSFER_IDLE, pace: shared.pace.get(), moved };
-            transfer::send(link, header, files, &conduct).await
+            let options =
+                SendOptions { idle_max: TRANSFER_IDLE, rate_limiter: shared.rate_limiter.get(), on_progress };
+            transfer::send(link, header, files, &options).await
         };
         tokio::select! {
             biased;
@@ -342,7 +343,7 @@ impl Peer {
 }
 
 /// A connection after its handshake, and the address that it leads to.
-type Greeted = (Link<PeerStream>, SocketAddr);
+type Established = (FramedStream<PeerStream>, SocketAddr);
 
 /// Makes connections to one peer.
 #[derive(Debug, Clone)]
@@ -357,9 +358,9 @@ impl Dialer {
     ///
     /// # Errors
     /// See [`DialError`].
-    pub(super) async fn dial(&self, channel: Channel) -> Result<Link<PeerStream>, DialError> {
+    pub(super) async fn dial(&self, channel: Channel) -> Result<FramedStream<PeerStream>, DialError> {
         let metrics = self.shared.metrics.channel(channel);
-        let dialed = self.greet(channel).await;
+        let dialed = self.connect(channel).await;
         match &dialed {
             Ok(_) => metrics.connected(),
             Err(error) => {
@@ -371,7 +372,7 @@ impl Dialer {
                             self.shared.removed.cancel();
                         }
                     }
-                    DialError::Unproved { .. } => {
+                    DialError::Unauthenticated { .. } => {
                         self.shared.metrics.count_refused_here(RefusalReason::WrongKey);
                     }
                     DialError::Unreachable { .. }
@@ -387,7 +388,7 @@ impl Dialer {
     }
 
     /// Greets the peer, and starts over as soon as it is seen at a new address.
-    async fn greet(&self, channel: Channel) -> Result<Greeted, DialError> {
+    async fn connect(&self, channel: Channel) -> Result<Established, DialError> {
         let mut address_book = self.shared.address_book.subscribe();
         loop {
             let known = address_book.borrow().candidates(self.peer, &self.address);
@@ -395,7 +396,7 @@ impl Dialer {
                 now.candidates(self.peer, &self.address).iter().any(|at| !known.contains(at))
             };
             tokio::select! {
-                greeted = self.greet_first_at(&known, channel) => return greeted,
+                result = self.connect_first_at(&known, channel) => return result,
                 // It cannot fail while `shared` has the sender.
                 () = async { drop(address_book.wait_for(has_moved).await) } => {}
             }
@@ -403,30 +404,34 @@ impl Dialer {
     }
 
     /// Greets the peer at each address at which it was seen, and last at its advertised address.
-    async fn greet_first_at(&self, seen_at: &[SocketAddr], channel: Channel) -> Result<Greeted, DialError> {
+    async fn connect_first_at(
+        &self,
+        seen_at: &[SocketAddr],
+        channel: Channel,
+    ) -> Result<Established, DialError> {
         for at in seen_at {
-            match self.greet_at(&at.to_string().into(), HEARD_TIMEOUT, channel).await {
+            match self.connect_at(&at.to_string().into(), HINT_CONNECT_TIMEOUT, channel).await {
                 Err(error) if error.may_be_elsewhere() => {
                     tracing::debug!(peer = %self.peer, %error, "peer is not at an address at which it was seen");
                 }
-                greeted => return greeted,
+                result => return result,
             }
         }
-        self.greet_at(&self.address, CONNECT_TIMEOUT, channel).await
+        self.connect_at(&self.address, CONNECT_TIMEOUT, channel).await
     }
 
-    async fn greet_at(
+    async fn connect_at(
         &self,
         address: &Arc<str>,
         within: Duration,
         channel: Channel,
-    ) -> Result<Greeted, DialError> {
+    ) -> Result<Established, DialError> {
         let address = || Arc::clone(address);
         let unreachable = |cause| DialError::Unreachable { address: address(), cause: Arc::new(cause) };
         let stall_max = stall_max(channel);
         let stream = stream::connect(&address(), within, stall_max).await.map_err(unreachable)?;
         let at = stream.peer_addr().map_err(unreachable)?;
-        let mut link = Link::new(stream, stall_max);
+        let mut link = FramedStream::new(stream, stall_max);
         let hello = Hello {
             from: self.shared.identity.node,
             to: self.peer,
@@ -435,12 +440,14 @@ impl Dialer {
             software: self.shared.identity.software.clone(),
         };
         let keys = self.shared.identity.keys.as_ref().map(Secret::current);
-        let greeted = handshake::greet(&mut link, &hello, keys.as_deref()).await;
-        let software = greeted.map_err(|error| match error {
-            GreetError::Refused(refusal) => DialError::Refused { address: address(), refusal },
-            GreetError::Broken(cause) => DialError::Handshake { address: address(), cause: Arc::new(cause) },
-            GreetError::TimedOut => DialError::Silent { address: address() },
-            GreetError::Unproved => DialError::Unproved { address: address() },
+        let result = handshake::initiate(&mut link, &hello, keys.as_deref()).await;
+        let software = result.map_err(|error| match error {
+            HandshakeError::Refused(refusal) => DialError::Refused { address: address(), refusal },
+            HandshakeError::Broken(cause) => {
+                DialError::Handshake { address: address(), cause: Arc::new(cause) }
+            }
+            HandshakeError::TimedOut => DialError::Silent { address: address() },
+            HandshakeError::Unauthenticated => DialError::Unauthenticated { address: address() },
         })?;
         self.shared.software().insert(self.peer, software);
         Ok((link, at))

@@ -25,7 +25,7 @@ pub(super) type Proof = [u8; 32];
 /// Who proves.
 #[derive(Debug, Clone, Copy)]
 #[repr(u8)]
-pub(super) enum Side {
+pub(super) enum HandshakeRole {
     /// The side that connected.
     Dialer = 1,
     /// The other one.
@@ -34,30 +34,35 @@ pub(super) enum Side {
 
 /// What is proved: who speaks to whom in this one handshake.
 #[derive(Debug)]
-pub(super) struct Statement<'a> {
+pub(super) struct Transcript<'a> {
     pub(super) hello: &'a Hello,
-    pub(super) of_dialer: Nonce,
-    pub(super) of_acceptor: Nonce,
+    pub(super) dialer_nonce: Nonce,
+    pub(super) acceptor_nonce: Nonce,
 }
 
-impl Statement<'_> {
+impl Transcript<'_> {
     /// The proof of one side.
-    pub(super) fn prove(&self, side: Side, key: &Key) -> Proof {
+    pub(super) fn prove(&self, side: HandshakeRole, key: &Key) -> Proof {
         self.mac(side, key).finalize().into_bytes().into()
     }
 
     /// Whether `proof` is that of a side that knows `key`. Takes the same time wherever they differ.
-    pub(super) fn is_proved(&self, side: Side, key: &Key, proof: &[u8]) -> bool {
+    pub(super) fn is_valid_proof(&self, side: HandshakeRole, key: &Key, proof: &[u8]) -> bool {
         self.mac(side, key).verify_slice(proof).is_ok()
     }
 
     /// The one of `keys` that the side knows.
-    pub(super) fn known<'k>(&self, side: Side, keys: &'k Keys, proof: &[u8]) -> Option<&'k Key> {
-        keys.all().iter().find(|key| self.is_proved(side, key, proof))
+    pub(super) fn matching_key<'k>(
+        &self,
+        side: HandshakeRole,
+        keys: &'k Keys,
+        proof: &[u8],
+    ) -> Option<&'k Key> {
+        keys.all().iter().find(|key| self.is_valid_proof(side, key, proof))
     }
 
-    fn mac(&self, side: Side, key: &Key) -> Hmac<Sha256> {
-        let Self { hello, of_dialer, of_acceptor } = self;
+    fn mac(&self, side: HandshakeRole, key: &Key) -> Hmac<Sha256> {
+        let Self { hello, dialer_nonce, acceptor_nonce } = self;
         let Hello { from, to, channel, cluster_id, software: _ } = hello;
         Hmac::<Sha256>::new_from_slice(key.bytes())
             .expect("HMAC takes keys of any length")
@@ -65,8 +70,8 @@ impl Statement<'_> {
             .chain_update([side as u8, channel.code()])
             .chain_update(from.as_u64().to_be_bytes())
             .chain_update(to.as_u64().to_be_bytes())
-            .chain_update(of_dialer)
-            .chain_update(of_acceptor)
+            .chain_update(dialer_nonce)
+            .chain_update(acceptor_nonce)
             // The only part without a fixed length comes last, so that no two handshakes read alike.
             .chain_update(cluster_id)
     }

@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::frame::{Frame, FrameError, FrameType, Link};
+use crate::frame::{Frame, FrameError, FrameType, FramedStream};
 use crate::handshake::{self, CallChannel, Channel, Hello, Refusal};
 use crate::limits::{
     ACCEPT_PAUSE, CALLS_IN_FLIGHT_MAX, CONNECTIONS_MAX, CONNECTIONS_PER_REMOTE_MAX, REPLACE_TIMEOUT,
@@ -37,41 +37,41 @@ pub fn serve<P: PeerService>(
     keys: Option<Secret<Keys>>,
     shutdown: CancellationToken,
 ) -> JoinHandle<()> {
-    let server = Server { service, metrics, keys, shutdown, open: Mutex::default() };
+    let server = PeerServer { service, metrics, keys, shutdown, open: Mutex::default() };
     tokio::spawn(Arc::new(server).run(listener))
 }
 
-struct Server<P> {
+struct PeerServer<P> {
     service: Arc<P>,
     metrics: Arc<PeerMetrics>,
     keys: Option<Secret<Keys>>,
     shutdown: CancellationToken,
-    open: Mutex<Open>,
+    open: Mutex<OpenConnections>,
 }
 
 /// The open connections.
 #[derive(Default)]
-struct Open {
+struct OpenConnections {
     by_remote: HashMap<IpAddr, usize>,
-    by_peer: HashMap<(NodeId, Channel), Admitted>,
+    by_peer: HashMap<(NodeId, Channel), ConnectionTokens>,
 }
 
 /// The one connection of a peer and channel.
 #[derive(Clone)]
-struct Admitted {
+struct ConnectionTokens {
     /// Asks it to end.
     stop: CancellationToken,
     /// Fires when it has ended.
     ended: CancellationToken,
 }
 
-impl<P: PeerService> Server<P> {
+impl<P: PeerService> PeerServer<P> {
     async fn run(self: Arc<Self>, listener: TcpListener) {
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
-                Some(ended) = connections.join_next(), if !connections.is_empty() => note_panic(ended),
+                Some(ended) = connections.join_next(), if !connections.is_empty() => log_panic(ended),
                 accepted = listener.accept() => match accepted {
                     Ok((socket, remote)) => self.accept(&mut connections, socket, remote),
                     Err(error) => {
@@ -83,34 +83,34 @@ impl<P: PeerService> Server<P> {
         }
         drop(listener);
         while let Some(ended) = connections.join_next().await {
-            note_panic(ended);
+            log_panic(ended);
         }
     }
 
     fn accept(self: &Arc<Self>, connections: &mut JoinSet<()>, socket: TcpStream, remote: SocketAddr) {
-        let Some(place) = Place::take(self, remote.ip()) else {
+        let Some(permit) = ConnectionPermit::take(self, remote.ip()) else {
             tracing::warn!(%remote, "peer connection limit reached; closing the new connection");
             return;
         };
         connections.spawn(async move {
-            let server = Arc::clone(&place.server);
+            let server = Arc::clone(&permit.server);
             if let Err(error) = server.connection(socket, remote).await {
                 log_end(remote, &error);
             }
-            drop(place);
+            drop(permit);
         });
     }
 
     async fn connection(&self, socket: TcpStream, remote: SocketAddr) -> Result<(), ConnectionError> {
         let stream = stream::accepted(socket).map_err(FrameError::Io)?;
-        let mut link = Link::new(stream, WRITE_STALL);
-        let greeted = self.shutdown.run_until_cancelled(self.greet(&mut link)).await;
-        let Some((hello, registration)) = greeted.transpose()? else { return Ok(()) };
+        let mut link = FramedStream::new(stream, WRITE_STALL);
+        let handshaken = self.shutdown.run_until_cancelled(self.handshake(&mut link)).await;
+        let Some((hello, registration)) = handshaken.transpose()? else { return Ok(()) };
         let Hello { from, to: _, channel, cluster_id: _, software } = hello;
         tracing::debug!(peer = %from, channel = channel.name(), software, "peer connected");
         self.service.connected(from, remote);
         link.opened(self.metrics.channel(channel));
-        let stop = &registration.admitted.stop;
+        let stop = &registration.tokens.stop;
         let calls = match channel {
             Channel::Append => CallChannel::Append,
             Channel::Control => CallChannel::Control,
@@ -130,14 +130,17 @@ impl<P: PeerService> Server<P> {
     }
 
     /// The acceptor's half of the handshake.
-    async fn greet(&self, link: &mut Link<PeerStream>) -> Result<(Hello, Registration<'_>), ConnectionError> {
-        let (hello, proof) = match self.recognize(link).await? {
+    async fn handshake(
+        &self,
+        link: &mut FramedStream<PeerStream>,
+    ) -> Result<(Hello, Registration<'_>), ConnectionError> {
+        let (hello, proof) = match self.authenticate(link).await? {
             Ok(known) => known,
             Err(refusal) => return Err(self.refuse(link, refusal, None).await),
         };
         match self.admit(&hello).await {
             Ok(registration) => {
-                handshake::answer_hello(link, Ok(()), proof.as_ref()).await?;
+                handshake::respond(link, Ok(()), proof.as_ref()).await?;
                 Ok((hello, registration))
             }
             Err(refusal) => Err(self.refuse(link, refusal, proof.as_ref()).await),
@@ -146,9 +149,9 @@ impl<P: PeerService> Server<P> {
 
     /// Who dials, and what this node proves to it. One that does not know the key changes nothing here: no waiting node
     /// joins its cluster, and no peer's connection ends for it.
-    async fn recognize(
+    async fn authenticate(
         &self,
-        link: &mut Link<PeerStream>,
+        link: &mut FramedStream<PeerStream>,
     ) -> Result<Result<(Hello, Option<Proof>), Refusal>, FrameError> {
         let greeting = match handshake::read_hello(link).await? {
             Ok(greeting) => greeting,
@@ -161,13 +164,13 @@ impl<P: PeerService> Server<P> {
 
     async fn refuse(
         &self,
-        link: &mut Link<PeerStream>,
+        link: &mut FramedStream<PeerStream>,
         refusal: Refusal,
         proof: Option<&Proof>,
     ) -> ConnectionError {
         self.metrics.count_refused_here(refusal.reason());
         // The dialer may have gone; the refusal is what matters here.
-        let _ = handshake::answer_hello(link, Err(&refusal), proof).await;
+        let _ = handshake::respond(link, Err(&refusal), proof).await;
         ConnectionError::Refused(refusal)
     }
 
@@ -187,23 +190,23 @@ impl<P: PeerService> Server<P> {
             // Several connections at once: another one was faster.
             return Err(Refusal::Busy);
         }
-        let admitted = Admitted { stop: self.shutdown.child_token(), ended: CancellationToken::new() };
-        open.by_peer.insert(key, admitted.clone());
-        Ok(Registration { open: &self.open, key, admitted })
+        let tokens = ConnectionTokens { stop: self.shutdown.child_token(), ended: CancellationToken::new() };
+        open.by_peer.insert(key, tokens.clone());
+        Ok(Registration { open: &self.open, key, tokens })
     }
 }
 
 /// The place of an admitted connection, given up when it is dropped.
 struct Registration<'a> {
-    open: &'a Mutex<Open>,
+    open: &'a Mutex<OpenConnections>,
     key: (NodeId, Channel),
-    admitted: Admitted,
+    tokens: ConnectionTokens,
 }
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
         lock(self.open).by_peer.remove(&self.key);
-        self.admitted.ended.cancel();
+        self.tokens.ended.cancel();
     }
 }
 
@@ -226,14 +229,14 @@ impl From<FrameError> for ConnectionError {
 /// removed node which keeps knocking does not fill this log.
 fn log_end(remote: SocketAddr, error: &ConnectionError) {
     match error {
-        ConnectionError::Handshake(error) if error.is_garbage() => {
+        ConnectionError::Handshake(error) if error.is_protocol_violation() => {
             tracing::warn!(%remote, %error, "closed a connection that does not use the peer protocol");
         }
         ConnectionError::Handshake(error) => {
             tracing::debug!(%remote, %error, "peer handshake failed")
         }
         ConnectionError::Refused(refusal) => tracing::debug!(%remote, %refusal, "rejected peer connection"),
-        ConnectionError::Calls { from, channel, error } if error.is_garbage() => {
+        ConnectionError::Calls { from, channel, error } if error.is_protocol_violation() => {
             let channel = channel.name();
             tracing::warn!(
                 %remote,
@@ -258,7 +261,7 @@ fn log_end(remote: SocketAddr, error: &ConnectionError) {
     }
 }
 
-fn note_panic(ended: Result<(), JoinError>) {
+fn log_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
         tracing::error!(%error, "peer connection task failed");
     }
@@ -270,27 +273,27 @@ async fn serve_calls<P: PeerService>(
     service: &P,
     from: NodeId,
     channel: CallChannel,
-    link: Link<PeerStream>,
+    link: FramedStream<PeerStream>,
     stop: &CancellationToken,
 ) -> Result<(), FrameError> {
-    let Link { mut reader, mut writer } = link;
-    let answering = async {
-        let mut running: FuturesUnordered<Running<'_>> = FuturesUnordered::new();
+    let FramedStream { mut reader, mut writer } = link;
+    let serving = async {
+        let mut running: FuturesUnordered<RunningCall<'_>> = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;
-                Some((id, answer)) = running.next(), if !running.is_empty() => {
-                    writer.write(FrameType::Response, id, &[], &answer).await?;
-                    while let Some(Some((id, answer))) = running.next().now_or_never() {
-                        writer.write(FrameType::Response, id, &[], &answer).await?;
+                Some((id, response)) = running.next(), if !running.is_empty() => {
+                    writer.write(FrameType::Response, id, &[], &response).await?;
+                    while let Some(Some((id, response))) = running.next().now_or_never() {
+                        writer.write(FrameType::Response, id, &[], &response).await?;
                     }
                     writer.flush().await?;
                 }
                 frame = reader.next(), if running.len() < CALLS_IN_FLIGHT_MAX => {
                     let mut started = start(service, from, channel, frame?)?;
                     match first_poll(&mut started).await {
-                        Poll::Ready((id, answer)) => {
-                            writer.write(FrameType::Response, id, &[], &answer).await?;
+                        Poll::Ready((id, response)) => {
+                            writer.write(FrameType::Response, id, &[], &response).await?;
                             writer.flush().await?;
                         }
                         Poll::Pending => running.push(started),
@@ -299,21 +302,21 @@ async fn serve_calls<P: PeerService>(
             }
         }
     };
-    match stop.run_until_cancelled(answering).await {
+    match stop.run_until_cancelled(serving).await {
         None | Some(Err(FrameError::Closed)) => Ok(()),
         Some(ended) => ended,
     }
 }
 
 /// A request that is being answered, with its id.
-type Running<'a> = Pin<Box<dyn Future<Output = (u64, Bytes)> + Send + 'a>>;
+type RunningCall<'a> = Pin<Box<dyn Future<Output = (u64, Bytes)> + Send + 'a>>;
 
 fn start<P: PeerService>(
     service: &P,
     from: NodeId,
     channel: CallChannel,
     frame: Frame,
-) -> Result<Running<'_>, FrameError> {
+) -> Result<RunningCall<'_>, FrameError> {
     let Frame { kind: frame_type, id, mut payload } = frame;
     if frame_type != FrameType::Request {
         return Err(FrameError::Unexpected { kind: frame_type.code() });
@@ -323,18 +326,18 @@ fn start<P: PeerService>(
 }
 
 /// Lets a request take its place in line before the next one is read.
-async fn first_poll(running: &mut Running<'_>) -> Poll<(u64, Bytes)> {
+async fn first_poll(running: &mut RunningCall<'_>) -> Poll<(u64, Bytes)> {
     poll_fn(|context| Poll::Ready(running.as_mut().poll(context))).await
 }
 
 /// A connection's share of the bounds, given back when it is dropped.
-struct Place<P> {
-    server: Arc<Server<P>>,
+struct ConnectionPermit<P> {
+    server: Arc<PeerServer<P>>,
     remote: IpAddr,
 }
 
-impl<P> Place<P> {
-    fn take(server: &Arc<Server<P>>, remote: IpAddr) -> Option<Self> {
+impl<P> ConnectionPermit<P> {
+    fn take(server: &Arc<PeerServer<P>>, remote: IpAddr) -> Option<Self> {
         let mut open = lock(&server.open);
         let total: usize = open.by_remote.values().sum();
         let of_remote = open.by_remote.get(&remote).copied().unwrap_or_default();
@@ -346,7 +349,7 @@ impl<P> Place<P> {
     }
 }
 
-impl<P> Drop for Place<P> {
+impl<P> Drop for ConnectionPermit<P> {
     fn drop(&mut self) {
         let mut open = lock(&self.server.open);
         if let Some(count) = open.by_remote.get_mut(&self.remote) {
@@ -358,7 +361,7 @@ impl<P> Drop for Place<P> {
     }
 }
 
-fn lock(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
+fn lock(open: &Mutex<OpenConnections>) -> MutexGuard<'_, OpenConnections> {
     // Every section is one step, so the data is whole even when a holder panicked.
     open.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,11 +8,11 @@ use tokio::net::TcpStream;
 use crate::frame::{FrameType, HEADER_BYTES, header};
 use crate::handshake::{SOFTWARE, VERSIONS, encode_ack};
 use crate::limits::{CONNECTIONS_PER_REMOTE_MAX, HANDSHAKE_TIMEOUT};
-use crate::test_support::{ECHO, NEVER, PATIENCE, TestNode, greeted, hello, id, pool, receive, send};
+use crate::test_support::{ECHO, NEVER, TIMEOUT, TestNode, connect_raw, hello, id, pool, receive, send};
 use crate::{CallChannel, Channel, Refusal, RefusalReason};
 
 /// Sends raw bytes and returns what comes back until the node closes, which it must.
-async fn answer_to(node: &TestNode, bytes: &[u8]) -> Vec<u8> {
+async fn response_to(node: &TestNode, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(node.address).await.unwrap();
     let mut answer = Vec::new();
     // The node may close, even reset, before it has read everything.
@@ -20,14 +20,14 @@ async fn answer_to(node: &TestNode, bytes: &[u8]) -> Vec<u8> {
         let _ = stream.write_all(bytes).await;
         let _ = stream.read_to_end(&mut answer).await;
     };
-    tokio::time::timeout(PATIENCE, exchange).await.expect("the node closes the connection");
+    tokio::time::timeout(TIMEOUT, exchange).await.expect("the node closes the connection");
     answer
 }
 
 async fn assert_serves(node: &TestNode) {
     let (pool, _) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());
-    let echo = peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"still here"), PATIENCE).await;
+    let echo = peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"still here"), TIMEOUT).await;
     assert_eq!(echo.unwrap(), "still here");
     pool.close().await;
 }
@@ -58,13 +58,13 @@ async fn garbage_closes_the_connection_and_nothing_else() {
         newer,
     ];
     for bytes in garbage {
-        assert_eq!(answer_to(&node, &bytes).await, b"", "{bytes:?}");
+        assert_eq!(response_to(&node, &bytes).await, b"", "{bytes:?}");
     }
     let mut random = rand::rngs::StdRng::seed_from_u64(7);
     for _ in 0..200 {
         let mut bytes = vec![0; random.random_range(18..2_000)];
         random.fill(&mut bytes[..]);
-        assert_eq!(answer_to(&node, &bytes).await, b"");
+        assert_eq!(response_to(&node, &bytes).await, b"");
     }
     assert!(node.service.admitted.lock().unwrap().is_empty());
     assert_serves(&node).await;
@@ -80,7 +80,7 @@ async fn damage_after_the_handshake_closes_the_connection() {
     for position in HEADER_BYTES - 4..request.len() {
         let mut damaged = request.clone();
         damaged[position] ^= 0x10;
-        let answer = answer_to(&node, &[&open[..], &damaged].concat()).await;
+        let answer = response_to(&node, &[&open[..], &damaged].concat()).await;
         assert_eq!(answer, ack, "a request damaged at {position} was answered");
     }
     let out_of_place = [
@@ -89,17 +89,17 @@ async fn damage_after_the_handshake_closes_the_connection() {
         framed(FrameType::TransferBegin, b""),
     ];
     for frame in out_of_place {
-        assert_eq!(answer_to(&node, &[&open[..], &frame].concat()).await, ack);
+        assert_eq!(response_to(&node, &[&open[..], &frame].concat()).await, ack);
     }
     assert_serves(&node).await;
     node.stop().await;
 }
 
 #[tokio::test]
-async fn a_hello_of_a_later_protocol_is_refused_with_the_versions_spoken_here() {
+async fn a_hello_of_a_later_protocol_is_rejected_with_the_supported_versions() {
     let node = TestNode::start(id(2)).await;
     let later = hello(id(1), id(2), Channel::Append).encode(&(2..=9));
-    let answer = answer_to(&node, &framed(FrameType::Hello, &later)).await;
+    let answer = response_to(&node, &framed(FrameType::Hello, &later)).await;
     let refusal = Refusal::UnsupportedVersion { min: 1, max: 1 };
     assert_eq!(answer, framed(FrameType::HelloRefused, &refusal.encode()));
     assert_eq!(node.metrics.refused_here(RefusalReason::UnsupportedVersion), 1);
@@ -107,10 +107,10 @@ async fn a_hello_of_a_later_protocol_is_refused_with_the_versions_spoken_here() 
 }
 
 #[tokio::test]
-async fn a_connection_that_says_nothing_is_closed() {
+async fn a_silent_connection_is_closed() {
     let node = TestNode::start(id(2)).await;
     let begun = tokio::time::Instant::now();
-    assert_eq!(answer_to(&node, &[]).await, b"");
+    assert_eq!(response_to(&node, &[]).await, b"");
     assert!(HANDSHAKE_TIMEOUT <= begun.elapsed());
     node.stop().await;
 }
@@ -121,15 +121,15 @@ async fn connections_from_one_address_are_bounded() {
     let mut held = Vec::new();
     for n in 0..CONNECTIONS_PER_REMOTE_MAX {
         let from = id(100 + u64::try_from(n).unwrap());
-        held.push(greeted(node.address, &hello(from, id(2), Channel::Control)).await);
+        held.push(connect_raw(node.address, &hello(from, id(2), Channel::Control)).await);
     }
-    assert_eq!(answer_to(&node, &[]).await, b"");
+    assert_eq!(response_to(&node, &[]).await, b"");
     held.clear();
     // The places come back as the node notices the ends.
-    let served = tokio::time::timeout(PATIENCE, async {
+    let served = tokio::time::timeout(TIMEOUT, async {
         let (pool, _) = pool(id(1));
         let peer = pool.peer(id(2), &node.address.to_string());
-        while peer.call(CallChannel::Control, ECHO, Bytes::new(), PATIENCE).await.is_err() {
+        while peer.call(CallChannel::Control, ECHO, Bytes::new(), TIMEOUT).await.is_err() {
             tokio::task::yield_now().await;
         }
         pool.close().await;
@@ -141,11 +141,11 @@ async fn connections_from_one_address_are_bounded() {
 #[tokio::test]
 async fn a_peer_that_connects_again_replaces_its_earlier_connection() {
     let node = TestNode::start(id(2)).await;
-    let mut first = greeted(node.address, &hello(id(1), id(2), Channel::Append)).await;
+    let mut first = connect_raw(node.address, &hello(id(1), id(2), Channel::Append)).await;
     send(&mut first, FrameType::Request, &[NEVER]).await;
-    let mut other = greeted(node.address, &hello(id(1), id(2), Channel::Control)).await;
-    let mut second = greeted(node.address, &hello(id(1), id(2), Channel::Append)).await;
-    assert!(tokio::time::timeout(PATIENCE, first.reader.next()).await.unwrap().is_err());
+    let mut other = connect_raw(node.address, &hello(id(1), id(2), Channel::Control)).await;
+    let mut second = connect_raw(node.address, &hello(id(1), id(2), Channel::Append)).await;
+    assert!(tokio::time::timeout(TIMEOUT, first.reader.next()).await.unwrap().is_err());
     for link in [&mut second, &mut other] {
         send(link, FrameType::Request, &[ECHO, 42]).await;
         assert_eq!(receive(link).await.payload[..], [42]);
@@ -154,21 +154,21 @@ async fn a_peer_that_connects_again_replaces_its_earlier_connection() {
 }
 
 #[tokio::test]
-async fn the_service_is_told_when_a_peer_is_gone_and_not_when_it_connects_again() {
+async fn the_service_is_notified_of_a_disconnect_but_not_of_a_reconnect() {
     let node = TestNode::start(id(2)).await;
-    let first = greeted(node.address, &hello(id(1), id(2), Channel::Control)).await;
-    let second = greeted(node.address, &hello(id(1), id(2), Channel::Control)).await;
+    let first = connect_raw(node.address, &hello(id(1), id(2), Channel::Control)).await;
+    let second = connect_raw(node.address, &hello(id(1), id(2), Channel::Control)).await;
     drop(first);
-    let appends = greeted(node.address, &hello(id(1), id(2), Channel::Append)).await;
+    let appends = connect_raw(node.address, &hello(id(1), id(2), Channel::Append)).await;
     drop(appends);
-    assert_eq!(node.service.seen.borrow().disconnected, 0);
+    assert_eq!(node.service.calls.borrow().disconnected, 0);
     drop(second);
-    assert_eq!(node.service.until(|seen| seen.disconnected != 0).await.disconnected, 1);
+    assert_eq!(node.service.until(|calls| calls.disconnected != 0).await.disconnected, 1);
     node.stop().await;
 }
 
 #[tokio::test]
-async fn an_address_where_nobody_listens_is_told_from_one_where_somebody_does() {
+async fn a_closed_port_is_distinguished_from_a_live_node() {
     let node = TestNode::start(id(2)).await;
     let (pool, _) = pool(id(1));
     assert!(!pool.is_refused_by(id(2), &node.address.to_string()).await);
@@ -181,11 +181,11 @@ async fn an_address_where_nobody_listens_is_told_from_one_where_somebody_does() 
 #[tokio::test]
 async fn shutdown_ends_open_connections_and_unfinished_handshakes() {
     let node = TestNode::start(id(2)).await;
-    let mut open = greeted(node.address, &hello(id(1), id(2), Channel::Append)).await;
+    let mut open = connect_raw(node.address, &hello(id(1), id(2), Channel::Append)).await;
     send(&mut open, FrameType::Request, &[NEVER]).await;
     let silent = TcpStream::connect(node.address).await.unwrap();
-    let idle_transfer = greeted(node.address, &hello(id(1), id(2), Channel::Snapshot)).await;
+    let idle_transfer = connect_raw(node.address, &hello(id(1), id(2), Channel::Snapshot)).await;
     node.stop().await;
-    assert!(tokio::time::timeout(PATIENCE, open.reader.next()).await.unwrap().is_err());
+    assert!(tokio::time::timeout(TIMEOUT, open.reader.next()).await.unwrap().is_err());
     drop((silent, idle_transfer));
 }

@@ -48,7 +48,7 @@ mod tests {
     use crate::limits::CONNECT_TIMEOUT;
 
     #[tokio::test]
-    async fn both_ends_send_at_once_and_notice_a_dead_host() {
+    async fn both_ends_set_nodelay_keepalive_and_a_user_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let dialed = connect(&address, CONNECT_TIMEOUT, Duration::from_secs(30)).await.unwrap();

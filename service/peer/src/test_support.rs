@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::frame::{Frame, FrameType, Link};
+use crate::frame::{Frame, FrameType, FramedStream};
 use crate::handshake;
 use crate::limits::WRITE_STALL;
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Long enough for any step on a loaded machine; no test waits for it when it passes.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) const CLUSTER: &str = "cluster-a";
 
@@ -44,7 +44,7 @@ pub(super) fn id(n: u64) -> NodeId {
 
 /// What a [`TestService`] has done with transfers, and what it was told of ended connections.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ServiceCalls {
     pub(super) begun: usize,
     pub(super) finishing: usize,
     pub(super) installed: usize,
@@ -58,7 +58,7 @@ pub(super) struct TestService {
     pub(super) gate: Semaphore,
     pub(super) noted: Mutex<Vec<Bytes>>,
     pub(super) admitted: Mutex<Vec<Hello>>,
-    pub(super) seen: watch::Sender<Seen>,
+    pub(super) calls: watch::Sender<ServiceCalls>,
     /// What it was told of the bytes of transfers.
     pub(super) progress: Mutex<Vec<u64>>,
     /// Ends the last transfer.
@@ -77,7 +77,7 @@ impl TestService {
             gate: Semaphore::new(0),
             noted: Mutex::default(),
             admitted: Mutex::default(),
-            seen: watch::Sender::default(),
+            calls: watch::Sender::default(),
             progress: Mutex::default(),
             stop: Mutex::default(),
             root: TempDir::new().unwrap(),
@@ -103,9 +103,9 @@ impl TestService {
         entries.filter(|path| path.file_name().unwrap() != "installed").collect()
     }
 
-    pub(super) async fn until(&self, reached: impl Fn(&Seen) -> bool) -> Seen {
-        let mut seen = self.seen.subscribe();
-        *tokio::time::timeout(PATIENCE, seen.wait_for(|now| reached(now))).await.unwrap().unwrap()
+    pub(super) async fn until(&self, reached: impl Fn(&ServiceCalls) -> bool) -> ServiceCalls {
+        let mut calls = self.calls.subscribe();
+        *tokio::time::timeout(TIMEOUT, calls.wait_for(|now| reached(now))).await.unwrap().unwrap()
     }
 }
 
@@ -141,7 +141,7 @@ impl PeerService for TestService {
     }
 
     async fn disconnected(&self, _from: NodeId) {
-        self.seen.send_modify(|seen| seen.disconnected += 1);
+        self.calls.send_modify(|calls| calls.disconnected += 1);
     }
 
     async fn snapshot_begin(
@@ -156,9 +156,9 @@ impl PeerService for TestService {
         }
         *self.stop.lock().unwrap() = stop.clone();
         let mut name = 0;
-        self.seen.send_modify(|seen| {
-            seen.begun += 1;
-            name = seen.begun;
+        self.calls.send_modify(|calls| {
+            calls.begun += 1;
+            name = calls.begun;
         });
         if &header[..] == KEPT.as_bytes() {
             return Ok(self.root.path().join(KEPT));
@@ -171,7 +171,7 @@ impl PeerService for TestService {
     }
 
     async fn snapshot_finish(&self, _from: NodeId, header: &Bytes, dir: &Path) -> Bytes {
-        self.seen.send_modify(|seen| seen.finishing += 1);
+        self.calls.send_modify(|calls| calls.finishing += 1);
         if &header[..] == b"gated" {
             self.gate.acquire().await.unwrap().forget();
         }
@@ -180,7 +180,7 @@ impl PeerService for TestService {
             std::fs::remove_dir_all(&installed).unwrap();
         }
         std::fs::rename(dir, &installed).unwrap();
-        self.seen.send_modify(|seen| seen.installed += 1);
+        self.calls.send_modify(|calls| calls.installed += 1);
         Bytes::from([b"installed ", &header[..]].concat())
     }
 
@@ -188,7 +188,7 @@ impl PeerService for TestService {
         if !dir.ends_with(KEPT) {
             std::fs::remove_dir_all(dir).unwrap();
         }
-        self.seen.send_modify(|seen| seen.aborted += 1);
+        self.calls.send_modify(|calls| calls.aborted += 1);
     }
 }
 
@@ -238,7 +238,7 @@ impl TestNode {
 
     pub(super) async fn stop(self) -> Arc<TestService> {
         self.shutdown.cancel();
-        tokio::time::timeout(PATIENCE, self.server).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, self.server).await.unwrap().unwrap();
         self.service
     }
 }
@@ -262,28 +262,28 @@ pub(super) fn hello(from: NodeId, to: NodeId, channel: Channel) -> Hello {
 }
 
 /// A dialer that has shaken hands and now says what the test wants.
-pub(super) async fn greeted(address: SocketAddr, hello: &Hello) -> Link<TcpStream> {
-    let mut link = Link::new(TcpStream::connect(address).await.unwrap(), WRITE_STALL);
-    handshake::greet(&mut link, hello, None).await.unwrap();
+pub(super) async fn connect_raw(address: SocketAddr, hello: &Hello) -> FramedStream<TcpStream> {
+    let mut link = FramedStream::new(TcpStream::connect(address).await.unwrap(), WRITE_STALL);
+    handshake::initiate(&mut link, hello, None).await.unwrap();
     link.opened(&Arc::default());
     link
 }
 
 /// Accepts one connection and agrees to whatever its hello says.
-pub(super) async fn accept(listener: &TcpListener) -> (Hello, Link<TcpStream>) {
+pub(super) async fn accept(listener: &TcpListener) -> (Hello, FramedStream<TcpStream>) {
     let (socket, _) = listener.accept().await.unwrap();
-    let mut link = Link::new(socket, WRITE_STALL);
+    let mut link = FramedStream::new(socket, WRITE_STALL);
     let greeting = handshake::read_hello(&mut link).await.unwrap().unwrap();
-    handshake::answer_hello(&mut link, Ok(()), None).await.unwrap();
+    handshake::respond(&mut link, Ok(()), None).await.unwrap();
     link.opened(&Arc::default());
     (greeting.hello, link)
 }
 
-pub(super) async fn send(link: &mut Link<TcpStream>, kind: FrameType, payload: &[u8]) {
+pub(super) async fn send(link: &mut FramedStream<TcpStream>, kind: FrameType, payload: &[u8]) {
     link.writer.write(kind, 0, &[], payload).await.unwrap();
     link.writer.flush().await.unwrap();
 }
 
-pub(super) async fn receive(link: &mut Link<TcpStream>) -> Frame {
-    tokio::time::timeout(PATIENCE, link.reader.next()).await.unwrap().unwrap()
+pub(super) async fn receive(link: &mut FramedStream<TcpStream>) -> Frame {
+    tokio::time::timeout(TIMEOUT, link.reader.next()).await.unwrap().unwrap()
 }

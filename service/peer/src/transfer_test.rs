@@ -9,11 +9,13 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::frame::{FrameError, FrameType, Link};
+use crate::frame::{FrameError, FrameType, FramedStream};
 use crate::handshake::put_text;
 use crate::limits::{CHUNK_BYTES, TRANSFER_FILES_MAX};
-use crate::test_support::{Seen, TestNode, TestService, greeted, hello, id, pool, receive, send};
-use crate::transfer::{self, Begin, Conduct, InvalidFiles, ReceiveError, decode_stock, encode_file_end};
+use crate::test_support::{ServiceCalls, TestNode, TestService, connect_raw, hello, id, pool, receive, send};
+use crate::transfer::{
+    self, InvalidFiles, ReceiveError, SendOptions, TransferManifest, decode_offsets, encode_file_end,
+};
 use crate::{Channel, FileSpec, Refusal, SourceFile, TransferError};
 
 /// Frames that a sender by hand sends: types and payloads.
@@ -56,9 +58,9 @@ async fn send_files(
 }
 
 /// As fast as possible, and nobody is told.
-fn conduct(idle_max: Duration) -> Conduct<'static> {
-    static UNHEARD: fn() = || {};
-    Conduct { idle_max, pace: None, moved: &UNHEARD }
+fn options(idle_max: Duration) -> SendOptions<'static> {
+    static IGNORE: fn() = || {};
+    SendOptions { idle_max, rate_limiter: None, on_progress: &IGNORE }
 }
 
 async fn assert_a_whole_transfer_works(node: &TestNode) {
@@ -70,16 +72,17 @@ async fn assert_a_whole_transfer_works(node: &TestNode) {
 }
 
 /// A sender by hand that has announced `files` and been told to go on.
-async fn begun(node: &TestNode, header: &'static str, files: &[(&str, u64)]) -> Link<TcpStream> {
-    let mut link = greeted(node.address, &hello(id(1), id(2), Channel::Snapshot)).await;
+async fn begun(node: &TestNode, header: &'static str, files: &[(&str, u64)]) -> FramedStream<TcpStream> {
+    let mut link = connect_raw(node.address, &hello(id(1), id(2), Channel::Snapshot)).await;
     let files =
         files.iter().map(|(name, bytes)| FileSpec { name: (*name).to_owned(), bytes: *bytes }).collect();
-    send(&mut link, FrameType::TransferBegin, &Begin { header: header.into(), files }.encode()).await;
+    send(&mut link, FrameType::TransferBegin, &TransferManifest { header: header.into(), files }.encode())
+        .await;
     assert_eq!(receive(&mut link).await.kind, FrameType::TransferReady);
     link
 }
 
-async fn failure(link: &mut Link<TcpStream>) -> String {
+async fn failure(link: &mut FramedStream<TcpStream>) -> String {
     let frame = receive(link).await;
     assert_eq!(frame.kind, FrameType::TransferFailed, "{frame:?}");
     String::from_utf8(frame.payload[2..].to_vec()).unwrap()
@@ -89,8 +92,8 @@ async fn failure(link: &mut Link<TcpStream>) -> String {
 async fn files_of_every_size_arrive_whole_and_are_installed() {
     let node = TestNode::start(id(2)).await;
     assert_a_whole_transfer_works(&node).await;
-    let seen = Seen { begun: 1, finishing: 1, installed: 1, aborted: 0, disconnected: 0 };
-    assert_eq!(*node.service.seen.borrow(), seen);
+    let calls = ServiceCalls { begun: 1, finishing: 1, installed: 1, aborted: 0, disconnected: 0 };
+    assert_eq!(*node.service.calls.borrow(), calls);
     assert!(node.metrics.channel(Channel::Snapshot).bytes_in() > 6 << 20);
     node.stop().await;
 }
@@ -103,7 +106,7 @@ async fn a_transfer_without_files_is_installed_too() {
 }
 
 #[tokio::test]
-async fn a_transfer_that_the_service_does_not_want_fails_with_its_words() {
+async fn a_transfer_that_the_service_rejects_fails_with_its_reason() {
     let node = TestNode::start(id(2)).await;
     let refused = send_files(&node, "refuse", &[]).await;
     assert!(matches!(&refused, Err(TransferError::Refused(why)) if why == "the disk is full"), "{refused:?}");
@@ -121,7 +124,7 @@ async fn a_transfer_to_a_node_that_refuses_the_handshake_is_unreachable() {
 }
 
 #[tokio::test]
-async fn a_broken_transfer_goes_on_where_it_ended() {
+async fn an_interrupted_transfer_resumes() {
     let node = TestNode::start(id(2)).await;
     let files = sample();
     let (_dir, sources) = on_disk(&files);
@@ -133,7 +136,7 @@ async fn a_broken_transfer_goes_on_where_it_ended() {
     send(&mut link, FrameType::TransferFileEnd, &encode_file_end(crc32c::crc32c(second))).await;
     send(&mut link, FrameType::TransferChunk, &third[..1_000]).await;
     drop(link);
-    node.service.until(|seen| seen.aborted == 1).await;
+    node.service.until(|calls| calls.aborted == 1).await;
     assert_eq!(*node.service.progress.lock().unwrap(), [0, 1, 1_001]);
 
     assert_eq!(send_files(&node, "kept", &sources).await.unwrap(), "installed kept");
@@ -145,7 +148,7 @@ async fn a_broken_transfer_goes_on_where_it_ended() {
 }
 
 #[tokio::test]
-async fn a_file_that_was_sent_wrong_is_not_gone_on_with() {
+async fn an_invalid_partial_file_is_not_resumed() {
     let node = TestNode::start(id(2)).await;
     let mut link = begun(&node, "kept", &[("a", 5), ("b", 5)]).await;
     send(&mut link, FrameType::TransferChunk, b"01234").await;
@@ -154,7 +157,7 @@ async fn a_file_that_was_sent_wrong_is_not_gone_on_with() {
     send(&mut link, FrameType::TransferFileEnd, &encode_file_end(0)).await;
     assert_eq!(failure(&mut link).await, "file \"b\" is 2 bytes shorter than announced");
     drop(link);
-    node.service.until(|seen| seen.aborted == 1).await;
+    node.service.until(|calls| calls.aborted == 1).await;
     let files = BTreeMap::from([("a".to_owned(), b"01234".to_vec()), ("b".to_owned(), b"56789".to_vec())]);
     let (_dir, sources) = on_disk(&files);
     assert_eq!(send_files(&node, "kept", &sources).await.unwrap(), "installed kept");
@@ -164,11 +167,11 @@ async fn a_file_that_was_sent_wrong_is_not_gone_on_with() {
 }
 
 #[test]
-fn a_receiver_cannot_have_more_than_there_is() {
+fn resume_offsets_beyond_the_file_sizes_are_rejected() {
     let files = [("a", 5), ("b", 0)].map(|(name, bytes)| FileSpec { name: name.to_owned(), bytes });
-    let decoded = |stock: &[u64]| {
-        let payload: Vec<u8> = stock.iter().flat_map(|bytes| bytes.to_be_bytes()).collect();
-        decode_stock(payload.into(), &files)
+    let decoded = |offsets: &[u64]| {
+        let payload: Vec<u8> = offsets.iter().flat_map(|bytes| bytes.to_be_bytes()).collect();
+        decode_offsets(payload.into(), &files)
     };
     assert_eq!(decoded(&[]).unwrap(), [0, 0]);
     assert_eq!(decoded(&[5, 0]).unwrap(), [5, 0]);
@@ -196,7 +199,7 @@ async fn a_transfer_cut_in_the_middle_leaves_nothing_and_the_next_one_works() {
     send(&mut link, FrameType::TransferFileEnd, &encode_file_end(crc32c::crc32c(b"0123456789"))).await;
     send(&mut link, FrameType::TransferChunk, b"01234").await;
     drop(link);
-    node.service.until(|seen| seen.aborted == 1).await;
+    node.service.until(|calls| calls.aborted == 1).await;
     assert_eq!(node.service.leftovers(), Vec::<PathBuf>::new());
     assert_a_whole_transfer_works(&node).await;
     node.stop().await;
@@ -232,7 +235,7 @@ async fn wrong_lengths_checksums_and_frames_are_refused_and_leave_nothing() {
         }
         assert_eq!(failure(&mut link).await, why);
         drop(link);
-        node.service.until(|seen| seen.aborted == n + 1).await;
+        node.service.until(|calls| calls.aborted == n + 1).await;
         assert_eq!(node.service.leftovers(), Vec::<PathBuf>::new());
     }
     assert_a_whole_transfer_works(&node).await;
@@ -248,20 +251,20 @@ async fn names_that_leave_the_directory_are_refused_by_the_receiver() {
         payload.put_u32(1);
         put_text(&mut payload, name, 1_000);
         payload.put_u64(1);
-        let mut link = greeted(node.address, &hello(id(1), id(2), Channel::Snapshot)).await;
+        let mut link = connect_raw(node.address, &hello(id(1), id(2), Channel::Snapshot)).await;
         send(&mut link, FrameType::TransferBegin, &payload).await;
         let why = failure(&mut link).await;
         let refused = why.starts_with("invalid file name ") || why == "malformed transfer start frame";
         assert!(refused, "{name:?}: {why}");
     }
-    assert_eq!(node.service.seen.borrow().begun, 0);
+    assert_eq!(node.service.calls.borrow().begun, 0);
     node.stop().await;
 }
 
 #[test]
 fn lists_of_files_are_bounded_on_both_sides() {
     let spec = |name: &str, bytes| FileSpec { name: name.to_owned(), bytes };
-    let check = |files: Vec<FileSpec>| Begin { header: Bytes::new(), files }.check();
+    let check = |files: Vec<FileSpec>| TransferManifest { header: Bytes::new(), files }.check();
     let many = |count| (0..count).map(|n| spec(&n.to_string(), 0)).collect::<Vec<_>>();
     assert_eq!(check(vec![spec("CURRENT", 16), spec("MANIFEST-000004", 1 << 39)]), Ok(()));
     assert_eq!(check(many(TRANSFER_FILES_MAX)), Ok(()));
@@ -271,9 +274,10 @@ fn lists_of_files_are_bounded_on_both_sides() {
     let name = "a".to_owned();
     assert_eq!(check(vec![spec("a", 1), spec("a", 2)]), Err(InvalidFiles::Duplicate { name }));
     let header = Bytes::from(vec![0; (1 << 20) + 1]);
-    let long = Begin { header, files: vec![] }.check();
+    let long = TransferManifest { header, files: vec![] }.check();
     assert_eq!(long, Err(InvalidFiles::HeaderTooLarge { bytes: (1 << 20) + 1 }));
-    let longest = Begin { header: Bytes::new(), files: vec![spec(&"x".repeat(255), 1); TRANSFER_FILES_MAX] };
+    let longest =
+        TransferManifest { header: Bytes::new(), files: vec![spec(&"x".repeat(255), 1); TRANSFER_FILES_MAX] };
     assert!(longest.encode().len() + (1 << 20) < crate::CALL_BYTES_MAX, "the list fits a frame");
 }
 
@@ -286,17 +290,17 @@ async fn a_cancelled_transfer_ends_at_once_and_leaves_nothing() {
     let files = [SourceFile { spec: FileSpec { name: "sparse".to_owned(), bytes: 1 << 38 }, path, crc: 0 }];
     let (pool, _) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());
-    let (cancel, header, moved) = (CancellationToken::new(), Bytes::from_static(b"large"), || {});
-    let sending = peer.send_files(&header, &files, &cancel, &moved);
+    let (cancel, header, on_progress) = (CancellationToken::new(), Bytes::from_static(b"large"), || {});
+    let sending = peer.send_files(&header, &files, &cancel, &on_progress);
     let cancelling = async {
-        node.service.until(|seen| seen.begun == 1).await;
+        node.service.until(|calls| calls.begun == 1).await;
         let second = peer.send_files(&header, &[], &CancellationToken::new(), &|| {}).await;
         assert!(matches!(second, Err(TransferError::InProgress)), "{second:?}");
         cancel.cancel();
     };
     let (sent, ()) = tokio::join!(sending, cancelling);
     assert!(matches!(sent, Err(TransferError::Cancelled)), "{sent:?}");
-    node.service.until(|seen| seen.aborted == 1).await;
+    node.service.until(|calls| calls.aborted == 1).await;
     assert_eq!(node.service.leftovers(), Vec::<PathBuf>::new());
     pool.close().await;
     node.stop().await;
@@ -312,7 +316,7 @@ async fn a_receiver_that_shuts_down_removes_what_it_has_and_says_so() {
     drop(link);
     let service = node.stop().await;
     assert_eq!(service.leftovers(), Vec::<PathBuf>::new());
-    assert_eq!(service.seen.borrow().aborted, 1);
+    assert_eq!(service.calls.borrow().aborted, 1);
 }
 
 #[tokio::test]
@@ -320,12 +324,12 @@ async fn an_installation_runs_to_its_end_when_the_sender_is_gone() {
     let node = TestNode::start(id(2)).await;
     let mut link = begun(&node, "gated", &[]).await;
     send(&mut link, FrameType::TransferFinish, &[]).await;
-    node.service.until(|seen| seen.finishing == 1).await;
+    node.service.until(|calls| calls.finishing == 1).await;
     drop(link);
     let again = send_files(&node, "again", &[]).await;
     assert!(matches!(again, Err(TransferError::Unreachable(_))), "a second installation began: {again:?}");
     node.service.gate.add_permits(1);
-    node.service.until(|seen| seen.installed == 1).await;
+    node.service.until(|calls| calls.installed == 1).await;
     node.stop().await;
 }
 
@@ -345,39 +349,40 @@ async fn sources_that_are_missing_shrink_or_change_fail_the_transfer_by_name() {
     let changed = send_files(&node, "x", &sources).await;
     assert!(matches!(&changed, Err(TransferError::SourceDamaged { name }) if name == "a"), "{changed:?}");
     assert!(changed.unwrap_err().is_damage_here());
-    node.service.until(|seen| seen.aborted == 3).await;
+    node.service.until(|calls| calls.aborted == 3).await;
     assert_eq!(node.service.leftovers(), Vec::<PathBuf>::new());
     node.stop().await;
 }
 
 #[tokio::test]
-async fn a_transfer_that_stands_still_is_given_up_on_both_sides() {
+async fn an_idle_transfer_times_out_on_both_sides() {
     let idle = Duration::from_millis(100);
     let (near, _mute) = tokio::io::duplex(1 << 10);
-    let silent = transfer::send(Link::new(near, idle), &Bytes::new(), &[], &conduct(idle)).await;
+    let silent = transfer::send(FramedStream::new(near, idle), &Bytes::new(), &[], &options(idle)).await;
     assert!(matches!(silent, Err(TransferError::Broken(FrameError::Silent { .. }))), "{silent:?}");
 
     let service = TestService::new(id(2));
     let (near, far) = tokio::io::duplex(1 << 10);
-    let mut link = Link::new(far, idle);
-    let mut sender = Link::new(near, idle);
-    let begin = Begin { header: Bytes::new(), files: vec![FileSpec { name: "a".to_owned(), bytes: 1 }] };
+    let mut link = FramedStream::new(far, idle);
+    let mut sender = FramedStream::new(near, idle);
+    let begin =
+        TransferManifest { header: Bytes::new(), files: vec![FileSpec { name: "a".to_owned(), bytes: 1 }] };
     sender.writer.write(FrameType::TransferBegin, 0, &[], &begin.encode()).await.unwrap();
     sender.writer.flush().await.unwrap();
     let stop = CancellationToken::new();
     let given_up = transfer::receive(&service, id(1), &mut link, idle, &stop).await;
     assert!(matches!(given_up, Err(ReceiveError::Broken(FrameError::Silent { .. }))), "{given_up:?}");
-    assert_eq!(service.seen.borrow().aborted, 1);
+    assert_eq!(service.calls.borrow().aborted, 1);
     assert_eq!(service.leftovers(), Vec::<PathBuf>::new());
 }
 
 #[tokio::test]
-async fn signs_of_life_keep_a_slow_installation_going() {
+async fn keepalives_prevent_a_timeout_during_a_slow_installation() {
     // Three pauses after the first word: together longer than the sender waits for one.
     let idle = Duration::from_secs(2);
     let (near, far) = tokio::io::duplex(1 << 10);
     let receiving = async {
-        let mut link = Link::new(far, idle);
+        let mut link = FramedStream::new(far, idle);
         link.opened(&std::sync::Arc::default());
         let ready = [FrameType::TransferReady, FrameType::TransferWorking, FrameType::TransferWorking];
         for kind in ready {
@@ -386,12 +391,12 @@ async fn signs_of_life_keep_a_slow_installation_going() {
             link.writer.flush().await.unwrap();
         }
         tokio::time::sleep(idle * 4 / 10).await;
-        link.writer.write(FrameType::TransferAnswer, 0, &[], b"done").await.unwrap();
+        link.writer.write(FrameType::TransferResponse, 0, &[], b"done").await.unwrap();
         link.writer.flush().await.unwrap();
         link
     };
-    let (header, conduct) = (Bytes::new(), conduct(idle));
-    let sending = transfer::send(Link::new(near, idle), &header, &[], &conduct);
+    let (header, options) = (Bytes::new(), options(idle));
+    let sending = transfer::send(FramedStream::new(near, idle), &header, &[], &options);
     let (sent, link) = tokio::join!(sending, receiving);
     assert_eq!(sent.unwrap(), "done");
     drop(link);

@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::frame::{FrameError, FrameReader, FrameType, FrameWriter};
-use crate::handshake::{self, Greeting, VERSIONS};
-use crate::proof::{Nonce, Side, Statement};
+use crate::handshake::{self, ReceivedHello, VERSIONS};
+use crate::proof::{HandshakeRole, Nonce, Transcript};
 use crate::test_support::{hello, id, keys};
-use crate::transfer::{Begin, FileSpec, decode_stock, encode_stock};
+use crate::transfer::{FileSpec, TransferManifest, decode_offsets, encode_offsets};
 use crate::{Channel, Refusal};
 
 async fn encoded(kind: FrameType, id: u64, prefix: &[u8], payload: &[u8]) -> Vec<u8> {
@@ -86,19 +86,21 @@ async fn handshakes_have_golden_bytes() {
 #[tokio::test]
 async fn handshakes_by_key_have_golden_bytes() {
     let hello = hello(id(0x1111), id(0x2222), Channel::Control);
-    let [of_dialer, of_acceptor]: [Nonce; 2] =
+    let [dialer_nonce, acceptor_nonce]: [Nonce; 2] =
         [0_u8, 32].map(|first| std::array::from_fn(|n| first + byte(n)));
     let golden = "00000058 0101 0000000000000000 798ceb34 48465052 01 01 0000000000001111 0000000000002222 02
         0009 636c75737465722d61 0005 302e312e30 20 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
-    check(FrameType::Hello, 0, &[], &hello.encode_asking(&VERSIONS, &of_dialer), golden).await;
+    check(FrameType::Hello, 0, &[], &hello.encode_with_nonce(&VERSIONS, &dialer_nonce), golden).await;
     let golden = "0000002e 0110 0000000000000000 f2250bcd
         202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f";
-    check(FrameType::HelloChallenge, 0, &[], &of_acceptor, golden).await;
-    let (statement, keys) = (Statement { hello: &hello, of_dialer, of_acceptor }, keys(&[1]).current());
+    check(FrameType::HelloChallenge, 0, &[], &acceptor_nonce, golden).await;
+    let (transcript, keys) =
+        (Transcript { hello: &hello, dialer_nonce, acceptor_nonce }, keys(&[1]).current());
     let golden = "0000002e 0111 0000000000000000 1f9efa2b
         73efbbe8d8050600a53d2cf08dfc5ead7bd42c1bb3cdb06a28c58be9dd056a8d";
-    check(FrameType::HelloProof, 0, &[], &statement.prove(Side::Dialer, keys.first()), golden).await;
-    let proof = statement.prove(Side::Acceptor, keys.first());
+    check(FrameType::HelloProof, 0, &[], &transcript.prove(HandshakeRole::Dialer, keys.first()), golden)
+        .await;
+    let proof = transcript.prove(HandshakeRole::Acceptor, keys.first());
     let golden = "00000036 0102 0000000000000000 81af75d3 01 0005 302e312e30
         874aa4180175d9be63962d18ddb755f57815def678a30bd612ea90ff3eaf10bc";
     check(FrameType::HelloAck, 0, &handshake::encode_ack("0.1.0"), &proof, golden).await;
@@ -117,16 +119,16 @@ async fn transfers_have_golden_bytes() {
         FileSpec { name: "CURRENT".to_owned(), bytes: 16 },
         FileSpec { name: "000007.sst".to_owned(), bytes: 1 << 32 },
     ];
-    let begin = Begin { header: Bytes::from_static(b"meta"), files };
+    let begin = TransferManifest { header: Bytes::from_static(b"meta"), files };
     let golden = "0000003f 0106 0000000000000000 0721f25c 00000004 6d657461 00000002
         0007 43555252454e54 0000000000000010 000a 3030303030372e737374 0000000100000000";
     check(FrameType::TransferBegin, 0, &[], &begin.encode(), golden).await;
-    assert_eq!(Begin::decode(begin.encode()).unwrap(), begin);
+    assert_eq!(TransferManifest::decode(begin.encode()).unwrap(), begin);
     check(FrameType::TransferReady, 0, &[], &[], "0000000e 0107 0000000000000000 ab734c17").await;
-    let stock = encode_stock(&[16, 1_000]);
+    let offsets = encode_offsets(&[16, 1_000]);
     let golden = "0000001e 0107 0000000000000000 edda6754 0000000000000010 00000000000003e8";
-    check(FrameType::TransferReady, 0, &[], &stock, golden).await;
-    assert_eq!(decode_stock(stock, &begin.files).unwrap(), [16, 1_000]);
+    check(FrameType::TransferReady, 0, &[], &offsets, golden).await;
+    assert_eq!(decode_offsets(offsets, &begin.files).unwrap(), [16, 1_000]);
     check(
         FrameType::TransferChunk,
         0,
@@ -139,7 +141,7 @@ async fn transfers_have_golden_bytes() {
     check(FrameType::TransferFileEnd, 0, &[], &end, "00000012 0109 0000000000000000 6a43078d e3069283").await;
     check(FrameType::TransferFinish, 0, &[], &[], "0000000e 010a 0000000000000000 39f1aafb").await;
     check(FrameType::TransferWorking, 0, &[], &[], "0000000e 010b 0000000000000000 cdcf7cb3").await;
-    check(FrameType::TransferAnswer, 0, &[], b"ok", "00000010 010c 0000000000000000 159d1311 6f6b").await;
+    check(FrameType::TransferResponse, 0, &[], b"ok", "00000010 010c 0000000000000000 159d1311 6f6b").await;
     check(
         FrameType::TransferFailed,
         0,
@@ -212,32 +214,35 @@ async fn a_hello_reads_back_and_later_additions_are_ignored() {
     for (said, nonce) in [
         (hello.encode(&VERSIONS).to_vec(), None),
         ([&hello.encode(&VERSIONS)[..], b"\0later fields"].concat(), None),
-        ([&hello.encode_asking(&VERSIONS, &nonce)[..], b"later fields"].concat(), Some(nonce)),
+        ([&hello.encode_with_nonce(&VERSIONS, &nonce)[..], b"later fields"].concat(), Some(nonce)),
     ] {
-        assert_eq!(heard(&said).await.unwrap().unwrap(), Greeting { hello: hello.clone(), nonce });
+        assert_eq!(
+            read_hello_from(&said).await.unwrap().unwrap(),
+            ReceivedHello { hello: hello.clone(), nonce }
+        );
     }
 }
 
 #[tokio::test]
-async fn a_hello_without_a_common_version_is_refused_in_words() {
+async fn a_hello_without_a_common_version_is_rejected_with_a_reason() {
     let newer = hello(id(1), id(2), Channel::Append).encode(&(2..=5));
-    assert_eq!(heard(&newer).await.unwrap(), Err(Refusal::UnsupportedVersion { min: 1, max: 1 }));
+    assert_eq!(read_hello_from(&newer).await.unwrap(), Err(Refusal::UnsupportedVersion { min: 1, max: 1 }));
     let wider = hello(id(1), id(2), Channel::Append).encode(&(1..=5));
-    assert!(heard(&wider).await.unwrap().is_ok());
+    assert!(read_hello_from(&wider).await.unwrap().is_ok());
 }
 
 #[tokio::test]
-async fn a_hello_cut_anywhere_does_not_read() {
+async fn a_truncated_hello_does_not_decode() {
     let whole = hello(id(1), id(2), Channel::Append).encode(&VERSIONS);
     for end in 0..whole.len() {
-        assert!(heard(&whole[..end]).await.is_err(), "cut at {end}");
+        assert!(read_hello_from(&whole[..end]).await.is_err(), "cut at {end}");
     }
 }
 
-async fn heard(payload: &[u8]) -> Result<Result<Greeting, Refusal>, FrameError> {
+async fn read_hello_from(payload: &[u8]) -> Result<Result<ReceivedHello, Refusal>, FrameError> {
     let (near, far) = tokio::io::duplex(64 << 10);
-    let mut dialer = crate::frame::Link::new(near, Duration::from_secs(5));
+    let mut dialer = crate::frame::FramedStream::new(near, Duration::from_secs(5));
     dialer.writer.write(FrameType::Hello, 0, &[], payload).await.unwrap();
     dialer.writer.flush().await.unwrap();
-    handshake::read_hello(&mut crate::frame::Link::new(far, Duration::from_secs(5))).await
+    handshake::read_hello(&mut crate::frame::FramedStream::new(far, Duration::from_secs(5))).await
 }

@@ -77,7 +77,7 @@ impl Drain {
 
     /// Waits until the node is isolated.
     pub async fn isolated(&self) {
-        holds(self.isolated.clone()).await;
+        wait_until_set(self.isolated.clone()).await;
     }
 
     /// Whether the node is out of service until it has another state.
@@ -107,15 +107,15 @@ impl Drain {
         let exit = async { drop(stage.wait_for(|stage| DrainStage::Closing <= *stage).await) };
         tokio::select! {
             () = exit => {}
-            () = holds(self.withdrawn.clone()) => {}
-            () = holds(self.removed.clone()) => {}
+            () = wait_until_set(self.withdrawn.clone()) => {}
+            () = wait_until_set(self.removed.clone()) => {}
         }
     }
 }
 
 /// Waits until something is so; for ever when nobody is left who could say it.
-async fn holds(mut it: watch::Receiver<bool>) {
-    if it.wait_for(|is_so| *is_so).await.is_err() {
+async fn wait_until_set(mut flag: watch::Receiver<bool>) {
+    if flag.wait_for(|is_set| *is_set).await.is_err() {
         std::future::pending().await
     }
 }
@@ -128,7 +128,7 @@ mod tests {
     use super::drain;
 
     #[tokio::test]
-    async fn a_withdrawn_node_is_closed_until_it_is_back_and_a_removed_one_for_ever() {
+    async fn withdrawal_closes_a_node_temporarily_and_removal_permanently() {
         let (withdrawn, removed) = (watch::Sender::new(false), watch::Sender::new(false));
         let (_control, drain) = drain();
         assert!(drain.closing().now_or_never().is_none(), "nobody said that it is out of service");

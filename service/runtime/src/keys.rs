@@ -30,7 +30,7 @@ const KEY_BYTES: usize = 32;
 /// Keys of a file: the one in use, and room for the one before it and the one after it.
 const KEYS_MAX: usize = 3;
 /// How often a file is looked at.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a file has no usable secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -155,52 +155,53 @@ where
 }
 
 /// What a look at a file showed: a digest of its text, so that no copy of the secret is kept, or why there is none.
-type Look = Result<[u8; 32], SecretError>;
+type FileDigest = Result<[u8; 32], SecretError>;
 
 /// A file that is looked at for as long as the node runs.
 struct SecretFile<T> {
     flag: &'static str,
     path: PathBuf,
-    taken: watch::Sender<Arc<T>>,
+    sender: watch::Sender<Arc<T>>,
     /// What the last look showed.
-    seen: Look,
+    last_polled: FileDigest,
     /// What was taken over or refused last.
-    settled: Look,
+    last_handled: FileDigest,
 }
 
 impl<T: FromStr<Err = SecretError>> SecretFile<T> {
     async fn open(flag: &'static str, path: &Path) -> Result<(Self, Secret<T>), SecretError> {
         let text = read(path).await?;
-        let (taken, current) = watch::channel(Arc::new(text.parse::<T>()?));
-        let seen: Look = Ok(digest(&text));
-        let file = Self { flag, path: path.to_owned(), taken, settled: seen.clone(), seen };
+        let (sender, current) = watch::channel(Arc::new(text.parse::<T>()?));
+        let last_polled: FileDigest = Ok(digest(&text));
+        let file =
+            Self { flag, path: path.to_owned(), sender, last_handled: last_polled.clone(), last_polled };
         Ok((file, Secret { current }))
     }
 
     async fn follow(mut self) {
         loop {
-            tokio::time::sleep(LOOK_PERIOD).await;
-            self.look().await;
+            tokio::time::sleep(POLL_PERIOD).await;
+            self.poll().await;
         }
     }
 
     /// Takes over a change that was there at the last look too: before that, somebody may be in the middle of writing it.
-    async fn look(&mut self) {
+    async fn poll(&mut self) {
         let text = read(&self.path).await;
-        let look = text.as_ref().map(|text| digest(text)).map_err(Clone::clone);
-        if look != self.seen {
-            self.seen = look;
-        } else if look != self.settled {
-            self.settled = look;
-            self.take_over(text);
+        let polled = text.as_ref().map(|text| digest(text)).map_err(Clone::clone);
+        if polled != self.last_polled {
+            self.last_polled = polled;
+        } else if polled != self.last_handled {
+            self.last_handled = polled;
+            self.reload(text);
         }
     }
 
-    fn take_over(&self, text: Result<String, SecretError>) {
+    fn reload(&self, text: Result<String, SecretError>) {
         let (flag, path) = (self.flag, self.path.display());
         match text.and_then(|text| text.parse::<T>()) {
             Ok(secret) => {
-                self.taken.send_replace(Arc::new(secret));
+                self.sender.send_replace(Arc::new(secret));
                 tracing::info!(flag, %path, "reloaded secret file");
             }
             Err(error) => {
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_cannot_be_used_is_named_with_its_flag() {
+    async fn the_error_for_an_unusable_file_names_the_flag_and_the_path() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peer.key");
         let mut tasks = JoinSet::new();
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_changed_file_is_taken_over_once_it_stands_and_a_broken_one_never() {
+    async fn a_changed_file_is_reloaded_once_it_is_stable_and_an_invalid_one_never() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peer.key");
         std::fs::write(&path, ONES).unwrap();
@@ -293,14 +294,14 @@ mod tests {
                 None => std::fs::remove_file(&path).unwrap(),
             }
             for _ in 0..3 {
-                file.look().await;
+                file.poll().await;
                 assert!(Arc::ptr_eq(&first, &secret.current()), "{broken:?}");
             }
         }
         std::fs::write(&path, format!("{ONES}\n{TWOS}\n")).unwrap();
-        file.look().await;
+        file.poll().await;
         assert_eq!(bytes(&secret.current()), [1], "it may be half of what is to come");
-        file.look().await;
+        file.poll().await;
         assert_eq!(bytes(&secret.current()), [1, 2]);
     }
 }

@@ -36,7 +36,7 @@ fn parse(yaml: &str) -> Result<ServeArgs, String> {
     let command =
         ServeArgs::augment_args(Command::new("")).no_binary_name(true).mut_args(|arg| arg.env(None));
     let mut values = BTreeMap::new();
-    let settings = Settings { command: &command, prefix: String::new(), values: &mut values };
+    let settings = SettingsVisitor { command: &command, prefix: String::new(), values: &mut values };
     settings.deserialize(serde_yaml::Deserializer::from_str(yaml)).map_err(|error| explain(&error, yaml))?;
     let flags = values.into_iter().filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)));
     command.try_get_matches_from(flags).and_then(|matches| ServeArgs::from_arg_matches(&matches)).map_err(
@@ -59,14 +59,14 @@ fn explain(error: &serde_yaml::Error, yaml: &str) -> String {
 }
 
 /// Collects a YAML mapping as values by flag.
-struct Settings<'a> {
+struct SettingsVisitor<'a> {
     command: &'a Command,
     /// The start of the flags in this mapping.
     prefix: String,
     values: &'a mut BTreeMap<String, Option<String>>,
 }
 
-impl<'de> DeserializeSeed<'de> for Settings<'_> {
+impl<'de> DeserializeSeed<'de> for SettingsVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -74,7 +74,7 @@ impl<'de> DeserializeSeed<'de> for Settings<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Settings<'_> {
+impl<'de> Visitor<'de> for SettingsVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -91,13 +91,13 @@ impl<'de> Visitor<'de> for Settings<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let Self { command, prefix, values } = self;
-        while let Some((flag, arg)) = map.next_key_seed(Key { command, prefix: &prefix })? {
+        while let Some((flag, arg)) = map.next_key_seed(KeyVisitor { command, prefix: &prefix })? {
             let Some(arg) = arg else {
-                map.next_value_seed(Settings { command, prefix: flag + "-", values })?;
+                map.next_value_seed(SettingsVisitor { command, prefix: flag + "-", values })?;
                 continue;
             };
             let value = if arg.get_value_delimiter().is_some() {
-                map.next_value_seed(List)?
+                map.next_value_seed(ListVisitor)?
             } else {
                 map.next_value::<Option<String>>()?.map(|value| as_argument(arg, value))
             };
@@ -110,12 +110,12 @@ impl<'de> Visitor<'de> for Settings<'_> {
 }
 
 /// Reads a key as the name of a flag, and finds that flag. A section has none.
-struct Key<'a, 'p> {
+struct KeyVisitor<'a, 'p> {
     command: &'a Command,
     prefix: &'p str,
 }
 
-impl<'de, 'a> DeserializeSeed<'de> for Key<'a, '_> {
+impl<'de, 'a> DeserializeSeed<'de> for KeyVisitor<'a, '_> {
     type Value = (String, Option<&'a Arg>);
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -123,7 +123,7 @@ impl<'de, 'a> DeserializeSeed<'de> for Key<'a, '_> {
     }
 }
 
-impl<'a> Visitor<'_> for Key<'a, '_> {
+impl<'a> Visitor<'_> for KeyVisitor<'a, '_> {
     type Value = (String, Option<&'a Arg>);
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -157,9 +157,9 @@ fn as_argument(arg: &Arg, value: String) -> String {
 }
 
 /// Reads a YAML sequence, or text with commas, as the value of a flag that takes a list.
-struct List;
+struct ListVisitor;
 
-impl<'de> DeserializeSeed<'de> for List {
+impl<'de> DeserializeSeed<'de> for ListVisitor {
     type Value = Option<String>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -167,7 +167,7 @@ impl<'de> DeserializeSeed<'de> for List {
     }
 }
 
-impl<'de> Visitor<'de> for List {
+impl<'de> Visitor<'de> for ListVisitor {
     type Value = Option<String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_key_and_the_choices() {
+    fn an_error_names_the_key_and_the_choices() {
         let aliases =
             format!("name: &a {}\ngossip-seeds: [{}]", "x".repeat(30_000), ["*a"; 10_000].join(","));
         for (yaml, cause) in [

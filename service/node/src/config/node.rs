@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_founded_cluster_keeps_comes_from_flags_and_file_within_its_ranges() {
+    fn bootstrap_settings_come_from_flags_and_file_within_their_ranges() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("holdfast.yaml");
         let text = "found:\n  history-versions: 3\n  events: 7\n  events-ms: 8\ncompaction-period-ms: 1000\n\
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_below_the_flags_and_refuses_unknown_fields() {
+    fn flags_override_the_file_and_unknown_keys_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("holdfast.yaml");
         let text = "name: from-file\napi-addr: 127.0.0.1:9\npeer-key-file: a.key\nadmin-token-file: a.token\n\

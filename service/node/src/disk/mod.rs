@@ -21,13 +21,13 @@ pub use leadership::transfer_on_bad_disk;
 pub use space::SpaceMonitor;
 
 /// How long the log is left alone after it was given up: a snapshot costs something too.
-const GIVING_UP_PAUSE: Duration = Duration::from_secs(30);
+const RECLAIM_PAUSE: Duration = Duration::from_secs(30);
 
 /// Gives up what the node can do without whenever the room is low. Runs for the life of the node.
 pub async fn reclaim_space(handle: Handle, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) {
     let mut space = data.watch_space();
     while space.wait_for(|space| space.is_low).await.is_ok() {
         handle.reclaim_space(&snapshots).await;
-        tokio::time::sleep(GIVING_UP_PAUSE).await;
+        tokio::time::sleep(RECLAIM_PAUSE).await;
     }
 }

@@ -33,25 +33,25 @@ const SLACK_BYTES: u64 = 16 << 20;
 /// With less than this a follower takes nothing more of the log.
 const SPENT_BYTES: u64 = 8 << 20;
 /// With less than this the node ends.
-const END_BYTES: u64 = 4 << 20;
+const EXIT_BYTES: u64 = 4 << 20;
 /// So much more must be free before data is taken again, or a node at the edge would change its mind with every file.
-const RETURN_BYTES: u64 = 16 << 20;
+const HYSTERESIS_BYTES: u64 = 16 << 20;
 
 /// No disk of a node is filled quicker: a gigabyte a second.
-const FILLED_PER_MS: u64 = 1 << 20;
+const FILL_BYTES_PER_MS: u64 = 1 << 20;
 /// The longest pause between two looks.
-const LOOK_PERIOD_MAX: Duration = Duration::from_secs(1);
+const CHECK_PERIOD_MAX: Duration = Duration::from_secs(1);
 /// The shortest.
-const LOOK_PERIOD_MIN: Duration = Duration::from_millis(50);
+const CHECK_PERIOD_MIN: Duration = Duration::from_millis(50);
 
 /// Merging files of the state takes hardly ever more than this at a time: a file, and those of the next level that it overlaps.
-const MERGE_BYTES_MAX: u64 = 768 << 20;
+const COMPACTION_BYTES_MAX: u64 = 768 << 20;
 /// The log keeps no larger part of what is free in memory.
 const MEMORY_SHARE: u64 = 16;
 
 /// The room at one look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Room {
+struct DiskBudget {
     /// Bytes that nobody has taken, the reserve included.
     total: u64,
     /// Bytes that the databases have in memory and write out sooner or later.
@@ -60,7 +60,7 @@ struct Room {
     wanted: u64,
 }
 
-impl Room {
+impl DiskBudget {
     /// What must be free for the databases.
     const fn need(self) -> u64 {
         self.owed + SLACK_BYTES
@@ -68,12 +68,12 @@ impl Room {
 
     fn fullness(self, before: Fullness) -> Fullness {
         let ample = self.wanted + self.need();
-        let edge = if before == Fullness::Ample { 0 } else { RETURN_BYTES };
-        if self.total < END_BYTES {
+        let hysteresis = if before == Fullness::Ample { 0 } else { HYSTERESIS_BYTES };
+        if self.total < EXIT_BYTES {
             Fullness::Exhausted
         } else if self.total < self.owed + SPENT_BYTES {
             Fullness::Spent
-        } else if self.total < ample + edge {
+        } else if self.total < ample + hysteresis {
             Fullness::Reserve
         } else {
             Fullness::Ample
@@ -94,22 +94,22 @@ impl Room {
     /// When to look again: before it can be full.
     fn pause(self) -> Duration {
         let spare = self.total.saturating_sub(self.wanted + self.need());
-        Duration::from_millis(spare / FILLED_PER_MS).clamp(LOOK_PERIOD_MIN, LOOK_PERIOD_MAX)
+        Duration::from_millis(spare / FILL_BYTES_PER_MS).clamp(CHECK_PERIOD_MIN, CHECK_PERIOD_MAX)
     }
 }
 
 /// How a database may merge its files when `free` bytes are there for that alone.
 fn compactions(SpaceDemand { files, live, .. }: SpaceDemand, before: Compactions, free: u64) -> Compactions {
     let fits = |bytes: u64, beside: u64| {
-        let bytes = bytes.min(MERGE_BYTES_MAX);
+        let bytes = bytes.min(COMPACTION_BYTES_MAX);
         // Files are laid out a little larger than they become.
         bytes + bytes / 8 + beside <= free
     };
-    let edge = match before {
+    let hysteresis = match before {
         Compactions::Undecided | Compactions::Usual | Compactions::Reclaiming => 0,
-        Compactions::Eager | Compactions::Paused => files.min(MERGE_BYTES_MAX) / 4,
+        Compactions::Eager | Compactions::Paused => files.min(COMPACTION_BYTES_MAX) / 4,
     };
-    if fits(files, SLACK_BYTES + edge) {
+    if fits(files, SLACK_BYTES + hysteresis) {
         let is_wasteful = live + live.max(RECLAIM_BYTES_MIN) <= files;
         if is_wasteful { Compactions::Reclaiming } else { Compactions::Usual }
     } else if 2 * live <= files && fits(live, SPENT_BYTES) {
@@ -120,7 +120,7 @@ fn compactions(SpaceDemand { files, live, .. }: SpaceDemand, before: Compactions
 }
 
 /// The size of the reserve on a disk, unless somebody says another.
-fn usual_reserve(disk_bytes: u64) -> u64 {
+fn default_reserve(disk_bytes: u64) -> u64 {
     (disk_bytes / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
 }
 
@@ -140,11 +140,11 @@ impl SpaceMonitor {
     /// # Errors
     /// [`Fatal`] when there is no room to open them; nothing was changed then.
     pub async fn open(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
-        let opened = tokio::task::spawn_blocking(move || Self::open_now(data, reserve_bytes)).await;
+        let opened = tokio::task::spawn_blocking(move || Self::open_blocking(data, reserve_bytes)).await;
         opened.unwrap_or_else(|error| Err(Fatal::new(ExitReason::DataUnwritable, error.to_string())))
     }
 
-    fn open_now(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
+    fn open_blocking(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
         let place = data.root().display().to_string();
         let disk = DiskSize::of(data.root()).map_err(|error| {
             Fatal::new(
@@ -164,11 +164,11 @@ impl SpaceMonitor {
             }
         };
         let held = reserve.as_ref().map_or(0, ReserveFile::bytes);
-        let wanted = reserve_bytes.unwrap_or_else(|| usual_reserve(disk.bytes));
-        let room =
-            Room { total: disk.free_bytes + held, owed: LogDb::bytes_to_open(&data.log_dir()), wanted };
-        if room.total < room.owed + END_BYTES {
-            let (free, needed) = (room.total >> 20, (room.owed + END_BYTES) >> 20);
+        let wanted = reserve_bytes.unwrap_or_else(|| default_reserve(disk.bytes));
+        let budget =
+            DiskBudget { total: disk.free_bytes + held, owed: LogDb::bytes_to_open(&data.log_dir()), wanted };
+        if budget.total < budget.owed + EXIT_BYTES {
+            let (free, needed) = (budget.total >> 20, (budget.owed + EXIT_BYTES) >> 20);
             return Err(Fatal::new(
                 ExitReason::DiskFull,
                 format!(
@@ -178,56 +178,56 @@ impl SpaceMonitor {
             ));
         }
         if let Some(reserve) = &mut reserve
-            && room.reserve(held) < held
-            && let Err(error) = reserve.resize(room.reserve(held))
+            && budget.reserve(held) < held
+            && let Err(error) = reserve.resize(budget.reserve(held))
         {
             tracing::warn!(%error, place, "failed to release space from the disk reserve");
         }
-        let keeper = Self { data, reserve, wanted };
-        keeper.tell(room);
-        Ok(keeper)
+        let monitor = Self { data, reserve, wanted };
+        monitor.publish(budget);
+        Ok(monitor)
     }
 
     /// Looks for the life of the node.
     pub async fn run(mut self, handle: Handle) {
         loop {
             let (log, state) = handle.databases();
-            let looked = tokio::task::spawn_blocking(move || {
-                let pause = self.look(&log, &state);
+            let checked = tokio::task::spawn_blocking(move || {
+                let pause = self.check(&log, &state);
                 (self, pause)
             });
             // It only fails while the node ends.
-            let Ok((keeper, pause)) = looked.await else { return };
-            self = keeper;
+            let Ok((monitor, pause)) = checked.await else { return };
+            self = monitor;
             tokio::time::sleep(pause).await;
         }
     }
 
     /// One look, and what follows from it. Blocks for some microseconds, and for longer when something changes.
-    fn look(&mut self, log: &LogDb, state: &StateDb) -> Duration {
+    fn check(&mut self, log: &LogDb, state: &StateDb) -> Duration {
         let disk = match DiskSize::of(self.data.root()) {
             Ok(disk) => disk,
             Err(error) => {
                 tracing::warn!(%error, "failed to read free disk space");
-                return LOOK_PERIOD_MAX;
+                return CHECK_PERIOD_MAX;
             }
         };
-        let (log_upkeep, state_upkeep) = (log.maintenance(), state.maintenance());
-        let (log_needs, state_needs) = (log_upkeep.space_demand(), state_upkeep.space_demand());
+        let (log_maintenance, state_maintenance) = (log.maintenance(), state.maintenance());
+        let (log_needs, state_needs) = (log_maintenance.space_demand(), state_maintenance.space_demand());
         let held = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
         let owed = log_needs.owed + state_needs.owed;
-        let room = Room { total: disk.free_bytes + held, owed, wanted: self.wanted };
-        self.hold_back(room.reserve(held));
-        let Space { fullness, free_bytes, .. } = self.tell(room);
+        let budget = DiskBudget { total: disk.free_bytes + held, owed, wanted: self.wanted };
+        self.resize_reserve(budget.reserve(held));
+        let Space { fullness, free_bytes, .. } = self.publish(budget);
         log.keep_in_memory(free_bytes / MEMORY_SHARE);
         // What is on the disk needs no room there any more, whoever takes what is free.
-        if fullness != Fullness::Ample && SPENT_BYTES <= owed && owed + END_BYTES <= free_bytes {
+        if fullness != Fullness::Ample && SPENT_BYTES <= owed && owed + EXIT_BYTES <= free_bytes {
             log.write_out();
             // A failure is latched, and the node ends.
             let _ = state.flush();
         }
         let free = free_bytes.saturating_sub(owed);
-        for (maintenance, needs) in [(log_upkeep, log_needs), (state_upkeep, state_needs)] {
+        for (maintenance, needs) in [(log_maintenance, log_needs), (state_maintenance, state_needs)] {
             let (before, wanted) =
                 (maintenance.compactions(), compactions(needs, maintenance.compactions(), free));
             // What was purged may be known to the memory only. A merge would copy all of it, for which there is no room.
@@ -237,11 +237,11 @@ impl SpaceMonitor {
             maintenance.set_compactions(wanted);
             maintenance.check_background();
         }
-        room.pause()
+        budget.pause()
     }
 
     /// Gives the reserve another size, if it can have it.
-    fn hold_back(&mut self, bytes: u64) {
+    fn resize_reserve(&mut self, bytes: u64) {
         let Some(reserve) = &mut self.reserve else { return };
         if reserve.bytes() == bytes {
             return;
@@ -253,17 +253,17 @@ impl SpaceMonitor {
     }
 
     /// Tells everybody what there is, and people when that changes what goes on.
-    fn tell(&self, room: Room) -> Space {
+    fn publish(&self, budget: DiskBudget) -> Space {
         let before = self.data.space().fullness;
-        let fullness = room.fullness(before);
+        let fullness = budget.fullness(before);
         let reserve_bytes = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
-        let free_bytes = room.total.saturating_sub(reserve_bytes);
-        let space = Space { fullness, free_bytes, reserve_bytes, is_low: room.is_low() };
+        let free_bytes = budget.total.saturating_sub(reserve_bytes);
+        let space = Space { fullness, free_bytes, reserve_bytes, is_low: budget.is_low() };
         self.data.report_space(space);
         if fullness == before {
             return space;
         }
-        let (state, free_mib) = (fullness.name(), room.total >> 20);
+        let (state, free_mib) = (fullness.name(), budget.total >> 20);
         match fullness {
             Fullness::Ample => {
                 tracing::info!(free_mib, "disk has enough free space again; accepting writes that add data")
@@ -282,25 +282,25 @@ impl SpaceMonitor {
 
 #[cfg(test)]
 mod tests {
-    use super::{Compactions, Duration, Fullness, Room, SpaceDemand, compactions, usual_reserve};
+    use super::{Compactions, DiskBudget, Duration, Fullness, SpaceDemand, compactions, default_reserve};
 
     const MIB: u64 = 1 << 20;
 
-    fn room(total: u64, owed: u64) -> Room {
-        Room { total: total * MIB, owed: owed * MIB, wanted: 32 * MIB }
+    fn budget(total: u64, owed: u64) -> DiskBudget {
+        DiskBudget { total: total * MIB, owed: owed * MIB, wanted: 32 * MIB }
     }
 
     #[test]
     fn the_reserve_follows_the_size_of_the_disk_within_its_bounds() {
-        let reserves = [512, 10_240, 1_048_576].map(|mib| usual_reserve(mib * MIB) / MIB);
+        let reserves = [512, 10_240, 1_048_576].map(|mib| default_reserve(mib * MIB) / MIB);
         assert_eq!(reserves, [32, 512, 1_024]);
     }
 
     #[test]
-    fn the_reserve_gives_way_to_what_the_databases_need() {
+    fn the_reserve_shrinks_by_what_the_databases_need() {
         let shown = |total, owed| {
-            let room = room(total, owed);
-            (room.fullness(Fullness::Ample), room.reserve(32 * MIB) / MIB)
+            let budget = budget(total, owed);
+            (budget.fullness(Fullness::Ample), budget.reserve(32 * MIB) / MIB)
         };
         assert_eq!(shown(400, 20), (Fullness::Ample, 32));
         assert_eq!(shown(68, 20), (Fullness::Ample, 32));
@@ -310,27 +310,27 @@ mod tests {
         assert_eq!(shown(27, 20), (Fullness::Spent, 0));
         assert_eq!(shown(4, 0), (Fullness::Spent, 0));
         assert_eq!(shown(3, 0), (Fullness::Exhausted, 0));
-        assert_eq!(room(47, 0).reserve(5 * MIB), 5 * MIB, "it grows only to its full size");
-        assert_eq!(room(48, 0).reserve(5 * MIB), 32 * MIB);
+        assert_eq!(budget(47, 0).reserve(5 * MIB), 5 * MIB, "it grows only to its full size");
+        assert_eq!(budget(48, 0).reserve(5 * MIB), 32 * MIB);
     }
 
     #[test]
-    fn data_is_taken_again_only_with_some_room_to_spare() {
+    fn writes_resume_only_above_the_hysteresis() {
         for before in [Fullness::Reserve, Fullness::Spent] {
-            assert_eq!(room(63, 0).fullness(before), Fullness::Reserve);
-            assert_eq!(room(64, 0).fullness(before), Fullness::Ample);
+            assert_eq!(budget(63, 0).fullness(before), Fullness::Reserve);
+            assert_eq!(budget(64, 0).fullness(before), Fullness::Ample);
         }
     }
 
     #[test]
-    fn the_less_room_the_sooner_the_next_look() {
-        let pauses = [10_000, 48 + 300, 48 + 10].map(|total| room(total, 0).pause());
+    fn checks_become_more_frequent_as_free_space_shrinks() {
+        let pauses = [10_000, 48 + 300, 48 + 10].map(|total| budget(total, 0).pause());
         assert_eq!(pauses, [1_000, 300, 50].map(Duration::from_millis));
-        assert!(room(79, 0).is_low() && !room(80, 0).is_low());
+        assert!(budget(79, 0).is_low() && !budget(80, 0).is_low());
     }
 
     #[test]
-    fn files_are_merged_only_where_there_is_room_for_new_ones() {
+    fn compactions_run_only_with_free_space_for_their_output() {
         let needs = |files, live| SpaceDemand { owed: 0, files: files * MIB, live: live * MIB };
         let chosen = |files, live, free| compactions(needs(files, live), Compactions::Undecided, free * MIB);
         assert_eq!(chosen(80, 80, 106), Compactions::Usual);

@@ -22,8 +22,8 @@ impl GossipSnapshot {
     }
 }
 
-fn node(seen: NodeHealth<'_>) -> GossipNode {
-    let NodeHealth { node, status, phi, dead_by, alive_by, since_ms, record } = seen;
+fn node(health: NodeHealth<'_>) -> GossipNode {
+    let NodeHealth { node, status, phi, dead_by, alive_by, since_ms, record } = health;
     GossipNode {
         id: ApiNodeId(node.as_u64()),
         name: record.name.clone(),

@@ -16,9 +16,9 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::NodeConfig;
 use crate::gossip::gossip_snapshot::{self, GossipSnapshot};
-use crate::gossip::line::{Heard, Line};
 use crate::gossip::own_record::OwnRecord;
 use crate::gossip::sockets::Sockets;
+use crate::gossip::transport::{GossipTransport, ReceivedMessage};
 use crate::metrics::Metrics;
 
 /// What gossip needs of its node.
@@ -42,7 +42,7 @@ pub struct Parts {
 /// A node that gossips.
 pub struct Gossiper {
     gossip: Gossip,
-    line: Option<Line>,
+    transport: Option<GossipTransport>,
     own: OwnRecord,
     raft: Handle,
     data: Arc<DataDir>,
@@ -66,14 +66,17 @@ impl Gossiper {
                  --gossip-key-file on all nodes to enable health monitoring by gossip"
             );
         }
-        let line = sockets.map(|sockets| Line::new(node, generation, sockets, keys, metrics));
+        let transport = sockets.map(|sockets| GossipTransport::new(node, generation, sockets, keys, metrics));
         let mut own = OwnRecord::new(config, raft.clone(), Arc::clone(&data), drain);
         let random = Random::new(rand::random());
         let gossip = Gossip::new(node, generation, own.now(), Settings::default(), random, 0);
-        let (gossip_snapshot, heard) = watch::channel(Arc::new(GossipSnapshot::of(&gossip, 0)));
+        let (gossip_snapshot, snapshots) = watch::channel(Arc::new(GossipSnapshot::of(&gossip, 0)));
         let seeds = config.gossip_seeds.clone();
         let started = Instant::now();
-        (Self { gossip, line, own, raft, data, seeds, started, gossip_snapshot, address_book }, heard)
+        (
+            Self { gossip, transport, own, raft, data, seeds, started, gossip_snapshot, address_book },
+            snapshots,
+        )
     }
 
     /// Gossips for the life of the node.
@@ -83,13 +86,13 @@ impl Gossiper {
         loop {
             tokio::select! {
                 _ = rounds.tick() => self.round(),
-                (message, from) = heard(&mut self.line) => {
+                (message, from) = receive(&mut self.transport) => {
                     let now_ms = self.now_ms();
                     let outputs = match from {
                         Some(from) => self.gossip.handle(message, from, now_ms),
                         None => self.gossip.handle_stream(message, now_ms),
                     };
-                    self.carry_out(outputs);
+                    self.execute(outputs);
                 }
             }
         }
@@ -101,13 +104,13 @@ impl Gossiper {
 
     fn round(&mut self) {
         let now_ms = self.now_ms();
-        self.follow_cluster(now_ms);
+        self.sync_membership(now_ms);
         let record = self.own.now();
         // What is new goes out at once. Told before the tick, it would go out a second time in the same moment, and be lost with
         // the first.
         let mut outputs = self.gossip.tick(now_ms);
         outputs.extend(self.gossip.publish(record));
-        self.carry_out(outputs);
+        self.execute(outputs);
         self.gossip_snapshot.send_replace(Arc::new(GossipSnapshot::of(&self.gossip, now_ms)));
         for (node, at) in self.gossip.heard_at() {
             self.address_book.send_if_modified(|known| known.note(node, Source::Gossip, at));
@@ -116,15 +119,15 @@ impl Gossiper {
 
     /// Takes over who belongs to the cluster. Members are where to begin, also when all that was heard is forgotten; whoever
     /// was removed is not heard of again.
-    fn follow_cluster(&mut self, now_ms: u64) {
+    fn sync_membership(&mut self, now_ms: u64) {
         let is_removed = self.raft.is_removed();
         if is_removed {
-            self.line = None;
+            self.transport = None;
         }
-        if let Some(line) = self.line.as_mut().filter(|line| line.is_outside())
+        if let Some(transport) = self.transport.as_mut().filter(|transport| transport.has_no_cluster())
             && let Some(cluster_id) = self.data.cluster_id()
         {
-            line.enter(cluster_id);
+            transport.set_cluster(cluster_id);
         }
         let status = self.raft.status();
         let members = &status.membership.members;
@@ -138,31 +141,31 @@ impl Gossiper {
             is_removed || (!members.contains_key(node) && was_removed())
         };
         let gone: Vec<NodeId> =
-            self.gossip.view(now_ms).iter().map(|seen| seen.node).filter(is_gone).collect();
+            self.gossip.view(now_ms).iter().map(|health| health.node).filter(is_gone).collect();
         for node in gone {
             self.gossip.remove(node);
         }
     }
 
-    fn carry_out(&mut self, outputs: Vec<Output>) {
-        if let Some(line) = &mut self.line {
-            line.enter_generation(self.gossip.generation());
+    fn execute(&mut self, outputs: Vec<Output>) {
+        if let Some(transport) = &mut self.transport {
+            transport.advance_generation(self.gossip.generation());
         }
         for output in outputs {
             match output {
                 Output::Datagram { to, message } => {
                     let to = self.route(to, &message);
-                    if let Some(line) = &mut self.line {
-                        line.send_datagram(&to, &message);
+                    if let Some(transport) = &mut self.transport {
+                        transport.send_datagram(&to, &message);
                     }
                 }
                 Output::Stream { to, message } => {
                     let to = self.route(to, &message);
-                    if let Some(line) = &mut self.line {
-                        line.send_stream(&to, &message);
+                    if let Some(transport) = &mut self.transport {
+                        transport.send_stream(&to, &message);
                     }
                 }
-                Output::Status { node, status } => self.tell(node, status),
+                Output::Status { node, status } => self.log_status(node, status),
             }
         }
     }
@@ -179,7 +182,7 @@ impl Gossiper {
         self.address_book.borrow().find(node, address).map_or_else(|| address.to_owned(), |at| at.to_string())
     }
 
-    fn tell(&self, node: NodeId, status: Status) {
+    fn log_status(&self, node: NodeId, status: Status) {
         let name = self.gossip.record(node).map_or("?", |record| &record.name);
         tracing::info!(
             %node,
@@ -191,9 +194,9 @@ impl Gossiper {
 }
 
 /// The next message from another node; none ever without a line.
-async fn heard(line: &mut Option<Line>) -> Heard {
-    match line {
-        Some(line) => line.receive().await,
+async fn receive(transport: &mut Option<GossipTransport>) -> ReceivedMessage {
+    match transport {
+        Some(transport) => transport.receive().await,
         None => std::future::pending().await,
     }
 }

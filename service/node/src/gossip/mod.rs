@@ -15,19 +15,19 @@
 mod gossip_snapshot;
 mod gossiper;
 
+mod fsync_latency;
 mod own_record;
-mod sync_pace;
 
-mod dropped;
-mod line;
-#[cfg(test)]
-mod line_test;
-mod names;
-mod replays;
+mod dns_cache;
+mod drop_reason;
+mod replay_filter;
 mod seal;
 mod sockets;
+mod transport;
+#[cfg(test)]
+mod transport_test;
 
-pub use dropped::Dropped;
+pub use drop_reason::DropReason;
 pub use gossip_snapshot::GossipSnapshot;
 pub use gossiper::{Gossiper, Parts};
 pub use sockets::{Sockets, listens_at};

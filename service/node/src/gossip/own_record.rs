@@ -9,14 +9,14 @@ use holdfast_runtime::drain::Drain;
 use holdfast_storage::data_dir::DataDir;
 
 use crate::config::NodeConfig;
-use crate::gossip::sync_pace::SyncPace;
+use crate::gossip::fsync_latency::FsyncLatency;
 
 /// A node as it knows itself.
 pub(super) struct OwnRecord {
     raft: Handle,
     data: Arc<DataDir>,
     drain: Drain,
-    syncs: SyncPace,
+    syncs: FsyncLatency,
     name: String,
     api: String,
     peer: String,
@@ -27,7 +27,7 @@ impl OwnRecord {
     /// The record of a node with this configuration.
     pub(super) fn new(config: &NodeConfig, raft: Handle, data: Arc<DataDir>, drain: Drain) -> Self {
         Self {
-            syncs: SyncPace::new(raft.syncs()),
+            syncs: FsyncLatency::new(raft.syncs()),
             raft,
             data,
             drain,

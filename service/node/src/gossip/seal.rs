@@ -26,7 +26,7 @@ const _: () = assert!(1 + NONCE_BYTES + 2 * NUMBER_BYTES + TAG_BYTES <= SEAL_BYT
 
 /// Which of its sender's messages one is. A message is newer than another one if this is larger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct SequenceNumber {
     /// The process that said it: a later one has a higher generation.
     pub(super) generation: u64,
     /// Counts the messages of that process.
@@ -39,9 +39,9 @@ pub(super) fn is_sealed(bytes: &[u8]) -> bool {
 }
 
 /// Seals a message by the first key.
-pub(super) fn seal(keys: &Keys, cluster_id: &str, place: Place, message: &[u8]) -> Vec<u8> {
+pub(super) fn seal(keys: &Keys, cluster_id: &str, sequence: SequenceNumber, message: &[u8]) -> Vec<u8> {
     let nonce: [u8; NONCE_BYTES] = rand::random();
-    let Place { generation, number } = place;
+    let SequenceNumber { generation, number } = sequence;
     let text = [&generation.to_le_bytes()[..], &number.to_le_bytes(), message].concat();
     let sealed = cipher(keys.first())
         .encrypt(&XNonce::from(nonce), Payload { msg: &text, aad: cluster_id.as_bytes() })
@@ -50,15 +50,16 @@ pub(super) fn seal(keys: &Keys, cluster_id: &str, place: Place, message: &[u8]) 
 }
 
 /// Opens a message by any of the keys; nothing if none fits, or if a bit of it was changed.
-pub(super) fn open(keys: &Keys, cluster_id: &str, bytes: &[u8]) -> Option<(Place, Vec<u8>)> {
+pub(super) fn open(keys: &Keys, cluster_id: &str, bytes: &[u8]) -> Option<(SequenceNumber, Vec<u8>)> {
     let (nonce, sealed) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk::<NONCE_BYTES>()?;
     let nonce = XNonce::from(*nonce);
     let payload = || Payload { msg: sealed, aad: cluster_id.as_bytes() };
     let text = keys.all().iter().find_map(|key| cipher(key).decrypt(&nonce, payload()).ok())?;
     let (generation, rest) = text.split_first_chunk::<NUMBER_BYTES>()?;
     let (number, message) = rest.split_first_chunk::<NUMBER_BYTES>()?;
-    let place = Place { generation: u64::from_le_bytes(*generation), number: u64::from_le_bytes(*number) };
-    Some((place, message.to_vec()))
+    let sequence =
+        SequenceNumber { generation: u64::from_le_bytes(*generation), number: u64::from_le_bytes(*number) };
+    Some((sequence, message.to_vec()))
 }
 
 fn cipher(key: &Key) -> XChaCha20Poly1305 {
@@ -69,32 +70,32 @@ fn cipher(key: &Key) -> XChaCha20Poly1305 {
 mod tests {
     use holdfast_runtime::keys::Keys;
 
-    use super::{Place, is_sealed, open, seal};
+    use super::{SequenceNumber, is_sealed, open, seal};
 
     const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
     const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
-    const PLACE: Place = Place { generation: 7, number: 1 };
+    const SEQUENCE: SequenceNumber = SequenceNumber { generation: 7, number: 1 };
 
     fn keys(lines: &[&str]) -> Keys {
         lines.join("\n").parse().unwrap()
     }
 
     #[test]
-    fn any_key_of_a_node_opens_what_another_one_sealed_by_its_first() {
+    fn the_first_key_encrypts_and_any_key_decrypts() {
         let [old, both, new] = [&[ONES][..], &[ONES, TWOS], &[TWOS]].map(keys);
-        let by_old = seal(&old, "c", PLACE, b"alive");
+        let by_old = seal(&old, "c", SEQUENCE, b"alive");
         assert!(is_sealed(&by_old) && !by_old.windows(5).any(|part| part == b"alive"));
-        assert_eq!(open(&old, "c", &by_old), Some((PLACE, b"alive".to_vec())));
-        assert_eq!(open(&both, "c", &seal(&new, "c", PLACE, b"")), Some((PLACE, Vec::new())));
-        assert!(open(&old, "c", &seal(&both, "c", PLACE, b"alive")).is_some(), "the first one seals");
+        assert_eq!(open(&old, "c", &by_old), Some((SEQUENCE, b"alive".to_vec())));
+        assert_eq!(open(&both, "c", &seal(&new, "c", SEQUENCE, b"")), Some((SEQUENCE, Vec::new())));
+        assert!(open(&old, "c", &seal(&both, "c", SEQUENCE, b"alive")).is_some(), "the first one seals");
         assert_eq!(open(&new, "c", &by_old), None);
         assert_eq!(open(&old, "another cluster", &by_old), None);
     }
 
     #[test]
-    fn no_bit_can_be_changed_and_no_byte_left_out() {
+    fn a_modified_or_truncated_message_is_rejected() {
         let keys = keys(&[ONES]);
-        let sealed = seal(&keys, "c", PLACE, b"alive");
+        let sealed = seal(&keys, "c", SEQUENCE, b"alive");
         for at in 0..8 * sealed.len() {
             let mut changed = sealed.clone();
             changed[at / 8] ^= 1 << (at % 8);
@@ -106,8 +107,8 @@ mod tests {
     }
 
     #[test]
-    fn the_same_message_looks_different_each_time() {
+    fn the_same_message_has_a_different_ciphertext_each_time() {
         let keys = keys(&[ONES]);
-        assert_ne!(seal(&keys, "c", PLACE, b"alive"), seal(&keys, "c", PLACE, b"alive"));
+        assert_ne!(seal(&keys, "c", SEQUENCE, b"alive"), seal(&keys, "c", SEQUENCE, b"alive"));
     }
 }

@@ -16,7 +16,7 @@ use crate::config::NodeConfig;
 /// Long messages that are received at a time; the next ones wait.
 const STREAMS_MAX: usize = 8;
 /// How long a long message may take.
-const STREAM_PATIENCE: Duration = Duration::from_secs(5);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed accept, which would fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -80,7 +80,7 @@ async fn read(stream: TcpStream) -> Option<Vec<u8>> {
     let bytes_max = STREAM_BYTES_MAX + SEAL_BYTES_MAX;
     let mut message = Vec::new();
     let mut stream = stream.take(bytes_max as u64 + 1);
-    tokio::time::timeout(STREAM_PATIENCE, stream.read_to_end(&mut message)).await.ok()?.ok()?;
+    tokio::time::timeout(STREAM_TIMEOUT, stream.read_to_end(&mut message)).await.ok()?.ok()?;
     (message.len() <= bytes_max).then_some(message)
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn send_stream(to: SocketAddr, message: Vec<u8>) {
         stream.write_all(&message).await?;
         stream.shutdown().await
     };
-    match tokio::time::timeout(STREAM_PATIENCE, sent).await {
+    match tokio::time::timeout(STREAM_TIMEOUT, sent).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%to, %error, "failed to send gossip message over TCP"),
         Err(_) => tracing::debug!(%to, "timed out sending gossip message over TCP"),

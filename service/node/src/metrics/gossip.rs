@@ -8,7 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::gossip::Dropped;
+use crate::gossip::DropReason;
 use crate::metrics::Metrics;
 use crate::service::Service;
 
@@ -46,7 +46,7 @@ impl GossipCounters {
                 drop(self.messages.get_or_create(&MessageLabels { kind, direction }));
             }
         }
-        for reason in Dropped::ALL.map(Dropped::name) {
+        for reason in DropReason::ALL.map(DropReason::name) {
             drop(self.dropped.get_or_create(&DroppedLabels { reason }));
         }
         let registry = registry.sub_registry_with_prefix("gossip");
@@ -98,7 +98,7 @@ impl Metrics {
     }
 
     /// Counts a message that was not listened to.
-    pub(crate) fn gossip_dropped(&self, dropped: Dropped) {
+    pub(crate) fn gossip_dropped(&self, dropped: DropReason) {
         self.gossip.dropped.get_or_create(&DroppedLabels { reason: dropped.name() }).inc();
     }
 }

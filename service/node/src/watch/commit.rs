@@ -11,7 +11,7 @@ const CHANGE_BYTES: usize = 256;
 
 /// In which words a change is told: the same change reads differently from its lock's side and from its session's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum EventForm {
     /// As a change of a key, a lock or an election.
     OfPlace,
     /// As a change of a session.
@@ -20,25 +20,25 @@ pub enum Form {
 
 /// A change, and its texts once somebody needed them.
 #[derive(Debug)]
-pub struct Happened {
+pub struct SharedChange {
     change: Change,
-    of_place: OnceLock<Bytes>,
+    of_resource: OnceLock<Bytes>,
     of_session: OnceLock<Bytes>,
 }
 
 /// One revision.
 #[derive(Debug)]
-pub(super) struct Commit {
+pub(super) struct CommittedRevision {
     pub(super) revision: Revision,
     /// Each shared by itself: a slow reader of one keeps no others in memory.
-    pub(super) changes: Vec<Arc<Happened>>,
+    pub(super) changes: Vec<Arc<SharedChange>>,
     /// What it costs to keep it, in bytes.
     pub(super) bytes: usize,
 }
 
-impl Happened {
+impl SharedChange {
     fn new(change: Change) -> Self {
-        Self { change, of_place: OnceLock::new(), of_session: OnceLock::new() }
+        Self { change, of_resource: OnceLock::new(), of_session: OnceLock::new() }
     }
 
     /// The change.
@@ -47,10 +47,10 @@ impl Happened {
     }
 
     /// The text of the change in a form, made once for all who watch. `encode` must be the same function every time.
-    pub fn text(&self, form: Form, encode: impl FnOnce(&Change) -> Bytes) -> &Bytes {
+    pub fn text(&self, form: EventForm, encode: impl FnOnce(&Change) -> Bytes) -> &Bytes {
         let text = match form {
-            Form::OfPlace => &self.of_place,
-            Form::OfSession => &self.of_session,
+            EventForm::OfPlace => &self.of_resource,
+            EventForm::OfSession => &self.of_session,
         };
         text.get_or_init(|| encode(&self.change))
     }
@@ -61,19 +61,19 @@ impl Happened {
     }
 }
 
-impl Commit {
+impl CommittedRevision {
     fn new(revision: Revision, mut changes: Vec<Change>) -> Self {
         // The order in which the state gives them: a revision looks the same from wherever it is read. The sort is stable, so
         // what has no key keeps its order.
         changes.sort_by(|a, b| config_key(a).cmp(&config_key(b)));
-        let changes: Vec<_> = changes.into_iter().map(|change| Arc::new(Happened::new(change))).collect();
-        let bytes = changes.iter().map(|happened| happened.bytes()).sum();
+        let changes: Vec<_> = changes.into_iter().map(|change| Arc::new(SharedChange::new(change))).collect();
+        let bytes = changes.iter().map(|shared| shared.bytes()).sum();
         Self { revision, changes, bytes }
     }
 }
 
 /// The revisions of events, which come in order.
-pub(super) fn commits(events: Vec<Event>) -> Vec<Commit> {
+pub(super) fn commits(events: Vec<Event>) -> Vec<CommittedRevision> {
     let mut commits = Vec::new();
     let mut current: Option<(Revision, Vec<Change>)> = None;
     for Event { revision, change } in events {
@@ -81,11 +81,11 @@ pub(super) fn commits(events: Vec<Event>) -> Vec<Commit> {
             Some((of, changes)) if *of == revision => changes.push(change),
             Some(_) | None => {
                 let ended = current.replace((revision, vec![change]));
-                commits.extend(ended.map(|(revision, changes)| Commit::new(revision, changes)));
+                commits.extend(ended.map(|(revision, changes)| CommittedRevision::new(revision, changes)));
             }
         }
     }
-    commits.extend(current.map(|(revision, changes)| Commit::new(revision, changes)));
+    commits.extend(current.map(|(revision, changes)| CommittedRevision::new(revision, changes)));
     commits
 }
 

@@ -12,7 +12,7 @@ use holdfast_core::domain::Event;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::watch::commit::{Commit, commits};
+use crate::watch::commit::{CommittedRevision, commits};
 use crate::watch::counters::WatchCounters;
 
 /// Revisions in the ring: some seconds of a busy store, for streams that are a little behind.
@@ -20,7 +20,7 @@ const RING_COMMITS_MAX: usize = 4_096;
 /// Bytes of what they changed, in all.
 const RING_BYTES_MAX: usize = 16 << 20;
 /// Revisions that a stream takes from the ring at once: the ring is locked no longer than that takes.
-const TAKEN_MAX: usize = 256;
+const READ_BATCH_MAX: usize = 256;
 /// Reads of the state for streams at the same time; the others wait, and so does everything else less.
 const READS_MAX: usize = 2;
 
@@ -46,7 +46,7 @@ pub struct Feed {
 #[derive(Debug)]
 struct Inner {
     ring: Mutex<Ring>,
-    bell: Notify,
+    pushed: Notify,
     head: watch::Sender<Revision>,
     reads: Arc<Semaphore>,
     open: AtomicUsize,
@@ -57,7 +57,7 @@ struct Inner {
 #[derive(Debug)]
 struct Ring {
     limits: RingLimits,
-    commits: VecDeque<Arc<Commit>>,
+    commits: VecDeque<Arc<CommittedRevision>>,
     bytes: usize,
     base: Revision,
     head: Revision,
@@ -67,11 +67,11 @@ struct Ring {
 
 /// What a stream takes from the ring.
 #[derive(Debug)]
-pub(super) enum Taken {
+pub(super) enum RingRead {
     /// The next revisions.
     Commits {
         /// They.
-        commits: Vec<Arc<Commit>>,
+        commits: Vec<Arc<CommittedRevision>>,
         /// Everything up to here is in them or before them.
         up_to: Revision,
         /// Whether nothing newer is known.
@@ -86,8 +86,8 @@ pub(super) enum Taken {
 
 /// A stream's place among those of the node; given back when it is dropped.
 #[derive(Debug)]
-#[must_use = "a place that is dropped is given back"]
-pub struct Place {
+#[must_use = "dropping a permit releases it"]
+pub struct StreamPermit {
     feed: Feed,
 }
 
@@ -102,7 +102,7 @@ impl Feed {
         Self {
             inner: Arc::new(Inner {
                 ring: Mutex::new(ring),
-                bell: Notify::new(),
+                pushed: Notify::new(),
                 head: watch::Sender::new(at),
                 reads: Arc::new(Semaphore::new(READS_MAX)),
                 open: AtomicUsize::new(0),
@@ -119,33 +119,33 @@ impl Feed {
     pub fn push(&self, events: Vec<Event>, revision: Revision) {
         let commits = commits(events);
         self.ring().push(commits, revision);
-        self.inner.bell.notify_one();
+        self.inner.pushed.notify_one();
     }
 
     /// Forgets everything: the whole state was replaced by one at this revision.
     pub fn replace(&self, revision: Revision) {
         self.ring().replace(revision);
-        self.inner.bell.notify_one();
+        self.inner.pushed.notify_one();
     }
 
     /// Wakes the streams after each push. Runs for the life of the node.
     pub async fn wake(self) {
         loop {
-            self.inner.bell.notified().await;
-            self.pass_on();
+            self.inner.pushed.notified().await;
+            self.publish_head();
         }
     }
 
-    pub(super) fn pass_on(&self) {
+    pub(super) fn publish_head(&self) {
         let head = self.ring().head;
         self.inner.head.send_replace(head);
     }
 
     /// A place for one more stream; none when there are as many as there may be.
-    pub fn admit(&self, streams_max: usize) -> Option<Place> {
+    pub fn admit(&self, streams_max: usize) -> Option<StreamPermit> {
         let added = |open: usize| (open < streams_max).then_some(open + 1);
         let admitted = self.inner.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added);
-        admitted.ok().map(|_| Place { feed: self.clone() })
+        admitted.ok().map(|_| StreamPermit { feed: self.clone() })
     }
 
     /// Streams that are open.
@@ -168,7 +168,7 @@ impl Feed {
     }
 
     /// What happened after a revision. `replaced` is what the last look at the state was told.
-    pub(super) fn after(&self, cursor: Revision, replaced: u64) -> Taken {
+    pub(super) fn after(&self, cursor: Revision, replaced: u64) -> RingRead {
         self.ring().after(cursor, replaced)
     }
 
@@ -179,7 +179,7 @@ impl Feed {
 }
 
 impl Ring {
-    fn push(&mut self, commits: Vec<Commit>, revision: Revision) {
+    fn push(&mut self, commits: Vec<CommittedRevision>, revision: Revision) {
         for commit in commits {
             // Behind the state that the ring began with, or that replaced another one.
             if commit.revision <= self.head {
@@ -205,23 +205,23 @@ impl Ring {
         self.replaced += 1;
     }
 
-    fn after(&self, cursor: Revision, replaced: u64) -> Taken {
+    fn after(&self, cursor: Revision, replaced: u64) -> RingRead {
         let within = self.base <= cursor || seeded_bugs::active(SeededBug::WatchPastSkipped);
         if !within || replaced != self.replaced {
-            return Taken::Behind { replaced: self.replaced };
+            return RingRead::Behind { replaced: self.replaced };
         }
         let from = self.commits.partition_point(|commit| commit.revision <= cursor);
-        let commits: Vec<_> = self.commits.iter().skip(from).take(TAKEN_MAX).cloned().collect();
-        let at_head = self.commits.len() - from <= TAKEN_MAX;
+        let commits: Vec<_> = self.commits.iter().skip(from).take(READ_BATCH_MAX).cloned().collect();
+        let at_head = self.commits.len() - from <= READ_BATCH_MAX;
         let up_to = match commits.last() {
             Some(last) if !at_head => last.revision,
             Some(_) | None => self.head,
         };
-        Taken::Commits { commits, up_to, at_head }
+        RingRead::Commits { commits, up_to, at_head }
     }
 }
 
-impl Drop for Place {
+impl Drop for StreamPermit {
     fn drop(&mut self) {
         self.feed.inner.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -232,7 +232,7 @@ mod tests {
     use holdfast_core::domain::{Change, Event};
     use holdfast_core::{NamespaceName, Revision};
 
-    use super::{Feed, RingLimits, Taken};
+    use super::{Feed, RingLimits, RingRead};
 
     fn event(revision: u64) -> Event {
         let change = Change::NamespaceCreated { name: NamespaceName::default_namespace() };
@@ -252,10 +252,10 @@ mod tests {
     /// The revisions after a cursor, none when the cursor is below the ring.
     fn after(feed: &Feed, cursor: u64) -> Option<(Vec<u64>, u64)> {
         match feed.after(Revision::new(cursor), feed.replaced()) {
-            Taken::Commits { commits, up_to, .. } => {
+            RingRead::Commits { commits, up_to, .. } => {
                 Some((commits.iter().map(|commit| commit.revision.as_u64()).collect(), up_to.as_u64()))
             }
-            Taken::Behind { .. } => None,
+            RingRead::Behind { .. } => None,
         }
     }
 
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn events_that_the_state_had_from_the_start_are_not_taken_twice() {
+    fn events_already_in_the_state_are_not_added_again() {
         let feed = feed(10, 100);
         push(&feed, [9, 10, 11]);
         assert_eq!(after(&feed, 10), Some((vec![11], 11)));
@@ -305,22 +305,22 @@ mod tests {
     }
 
     #[test]
-    fn after_a_replacement_everybody_looks_at_the_state() {
+    fn a_replacement_makes_every_stream_read_the_state() {
         let feed = feed(10, 100);
         let before = feed.replaced();
         push(&feed, [11]);
         feed.replace(Revision::new(11));
-        assert!(matches!(feed.after(Revision::new(11), before), Taken::Behind { .. }));
+        assert!(matches!(feed.after(Revision::new(11), before), RingRead::Behind { .. }));
         assert_eq!(after(&feed, 11), Some((vec![], 11)));
     }
 
     #[test]
-    fn a_long_way_is_taken_in_parts() {
+    fn a_long_backlog_is_read_in_batches() {
         let feed = feed(0, 1_000);
         push(&feed, 1..=600);
         let (mut cursor, mut seen) = (0, Vec::new());
         while let Some((revisions, up_to)) = after(&feed, cursor).filter(|(some, _)| !some.is_empty()) {
-            assert!(revisions.len() <= super::TAKEN_MAX);
+            assert!(revisions.len() <= super::READ_BATCH_MAX);
             seen.extend(revisions);
             cursor = up_to;
         }
@@ -328,11 +328,11 @@ mod tests {
     }
 
     #[test]
-    fn the_places_of_a_node_are_bounded_and_given_back() {
+    fn stream_permits_are_bounded_and_released() {
         let feed = feed(0, 1);
-        let places: Vec<_> = std::iter::from_fn(|| feed.admit(3)).collect();
-        assert_eq!((places.len(), feed.open()), (3, 3));
-        drop(places);
+        let permits: Vec<_> = std::iter::from_fn(|| feed.admit(3)).collect();
+        assert_eq!((permits.len(), feed.open()), (3, 3));
+        drop(permits);
         assert!(feed.admit(3).is_some());
         assert_eq!(feed.open(), 0);
     }

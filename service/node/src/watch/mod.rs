@@ -16,7 +16,7 @@
 mod commit;
 mod counters;
 mod feed;
-mod past;
+mod history;
 mod queue;
 mod stream;
 mod subject;
@@ -26,10 +26,13 @@ mod stream_test;
 #[cfg(test)]
 mod testing;
 
-pub use commit::{Form, Happened};
+pub use commit::{EventForm as Form, SharedChange as Happened};
 pub use counters::{EndKind, FrameKind};
-pub use feed::{Feed, Place};
-pub use past::{Listing, Origin, Standing};
+pub use feed::{Feed, StreamPermit as Place};
+pub use history::{Listing, WatchBounds as Standing, WatchTarget as Origin};
 pub use queue::Delivery;
-pub use stream::{ExitReason, First, Frame, Start, Stream};
+pub use stream::{
+    InitialFrame as First, StreamStart as Start, WatchEndReason as ExitReason, WatchFrame as Frame,
+    WatchStream as Stream,
+};
 pub use subject::{Prefixes, Subject};

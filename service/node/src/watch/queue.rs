@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_core::Revision;
 
-use crate::watch::commit::{Commit, Happened};
+use crate::watch::commit::{CommittedRevision, SharedChange};
 use crate::watch::subject::Subject;
 
 /// Revisions that wait for a reader.
@@ -30,25 +30,25 @@ impl Default for QueueLimits {
 #[derive(Debug)]
 pub struct Delivery {
     revision: Revision,
-    picked: Picked,
+    selection: Selection,
 }
 
 #[derive(Debug)]
-enum Picked {
-    All(Arc<Commit>),
-    Some(Vec<Arc<Happened>>),
+enum Selection {
+    All(Arc<CommittedRevision>),
+    Some(Vec<Arc<SharedChange>>),
 }
 
 impl Delivery {
     /// What a subject has of a revision; none when it has nothing of it.
-    pub(super) fn of(subject: &Subject, commit: &Arc<Commit>) -> Option<Self> {
-        let picks = |happened: &&Arc<Happened>| subject.picks(happened.change());
-        let picked = match commit.changes.iter().filter(picks).count() {
+    pub(super) fn of(subject: &Subject, commit: &Arc<CommittedRevision>) -> Option<Self> {
+        let matches_change = |shared: &&Arc<SharedChange>| subject.matches_change(shared.change());
+        let selection = match commit.changes.iter().filter(matches_change).count() {
             0 => return None,
-            all if all == commit.changes.len() => Picked::All(Arc::clone(commit)),
-            _ => Picked::Some(commit.changes.iter().filter(picks).cloned().collect()),
+            all if all == commit.changes.len() => Selection::All(Arc::clone(commit)),
+            _ => Selection::Some(commit.changes.iter().filter(matches_change).cloned().collect()),
         };
-        Some(Self { revision: commit.revision, picked })
+        Some(Self { revision: commit.revision, selection })
     }
 
     /// The revision.
@@ -57,28 +57,28 @@ impl Delivery {
     }
 
     /// The changes, in order.
-    pub fn changes(&self) -> impl Iterator<Item = &Happened> {
-        let changes = match &self.picked {
-            Picked::All(commit) => &commit.changes,
-            Picked::Some(changes) => changes,
+    pub fn changes(&self) -> impl Iterator<Item = &SharedChange> {
+        let changes = match &self.selection {
+            Selection::All(commit) => &commit.changes,
+            Selection::Some(changes) => changes,
         };
         changes.iter().map(Arc::as_ref)
     }
 
     fn bytes(&self) -> usize {
-        self.changes().map(Happened::bytes).sum()
+        self.changes().map(SharedChange::bytes).sum()
     }
 }
 
 /// Deliveries in order, bounded.
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(super) struct DeliveryQueue {
     limits: QueueLimits,
     deliveries: VecDeque<Delivery>,
     bytes: usize,
 }
 
-impl Queue {
+impl DeliveryQueue {
     pub(super) const fn new(limits: QueueLimits) -> Self {
         Self { limits, deliveries: VecDeque::new(), bytes: 0 }
     }
@@ -88,11 +88,11 @@ impl Queue {
     }
 
     /// Adds a delivery, unless it does not fit.
-    pub(super) fn push(&mut self, delivery: Delivery) -> Result<(), Full> {
+    pub(super) fn push(&mut self, delivery: Delivery) -> Result<(), QueueFull> {
         let bytes = self.bytes + delivery.bytes();
         let full = self.limits.frames_max <= self.deliveries.len() || self.limits.bytes_max < bytes;
         if full && !self.is_empty() {
-            return Err(Full);
+            return Err(QueueFull);
         }
         self.bytes = bytes;
         self.deliveries.push_back(delivery);
@@ -112,4 +112,4 @@ impl Queue {
 
 /// The queue has no room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Full;
+pub(super) struct QueueFull;

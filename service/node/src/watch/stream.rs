@@ -20,12 +20,12 @@ use holdfast_runtime::drain::Drain;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::watch::commit::Commit;
+use crate::watch::commit::CommittedRevision;
 use crate::watch::counters::{EndKind, FrameKind};
-use crate::watch::feed::{Feed, Place, Taken};
-use crate::watch::past::{ListPage, Listing, Origin, Page, Past, Unreadable};
-use crate::watch::queue::{Delivery, Full, Queue, QueueLimits};
-use crate::watch::subject::LastChange;
+use crate::watch::feed::{Feed, RingRead, StreamPermit};
+use crate::watch::history::{HistoryError, HistoryPage, HistorySource, ListPage, Listing, WatchTarget};
+use crate::watch::queue::{Delivery, DeliveryQueue, QueueFull, QueueLimits};
+use crate::watch::subject::FinalChange;
 
 /// The longest time without a frame.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
@@ -34,13 +34,13 @@ const READER_AWAY_MIN: Duration = Duration::from_millis(100);
 
 /// What a stream keeps for its reader, and for how long.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Patience {
+pub(super) struct StreamLimits {
     pub(super) progress_period: Duration,
     pub(super) reader_away_min: Duration,
     pub(super) queue: QueueLimits,
 }
 
-impl Default for Patience {
+impl Default for StreamLimits {
     fn default() -> Self {
         Self {
             progress_period: PROGRESS_PERIOD,
@@ -52,7 +52,7 @@ impl Default for Patience {
 
 /// What a stream hands to its reader.
 #[derive(Debug)]
-pub enum Frame {
+pub enum WatchFrame {
     /// A part of what there is.
     State {
         /// The revision at which it is.
@@ -69,7 +69,7 @@ pub enum Frame {
     /// The stream ends.
     End {
         /// Why.
-        ending: ExitReason,
+        ending: WatchEndReason,
         /// Where another stream goes on; none when that makes no sense.
         resume: Option<Revision>,
     },
@@ -77,7 +77,7 @@ pub enum Frame {
 
 /// Why a stream ends although there may be more.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ExitReason {
+pub enum WatchEndReason {
     /// Its reader let too much pile up.
     SlowReader,
     /// The node shuts down.
@@ -102,18 +102,18 @@ pub enum ExitReason {
 
 /// Where a stream begins.
 #[derive(Debug)]
-pub struct Start {
+pub struct StreamStart {
     /// What it is opened on.
-    pub origin: Origin,
+    pub origin: WatchTarget,
     /// Everything up to here is known to the reader, or will be by what is told first.
     pub after: Revision,
     /// What is told first.
-    pub first: First,
+    pub first: InitialFrame,
 }
 
 /// What a stream tells first.
 #[derive(Debug)]
-pub enum First {
+pub enum InitialFrame {
     /// Where it begins: a reader that loses its connection before the first change must know that to go on from there.
     Cursor,
     /// What there is at the revision where it begins.
@@ -123,122 +123,122 @@ pub enum First {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pace {
+enum StreamMode {
     CatchingUp,
     Live,
 }
 
 /// What comes when the queue is empty.
 #[derive(Debug)]
-enum Last {
+enum PendingEnd {
     /// The end, without a word: what the stream was about is over.
     Over,
-    Error(ExitReason),
+    Error(WatchEndReason),
 }
 
-/// A stream. Whoever sends its frames pulls them with [`Stream::next`].
-pub struct Stream<P> {
+/// A stream. Whoever sends its frames pulls them with [`WatchStream::next`].
+pub struct WatchStream<P> {
     feed: Feed,
     head: watch::Receiver<Revision>,
-    past: P,
+    source: P,
     drain: Drain,
-    origin: Origin,
+    origin: WatchTarget,
     listing: Option<Listing>,
     /// Everything up to here was looked at: it is in the queue or not the subject's.
     cursor: Revision,
     /// The last revision that was handed out, or that a listing gave.
     delivered: Revision,
-    queue: Queue,
-    patience: Patience,
-    pace: Pace,
-    last: Option<Last>,
+    queue: DeliveryQueue,
+    limits: StreamLimits,
+    mode: StreamMode,
+    pending_end: Option<PendingEnd>,
     /// Whether the reader knows where the stream begins.
-    is_told: bool,
+    is_start_sent: bool,
     is_done: bool,
     /// The replacements of the state before the last look at it.
     replaced: u64,
     last_frame: Instant,
     /// When the reader was last given something, and for how long it was away since the queue was last empty.
-    given: Instant,
+    last_handoff: Instant,
     away: Duration,
-    _place: Place,
+    _permit: StreamPermit,
 }
 
 /// What a look for more came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Looked {
+enum FetchResult {
     /// There may be more.
-    Further,
+    More,
     /// There is nothing more at the moment.
     AtHead,
     /// The queue holds no more.
     Full,
 }
 
-impl<P: Past> Stream<P> {
+impl<P: HistorySource> WatchStream<P> {
     /// A stream from a start.
-    pub fn new(feed: &Feed, place: Place, past: P, drain: Drain, start: Start) -> Self {
-        Self::with_patience(feed, place, past, drain, start, Patience::default())
+    pub fn new(feed: &Feed, permit: StreamPermit, source: P, drain: Drain, start: StreamStart) -> Self {
+        Self::with_limits(feed, permit, source, drain, start, StreamLimits::default())
     }
 
-    pub(super) fn with_patience(
+    pub(super) fn with_limits(
         feed: &Feed,
-        place: Place,
-        past: P,
+        permit: StreamPermit,
+        source: P,
         drain: Drain,
-        start: Start,
-        patience: Patience,
+        start: StreamStart,
+        limits: StreamLimits,
     ) -> Self {
-        let Start { origin, after, first } = start;
-        let (is_told, listing) = match first {
-            First::Cursor => (false, None),
-            First::Listing(listing) => (true, Some(listing)),
-            First::Changes => (true, None),
+        let StreamStart { origin, after, first } = start;
+        let (is_start_sent, listing) = match first {
+            InitialFrame::Cursor => (false, None),
+            InitialFrame::Listing(listing) => (true, Some(listing)),
+            InitialFrame::Changes => (true, None),
         };
         let now = Instant::now();
         Self {
             head: feed.watch_head(),
             replaced: feed.replaced(),
             feed: feed.clone(),
-            past,
+            source,
             drain,
             origin,
-            is_told,
+            is_start_sent,
             listing,
             cursor: after,
             delivered: after,
-            queue: Queue::new(patience.queue),
-            patience,
-            pace: Pace::CatchingUp,
-            last: None,
+            queue: DeliveryQueue::new(limits.queue),
+            limits,
+            mode: StreamMode::CatchingUp,
+            pending_end: None,
             is_done: false,
             last_frame: now,
-            given: now,
+            last_handoff: now,
             away: Duration::ZERO,
-            _place: place,
+            _permit: permit,
         }
     }
 
     /// The next frame; none at the end. A call that is dropped loses nothing.
-    pub async fn next(&mut self) -> Option<Frame> {
+    pub async fn next(&mut self) -> Option<WatchFrame> {
         let now = Instant::now();
-        self.away += now.duration_since(std::mem::replace(&mut self.given, now));
+        self.away += now.duration_since(std::mem::replace(&mut self.last_handoff, now));
         let frame = self.pull().await;
-        self.given = Instant::now();
+        self.last_handoff = Instant::now();
         let frame = frame?;
         self.feed.counters().count_frame(frame.kind());
-        self.last_frame = self.given;
+        self.last_frame = self.last_handoff;
         Some(frame)
     }
 
-    async fn pull(&mut self) -> Option<Frame> {
+    async fn pull(&mut self) -> Option<WatchFrame> {
         loop {
             if self.is_done {
                 return None;
             }
             if self.drain.is_closed() {
                 self.count_end(EndKind::ShuttingDown);
-                return Some(self.end(ExitReason::ShuttingDown));
+                return Some(self.end(WatchEndReason::ShuttingDown));
             }
             if let Some(listing) = self.listing.clone() {
                 if let Some(frame) = self.list(listing).await {
@@ -246,41 +246,41 @@ impl<P: Past> Stream<P> {
                 }
                 continue;
             }
-            if !self.is_told {
-                self.is_told = true;
-                return Some(Frame::Progress(self.cursor));
+            if !self.is_start_sent {
+                self.is_start_sent = true;
+                return Some(WatchFrame::Progress(self.cursor));
             }
             let at_head = self.fill().await;
             if let Some(delivery) = self.queue.pop() {
                 self.delivered = delivery.revision();
-                return Some(Frame::Change(delivery));
+                return Some(WatchFrame::Change(delivery));
             }
             self.delivered = self.cursor;
-            match self.last.take() {
-                Some(Last::Over) => {
+            match self.pending_end.take() {
+                Some(PendingEnd::Over) => {
                     self.is_done = true;
                     return None;
                 }
-                Some(Last::Error(ending)) => return Some(self.end(ending)),
+                Some(PendingEnd::Error(ending)) => return Some(self.end(ending)),
                 None => {}
             }
-            let due = self.last_frame + self.patience.progress_period;
+            let due = self.last_frame + self.limits.progress_period;
             if at_head {
-                self.pace = Pace::Live;
+                self.mode = StreamMode::Live;
                 self.away = Duration::ZERO;
                 tokio::select! {
                     // A closed channel means that the node ends, and so does the drain.
                     _ = self.head.changed() => continue,
                     () = self.drain.closing() => continue,
                     () = self.drain.isolated() => {
-                        self.conclude(Last::Error(ExitReason::Isolated));
+                        self.end_after_queue(PendingEnd::Error(WatchEndReason::Isolated));
                         continue;
                     }
                     () = tokio::time::sleep_until(due) => {}
                 }
             }
             if due <= Instant::now() {
-                return Some(Frame::Progress(self.cursor));
+                return Some(WatchFrame::Progress(self.cursor));
             }
         }
     }
@@ -288,19 +288,21 @@ impl<P: Past> Stream<P> {
     /// Looks for more: all that there is while the stream is live, one part for an empty queue otherwise. Says whether that
     /// was all.
     async fn fill(&mut self) -> bool {
-        if self.pace == Pace::CatchingUp && !self.queue.is_empty() {
+        if self.mode == StreamMode::CatchingUp && !self.queue.is_empty() {
             return false;
         }
-        while self.last.is_none() {
-            match self.look().await {
-                Looked::AtHead => return true,
-                Looked::Further if self.pace == Pace::CatchingUp => return false,
-                Looked::Further => {}
-                Looked::Full if self.pace == Pace::CatchingUp => return false,
-                Looked::Full if self.away < self.patience.reader_away_min => self.pace = Pace::CatchingUp,
-                Looked::Full => self.conclude(Last::Error(ExitReason::SlowReader)),
+        while self.pending_end.is_none() {
+            match self.fetch().await {
+                FetchResult::AtHead => return true,
+                FetchResult::More if self.mode == StreamMode::CatchingUp => return false,
+                FetchResult::More => {}
+                FetchResult::Full if self.mode == StreamMode::CatchingUp => return false,
+                FetchResult::Full if self.away < self.limits.reader_away_min => {
+                    self.mode = StreamMode::CatchingUp
+                }
+                FetchResult::Full => self.end_after_queue(PendingEnd::Error(WatchEndReason::SlowReader)),
             }
-            if self.pace == Pace::CatchingUp {
+            if self.mode == StreamMode::CatchingUp {
                 return false;
             }
         }
@@ -308,51 +310,51 @@ impl<P: Past> Stream<P> {
     }
 
     /// Moves the cursor on by one part, from the ring or from the state.
-    async fn look(&mut self) -> Looked {
+    async fn fetch(&mut self) -> FetchResult {
         // Seen before the ring is, so that what is pushed after that wakes the stream.
         self.head.borrow_and_update();
         let replaced = match self.feed.after(self.cursor, self.replaced) {
-            Taken::Commits { commits, up_to, at_head } => {
-                if self.offer(commits.iter(), up_to) == Err(Full) {
-                    return Looked::Full;
+            RingRead::Commits { commits, up_to, at_head } => {
+                if self.offer(commits.iter(), up_to) == Err(QueueFull) {
+                    return FetchResult::Full;
                 }
-                return if at_head { Looked::AtHead } else { Looked::Further };
+                return if at_head { FetchResult::AtHead } else { FetchResult::More };
             }
-            Taken::Behind { replaced } => replaced,
+            RingRead::Behind { replaced } => replaced,
         };
         match self.page().await {
-            Ok(Page { commits, seen, is_gone }) => {
-                if self.offer(commits.iter(), seen) == Err(Full) {
-                    return Looked::Full;
+            Ok(HistoryPage { commits, scanned_to, is_gone }) => {
+                if self.offer(commits.iter(), scanned_to) == Err(QueueFull) {
+                    return FetchResult::Full;
                 }
                 // Only now: the state is asked again for what did not fit.
                 self.replaced = replaced;
-                if is_gone && self.last.is_none() {
-                    self.conclude(Last::Error(ExitReason::NamespaceGone));
+                if is_gone && self.pending_end.is_none() {
+                    self.end_after_queue(PendingEnd::Error(WatchEndReason::NamespaceGone));
                 }
             }
-            Err(unreadable) => self.conclude(Last::Error(unreadable.into())),
+            Err(error) => self.end_after_queue(PendingEnd::Error(error.into())),
         }
-        Looked::Further
+        FetchResult::More
     }
 
     /// Queues what is the subject's, and moves the cursor over the rest.
     fn offer<'a>(
         &mut self,
-        commits: impl Iterator<Item = &'a Arc<Commit>>,
+        commits: impl Iterator<Item = &'a Arc<CommittedRevision>>,
         up_to: Revision,
-    ) -> Result<(), Full> {
+    ) -> Result<(), QueueFull> {
         for commit in commits {
             if let Some(delivery) = Delivery::of(&self.origin.subject, commit) {
                 self.queue.push(delivery)?;
             }
             self.cursor = commit.revision;
             let ends =
-                commit.changes.iter().find_map(|happened| self.origin.subject.ends_with(happened.change()));
+                commit.changes.iter().find_map(|shared| self.origin.subject.ends_with(shared.change()));
             if let Some(last) = ends {
-                self.conclude(match last {
-                    LastChange::OfNamespace => Last::Error(ExitReason::NamespaceGone),
-                    LastChange::OfSession => Last::Over,
+                self.end_after_queue(match last {
+                    FinalChange::OfNamespace => PendingEnd::Error(WatchEndReason::NamespaceGone),
+                    FinalChange::OfSession => PendingEnd::Over,
                 });
                 return Ok(());
             }
@@ -361,24 +363,24 @@ impl<P: Past> Stream<P> {
         Ok(())
     }
 
-    async fn page(&self) -> Result<Page, Unreadable> {
+    async fn page(&self) -> Result<HistoryPage, HistoryError> {
         self.feed.counters().count_page();
         let after = self.cursor;
-        self.read(move |past, origin| past.page(origin, after)).await
+        self.read(move |source, origin| source.page(origin, after)).await
     }
 
     /// The next part of the listing; none when it has no items and more follows, or when it is over.
-    async fn list(&mut self, listing: Listing) -> Option<Frame> {
+    async fn list(&mut self, listing: Listing) -> Option<WatchFrame> {
         let revision = listing.revision();
-        let read = self.read(move |past, origin| past.list(origin, &listing)).await;
+        let read = self.read(move |source, origin| source.list(origin, &listing)).await;
         match read {
             Ok(ListPage { items, next }) => {
                 let more = next.is_some();
                 self.listing = next;
-                (!more || !items.is_empty()).then_some(Frame::State { revision, items, more })
+                (!more || !items.is_empty()).then_some(WatchFrame::State { revision, items, more })
             }
-            Err(unreadable) => {
-                let ending = ExitReason::from(unreadable);
+            Err(error) => {
+                let ending = WatchEndReason::from(error);
                 self.count_end(ending.kind());
                 Some(self.end(ending))
             }
@@ -388,26 +390,26 @@ impl<P: Past> Stream<P> {
     /// Reads the state beside the async workers, a few streams at a time.
     async fn read<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&P, &Origin) -> Result<T, Unreadable> + Send + 'static,
-    ) -> Result<T, Unreadable> {
-        let closed = |_| Unreadable::Failed { reason: "the node is shutting down".to_owned() };
-        let turn = self.feed.reads().acquire_owned().await.map_err(closed)?;
-        let (past, origin) = (self.past.clone(), self.origin.clone());
+        read: impl FnOnce(&P, &WatchTarget) -> Result<T, HistoryError> + Send + 'static,
+    ) -> Result<T, HistoryError> {
+        let closed = |_| HistoryError::Failed { reason: "the node is shutting down".to_owned() };
+        let permit = self.feed.reads().acquire_owned().await.map_err(closed)?;
+        let (source, origin) = (self.source.clone(), self.origin.clone());
         let reading = tokio::task::spawn_blocking(move || {
-            let read = read(&past, &origin);
-            drop(turn);
+            let read = read(&source, &origin);
+            drop(permit);
             read
         });
-        reading.await.unwrap_or_else(|error| Err(Unreadable::Failed { reason: error.to_string() }))
+        reading.await.unwrap_or_else(|error| Err(HistoryError::Failed { reason: error.to_string() }))
     }
 
     /// Decides how the stream ends once the queue is empty.
-    fn conclude(&mut self, last: Last) {
+    fn end_after_queue(&mut self, last: PendingEnd) {
         self.count_end(match &last {
-            Last::Over => EndKind::Over,
-            Last::Error(ending) => ending.kind(),
+            PendingEnd::Over => EndKind::Over,
+            PendingEnd::Error(ending) => ending.kind(),
         });
-        self.last = Some(last);
+        self.pending_end = Some(last);
     }
 
     fn count_end(&self, kind: EndKind) {
@@ -415,23 +417,25 @@ impl<P: Past> Stream<P> {
     }
 
     /// The last frame. What is still in the queue is for the next stream.
-    fn end(&mut self, ending: ExitReason) -> Frame {
+    fn end(&mut self, ending: WatchEndReason) -> WatchFrame {
         self.is_done = true;
         self.queue.clear();
         let resume = match &ending {
             // A reader without all of the state has nothing to resume from.
             _ if self.listing.is_some() => None,
-            ExitReason::SlowReader
-            | ExitReason::ShuttingDown
-            | ExitReason::Isolated
-            | ExitReason::Failed { .. } => Some(self.delivered),
-            ExitReason::NamespaceGone | ExitReason::Compacted { .. } | ExitReason::HistoryChanged => None,
+            WatchEndReason::SlowReader
+            | WatchEndReason::ShuttingDown
+            | WatchEndReason::Isolated
+            | WatchEndReason::Failed { .. } => Some(self.delivered),
+            WatchEndReason::NamespaceGone
+            | WatchEndReason::Compacted { .. }
+            | WatchEndReason::HistoryChanged => None,
         };
-        Frame::End { ending, resume }
+        WatchFrame::End { ending, resume }
     }
 }
 
-impl Frame {
+impl WatchFrame {
     const fn kind(&self) -> FrameKind {
         match self {
             Self::State { .. } => FrameKind::State,
@@ -442,7 +446,7 @@ impl Frame {
     }
 }
 
-impl ExitReason {
+impl WatchEndReason {
     const fn kind(&self) -> EndKind {
         match self {
             Self::SlowReader => EndKind::SlowReader,
@@ -456,13 +460,13 @@ impl ExitReason {
     }
 }
 
-impl From<Unreadable> for ExitReason {
-    fn from(unreadable: Unreadable) -> Self {
-        match unreadable {
-            Unreadable::Compacted { oldest } => Self::Compacted { oldest },
-            Unreadable::HistoryChanged => Self::HistoryChanged,
-            Unreadable::Gone => Self::NamespaceGone,
-            Unreadable::Failed { reason } => Self::Failed { reason },
+impl From<HistoryError> for WatchEndReason {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Compacted { oldest } => Self::Compacted { oldest },
+            HistoryError::HistoryChanged => Self::HistoryChanged,
+            HistoryError::Gone => Self::NamespaceGone,
+            HistoryError::Failed { reason } => Self::Failed { reason },
         }
     }
 }

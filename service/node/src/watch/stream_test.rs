@@ -14,11 +14,13 @@ use holdfast_runtime::drain::{Drain, DrainControl, DrainStage, drain};
 
 use crate::watch::counters::{EndKind, FrameKind};
 use crate::watch::feed::{Feed, RingLimits};
-use crate::watch::past::{Listing, Origin};
+use crate::watch::history::{Listing, WatchTarget};
 use crate::watch::queue::QueueLimits;
-use crate::watch::stream::{ExitReason, First, Frame, Patience, Start, Stream};
+use crate::watch::stream::{
+    InitialFrame, StreamLimits, StreamStart, WatchEndReason, WatchFrame, WatchStream,
+};
 use crate::watch::subject::{Prefixes, Subject};
-use crate::watch::testing::{Store, Told, expected, told};
+use crate::watch::testing::{MemoryStore, ReceivedRevision, expected, received};
 
 /// Entries of a random history.
 const ENTRIES: usize = 400;
@@ -28,18 +30,18 @@ const SEEDS: u64 = 60;
 const READERS: usize = 8;
 
 /// What the state machine tells the rest, in order, and later than it happens.
-enum Notice {
+enum FeedUpdate {
     Applied(Vec<Event>, Revision),
     Replaced,
 }
 
 /// A reader that goes on from where it was whenever its stream ends.
-struct Reader {
+struct ModelWatcher {
     subject: Subject,
-    stream: Stream<Store>,
+    stream: WatchStream<MemoryStore>,
     /// What it must be told from here on is what happened after this revision.
     since: Revision,
-    told: Vec<Told>,
+    received: Vec<ReceivedRevision>,
     /// The id of its last event.
     last: Revision,
     /// What its config keys have, if it began with them.
@@ -49,22 +51,22 @@ struct Reader {
 }
 
 /// One node with its readers.
-struct World {
+struct Simulation {
     random: Random,
-    store: Store,
+    store: MemoryStore,
     feed: Feed,
     drain: Drain,
     _control: DrainControl,
-    patience: Patience,
+    limits: StreamLimits,
     all: Vec<Event>,
-    notices: VecDeque<Notice>,
-    readers: Vec<Reader>,
-    met: Met,
+    notices: VecDeque<FeedUpdate>,
+    readers: Vec<ModelWatcher>,
+    cases: CaseCounts,
 }
 
 /// What the histories brought about: a test that met nothing shows nothing.
 #[derive(Debug, Default)]
-struct Met {
+struct CaseCounts {
     pages: u64,
     changes: u64,
     slow: usize,
@@ -76,24 +78,24 @@ struct Met {
 }
 
 #[tokio::test]
-async fn every_reader_is_told_everything_once_and_in_order_whatever_happens() {
-    let mut met = Met::default();
+async fn every_reader_receives_every_change_once_and_in_order_in_random_histories() {
+    let mut cases = CaseCounts::default();
     for seed in 0..SEEDS {
-        let world = World::new(seed, std::mem::take(&mut met));
-        met = world.live(seed).await;
+        let simulation = Simulation::new(seed, std::mem::take(&mut cases));
+        cases = simulation.run(seed).await;
     }
-    let Met { pages, changes, slow, compacted, gone, over, replaced, lists } = met;
-    assert!(1_000 < pages && 1_000 < changes, "{met:?}");
-    assert!(20 < slow && 20 < compacted && 20 < gone && 20 < over, "{met:?}");
-    assert!(100 < replaced && 50 < lists, "{met:?}");
+    let CaseCounts { pages, changes, slow, compacted, gone, over, replaced, lists } = cases;
+    assert!(1_000 < pages && 1_000 < changes, "{cases:?}");
+    assert!(20 < slow && 20 < compacted && 20 < gone && 20 < over, "{cases:?}");
+    assert!(100 < replaced && 50 < lists, "{cases:?}");
 }
 
-impl World {
-    fn new(seed: u64, met: Met) -> Self {
+impl Simulation {
+    fn new(seed: u64, cases: CaseCounts) -> Self {
         let mut random = Random::new(seed ^ 0x77a7);
         let ring = RingLimits { commits_max: 1 + random.index(12), bytes_max: usize::MAX };
         let (control, drain) = drain();
-        let patience = Patience {
+        let limits = StreamLimits {
             // A reader that is at the head is told so at once.
             progress_period: Duration::ZERO,
             reader_away_min: if random.percent(50) { Duration::ZERO } else { Duration::MAX },
@@ -101,24 +103,24 @@ impl World {
         };
         Self {
             random,
-            store: Store::new(),
+            store: MemoryStore::new(),
             feed: Feed::with_limits(Revision::ZERO, ring),
             drain,
             _control: control,
-            patience,
+            limits,
             all: Vec::new(),
             notices: VecDeque::new(),
             readers: Vec::new(),
-            met,
+            cases,
         }
     }
 
-    async fn live(mut self, seed: u64) -> Met {
+    async fn run(mut self, seed: u64) -> CaseCounts {
         // Retentions below which readers fall behind, and others below which they do not.
         let profile = Profile::of_seed(seed);
         for (leader, proposal) in history_of(&profile, seed, ENTRIES) {
             let events = self.store.apply(leader, &proposal);
-            self.happened(events);
+            self.record_events(events);
             while self.random.percent(70) {
                 self.step().await;
             }
@@ -130,37 +132,37 @@ impl World {
             self.read_to_the_end(at).await;
         }
         let counters = self.feed.counters();
-        self.met.pages += counters.pages();
-        self.met.changes += counters.frames(FrameKind::Change);
+        self.cases.pages += counters.pages();
+        self.cases.changes += counters.frames(FrameKind::Change);
         let ended = |kind| usize::try_from(counters.ends(kind)).unwrap();
-        self.met.slow += ended(EndKind::SlowReader);
-        self.met.compacted += ended(EndKind::Compacted);
-        self.met
+        self.cases.slow += ended(EndKind::SlowReader);
+        self.cases.compacted += ended(EndKind::Compacted);
+        self.cases
     }
 
-    fn happened(&mut self, events: Vec<Event>) {
+    fn record_events(&mut self, events: Vec<Event>) {
         self.all.extend(events.iter().cloned());
         // The state jumps ahead, as a snapshot makes it: nobody is told the events.
         if self.random.percent(2) {
-            self.notices.push_back(Notice::Replaced);
+            self.notices.push_back(FeedUpdate::Replaced);
         } else if !events.is_empty() {
-            let jumped = matches!(self.notices.back(), Some(Notice::Replaced)) && self.random.percent(50);
+            let jumped = matches!(self.notices.back(), Some(FeedUpdate::Replaced)) && self.random.percent(50);
             if !jumped {
-                self.notices.push_back(Notice::Applied(events, self.store.revision()));
+                self.notices.push_back(FeedUpdate::Applied(events, self.store.revision()));
             }
         }
     }
 
-    fn notify(&mut self, notice: Notice) {
+    fn notify(&mut self, notice: FeedUpdate) {
         match notice {
-            Notice::Applied(events, revision) => self.feed.push(events, revision),
-            Notice::Replaced => {
-                self.met.replaced += 1;
+            FeedUpdate::Applied(events, revision) => self.feed.push(events, revision),
+            FeedUpdate::Replaced => {
+                self.cases.replaced += 1;
                 // Notices of what this state has already come afterwards.
                 self.feed.replace(self.store.revision());
             }
         }
-        self.feed.pass_on();
+        self.feed.publish_head();
     }
 
     async fn step(&mut self) {
@@ -206,24 +208,24 @@ impl World {
     /// Opens a stream from a revision that is kept, or from what there is.
     fn open(&mut self) {
         let subject = self.subject();
-        let standing = self.store.standing(&subject);
-        let Some(created) = standing.created else { return };
-        let origin = Origin { subject: subject.clone(), history: standing.history, created };
+        let bounds = self.store.bounds(&subject);
+        let Some(created) = bounds.created else { return };
+        let origin = WatchTarget { subject: subject.clone(), history: bounds.history, created };
         let is_config = matches!(subject, Subject::Config { .. });
         let listed = is_config && self.random.percent(40);
-        let oldest = standing.oldest.as_u64() - 1;
-        let kept = standing.revision.as_u64() + 1 - oldest;
+        let oldest = bounds.oldest.as_u64() - 1;
+        let kept = bounds.revision.as_u64() + 1 - oldest;
         let after = match listed {
-            true => standing.revision,
+            true => bounds.revision,
             false => Revision::new(oldest + self.random.below(kept)),
         };
-        let first = if listed { First::Listing(Listing::at(after)) } else { First::Cursor };
-        let stream = self.stream(Start { origin, after, first });
-        self.readers.push(Reader {
+        let first = if listed { InitialFrame::Listing(Listing::at(after)) } else { InitialFrame::Cursor };
+        let stream = self.stream(StreamStart { origin, after, first });
+        self.readers.push(ModelWatcher {
             subject,
             stream,
             since: after,
-            told: Vec::new(),
+            received: Vec::new(),
             last: after,
             items: listed.then(BTreeMap::new),
             is_listed: !listed,
@@ -231,17 +233,24 @@ impl World {
         });
     }
 
-    fn stream(&self, start: Start) -> Stream<Store> {
-        let place = self.feed.admit(usize::MAX).unwrap();
-        Stream::with_patience(&self.feed, place, self.store.clone(), self.drain.clone(), start, self.patience)
+    fn stream(&self, start: StreamStart) -> WatchStream<MemoryStore> {
+        let permit = self.feed.admit(usize::MAX).unwrap();
+        WatchStream::with_limits(
+            &self.feed,
+            permit,
+            self.store.clone(),
+            self.drain.clone(),
+            start,
+            self.limits,
+        )
     }
 
     /// Goes on with another stream after the last event, as a client does that lost its connection.
     fn resume(&mut self, at: usize) {
         let reader = &self.readers[at];
-        let mut told = reader.told.iter().flat_map(|(_, changes)| changes);
+        let mut received = reader.received.iter().flat_map(|(_, changes)| changes);
         // Whoever was told that its session ended does not come back: a later session of that id is another one.
-        let ended = told.any(|change| match (&reader.subject, change) {
+        let ended = received.any(|change| match (&reader.subject, change) {
             (Subject::Session(session), Change::SessionEnded { id, .. }) => id == session,
             (_, _) => false,
         });
@@ -253,14 +262,14 @@ impl World {
     }
 
     fn reopen(&mut self, at: usize, subject: Subject, after: Revision) {
-        let standing = self.store.standing(&subject);
-        let kept = standing.created.is_some() && standing.oldest <= after.next();
-        let Some(created) = standing.created.filter(|_| kept) else {
+        let bounds = self.store.bounds(&subject);
+        let kept = bounds.created.is_some() && bounds.oldest <= after.next();
+        let Some(created) = bounds.created.filter(|_| kept) else {
             self.readers[at].is_over = true;
             return;
         };
-        let origin = Origin { subject, history: standing.history, created };
-        let stream = self.stream(Start { origin, after, first: First::Cursor });
+        let origin = WatchTarget { subject, history: bounds.history, created };
+        let stream = self.stream(StreamStart { origin, after, first: InitialFrame::Cursor });
         self.readers[at].stream = stream;
     }
 
@@ -270,7 +279,7 @@ impl World {
             return;
         }
         match reader.stream.next().await {
-            Some(Frame::State { revision, items, more }) => {
+            Some(WatchFrame::State { revision, items, more }) => {
                 assert_eq!(revision, reader.since);
                 let listed = reader.items.as_mut().expect("only who asked for the state is told it");
                 for item in items {
@@ -279,39 +288,39 @@ impl World {
                     assert!(twice.is_none(), "a key is listed twice");
                 }
                 reader.is_listed = !more;
-                self.met.lists += usize::from(!more);
+                self.cases.lists += usize::from(!more);
             }
-            Some(Frame::Change(delivery)) => {
+            Some(WatchFrame::Change(delivery)) => {
                 assert!(reader.is_listed, "a change before the state is complete");
-                let told = told(&delivery);
-                reader.last = told.0;
-                reader.note(&told);
-                reader.told.push(told);
-                self.check_told(at);
+                let received = received(&delivery);
+                reader.last = received.0;
+                reader.apply(&received);
+                reader.received.push(received);
+                self.check_prefix(at);
             }
-            Some(Frame::Progress(revision)) => {
+            Some(WatchFrame::Progress(revision)) => {
                 assert!(reader.last <= revision, "progress goes back");
                 reader.last = revision;
                 self.check_complete(at, revision);
             }
-            Some(Frame::End { ending, resume }) => self.ended(at, &ending, resume),
+            Some(WatchFrame::End { ending, resume }) => self.ended(at, &ending, resume),
             None => {
-                self.met.over += 1;
+                self.cases.over += 1;
                 let reader = &mut self.readers[at];
                 reader.is_over = true;
                 let (all, over) = expected(&reader.subject, &self.all, reader.since);
                 assert!(over, "a stream ended and its session lives");
-                assert_eq!(reader.told, all);
+                assert_eq!(reader.received, all);
             }
         }
     }
 
     /// What was told so far is the beginning of what must be told.
-    fn check_told(&self, at: usize) {
+    fn check_prefix(&self, at: usize) {
         let reader = &self.readers[at];
         let (all, _) = expected(&reader.subject, &self.all, reader.since);
-        let so_far = all.get(..reader.told.len());
-        assert_eq!(Some(reader.told.as_slice()), so_far, "{:?} since {}", reader.subject, reader.since);
+        let so_far = all.get(..reader.received.len());
+        assert_eq!(Some(reader.received.as_slice()), so_far, "{:?} since {}", reader.subject, reader.since);
     }
 
     /// Nothing up to a revision is missing.
@@ -319,13 +328,13 @@ impl World {
         let reader = &self.readers[at];
         let (mut all, _) = expected(&reader.subject, &self.all, reader.since);
         all.retain(|(of, _)| *of <= revision);
-        assert_eq!(reader.told, all, "{:?} since {} up to {revision}", reader.subject, reader.since);
+        assert_eq!(reader.received, all, "{:?} since {} up to {revision}", reader.subject, reader.since);
     }
 
-    fn ended(&mut self, at: usize, ending: &ExitReason, resume: Option<Revision>) {
+    fn ended(&mut self, at: usize, ending: &WatchEndReason, resume: Option<Revision>) {
         let reader = &mut self.readers[at];
         match ending {
-            ExitReason::SlowReader => {
+            WatchEndReason::SlowReader => {
                 let resume = resume.expect("a slow reader can resume");
                 // Revisions that are not of its subject may lie between.
                 assert!(reader.last <= resume, "a slow reader resumes after what it has");
@@ -333,25 +342,25 @@ impl World {
                 self.check_complete(at, resume);
                 self.reopen(at, subject, resume);
             }
-            ExitReason::NamespaceGone => {
-                self.met.gone += 1;
+            WatchEndReason::NamespaceGone => {
+                self.cases.gone += 1;
                 reader.is_over = true;
                 if reader.is_listed {
                     let (all, over) = expected(&reader.subject, &self.all, reader.since);
                     assert!(over, "the namespace was not deleted");
-                    assert_eq!(reader.told, all);
+                    assert_eq!(reader.received, all);
                 }
             }
-            ExitReason::Compacted { oldest } => {
+            WatchEndReason::Compacted { oldest } => {
                 reader.is_over = true;
                 if reader.is_listed {
                     assert!(reader.last.next() < *oldest, "{oldest} is compacted, not {}", reader.last);
                 }
             }
-            ExitReason::ShuttingDown
-            | ExitReason::Isolated
-            | ExitReason::HistoryChanged
-            | ExitReason::Failed { .. } => {
+            WatchEndReason::ShuttingDown
+            | WatchEndReason::Isolated
+            | WatchEndReason::HistoryChanged
+            | WatchEndReason::Failed { .. } => {
                 panic!("{ending:?} did not happen")
             }
         }
@@ -370,7 +379,7 @@ impl World {
             for prefix in prefixes.as_slice() {
                 let query =
                     ConfigQuery { namespace, prefix, after: None, limit: 1_000, at: None, with_values: true };
-                let page = self.store.look(|view| view.config_list(&query));
+                let page = self.store.read(|view| view.config_list(&query));
                 let items = page.items.into_iter();
                 present.extend(items.map(|item| (item.key, (item.mod_revision, item.value.unwrap()))));
             }
@@ -379,9 +388,9 @@ impl World {
     }
 }
 
-impl Reader {
+impl ModelWatcher {
     #[expect(clippy::wildcard_enum_match_arm, reason = "every other change is a failure")]
-    fn note(&mut self, (revision, changes): &Told) {
+    fn apply(&mut self, (revision, changes): &ReceivedRevision) {
         let Some(items) = &mut self.items else { return };
         for change in changes {
             match change {
@@ -401,17 +410,17 @@ impl Reader {
 // === the rules of one stream ===
 
 /// A node with one key that is written again and again.
-struct Node {
-    store: Store,
+struct WatchFixture {
+    store: MemoryStore,
     feed: Feed,
     control: DrainControl,
     drain: Drain,
 }
 
-impl Node {
+impl WatchFixture {
     fn new() -> Self {
         let (control, drain) = drain();
-        let store = Store::new();
+        let store = MemoryStore::new();
         let found = Command::Found {
             cluster_id: "c".to_owned(),
             history_id: 7,
@@ -443,42 +452,42 @@ impl Node {
     fn write(&self, key: &str, bytes: usize) -> u64 {
         let (events, revision) = self.put(key, bytes);
         self.feed.push(events, revision);
-        self.feed.pass_on();
+        self.feed.publish_head();
         revision.as_u64()
     }
 
-    fn watch(&self, prefix: &str, patience: Patience) -> Stream<Store> {
+    fn watch(&self, prefix: &str, limits: StreamLimits) -> WatchStream<MemoryStore> {
         let prefixes = Prefixes::new(vec![prefix.to_owned()]);
         let subject = Subject::Config { namespace: NamespaceName::default_namespace(), prefixes };
-        let standing = self.store.standing(&subject);
-        let origin = Origin { subject, history: 7, created: standing.created.unwrap() };
-        let start = Start { origin, after: standing.revision, first: First::Changes };
-        let place = self.feed.admit(usize::MAX).unwrap();
-        Stream::with_patience(&self.feed, place, self.store.clone(), self.drain.clone(), start, patience)
+        let bounds = self.store.bounds(&subject);
+        let origin = WatchTarget { subject, history: 7, created: bounds.created.unwrap() };
+        let start = StreamStart { origin, after: bounds.revision, first: InitialFrame::Changes };
+        let permit = self.feed.admit(usize::MAX).unwrap();
+        WatchStream::with_limits(&self.feed, permit, self.store.clone(), self.drain.clone(), start, limits)
     }
 }
 
 /// The patience of a stream whose reader is slow as soon as the queue is full.
-fn impatient() -> Patience {
-    Patience { reader_away_min: Duration::ZERO, ..Patience::default() }
+fn without_grace() -> StreamLimits {
+    StreamLimits { reader_away_min: Duration::ZERO, ..StreamLimits::default() }
 }
 
-async fn next_change(stream: &mut Stream<Store>) -> u64 {
+async fn next_change(stream: &mut WatchStream<MemoryStore>) -> u64 {
     match stream.next().await {
-        Some(Frame::Change(delivery)) => delivery.revision().as_u64(),
+        Some(WatchFrame::Change(delivery)) => delivery.revision().as_u64(),
         other => panic!("{other:?} is no change"),
     }
 }
 
 /// Lets a stream come to the head, where it waits.
-fn wait_at_head(stream: &mut Stream<Store>) {
+fn wait_at_head(stream: &mut WatchStream<MemoryStore>) {
     assert!(stream.next().now_or_never().is_none(), "there is nothing to tell");
 }
 
 #[tokio::test]
-async fn a_reader_that_lets_more_pile_up_than_the_queue_holds_is_told_where_to_resume() {
-    let node = Node::new();
-    let mut stream = node.watch("", impatient());
+async fn a_reader_that_overflows_its_queue_gets_a_resume_position() {
+    let node = WatchFixture::new();
+    let mut stream = node.watch("", without_grace());
     wait_at_head(&mut stream);
     let first = node.write("a", 1);
     assert_eq!(next_change(&mut stream).await, first);
@@ -487,7 +496,7 @@ async fn a_reader_that_lets_more_pile_up_than_the_queue_holds_is_told_where_to_r
         assert_eq!(next_change(&mut stream).await, *revision);
     }
     let end = stream.next().await;
-    let Some(Frame::End { ending: ExitReason::SlowReader, resume: Some(resume) }) = end else {
+    let Some(WatchFrame::End { ending: WatchEndReason::SlowReader, resume: Some(resume) }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), missed[1_023]);
@@ -496,8 +505,8 @@ async fn a_reader_that_lets_more_pile_up_than_the_queue_holds_is_told_where_to_r
 
 #[tokio::test]
 async fn bytes_are_bounded_as_well_but_one_large_change_always_passes() {
-    let node = Node::new();
-    let mut stream = node.watch("", impatient());
+    let node = WatchFixture::new();
+    let mut stream = node.watch("", without_grace());
     wait_at_head(&mut stream);
     let large = node.write("a", 1 << 20);
     assert_eq!(next_change(&mut stream).await, large);
@@ -507,15 +516,15 @@ async fn bytes_are_bounded_as_well_but_one_large_change_always_passes() {
     node.write("a", 1);
     assert_eq!(next_change(&mut stream).await, kept);
     let end = stream.next().await;
-    assert!(matches!(end, Some(Frame::End { ending: ExitReason::SlowReader, .. })), "{end:?}");
+    assert!(matches!(end, Some(WatchFrame::End { ending: WatchEndReason::SlowReader, .. })), "{end:?}");
 }
 
 #[tokio::test]
-async fn a_burst_does_not_cut_a_reader_that_keeps_up() {
-    let node = Node::new();
+async fn a_burst_does_not_disconnect_a_reader_that_keeps_up() {
+    let node = WatchFixture::new();
     // The writes of the burst take their time, and the reader is not away for it.
-    let patience = Patience { reader_away_min: Duration::from_secs(3_600), ..Patience::default() };
-    let mut stream = node.watch("", patience);
+    let limits = StreamLimits { reader_away_min: Duration::from_secs(3_600), ..StreamLimits::default() };
+    let mut stream = node.watch("", limits);
     wait_at_head(&mut stream);
     let burst: Vec<u64> = (0..5_000).map(|_| node.write("a", 1)).collect();
     for revision in burst {
@@ -525,9 +534,9 @@ async fn a_burst_does_not_cut_a_reader_that_keeps_up() {
 }
 
 #[tokio::test]
-async fn what_is_not_the_readers_does_not_count_against_it() {
-    let node = Node::new();
-    let mut stream = node.watch("b", impatient());
+async fn changes_of_other_keys_do_not_fill_the_queue() {
+    let node = WatchFixture::new();
+    let mut stream = node.watch("b", without_grace());
     wait_at_head(&mut stream);
     for _ in 0..3_000 {
         node.write("a", 1);
@@ -538,52 +547,52 @@ async fn what_is_not_the_readers_does_not_count_against_it() {
 }
 
 #[tokio::test]
-async fn a_stream_that_read_the_state_ahead_of_the_ring_is_told_nothing_twice() {
-    let node = Node::new();
-    let mut stream = node.watch("", Patience::default());
+async fn a_stream_that_read_the_state_ahead_of_the_ring_delivers_no_duplicates() {
+    let node = WatchFixture::new();
+    let mut stream = node.watch("", StreamLimits::default());
     wait_at_head(&mut stream);
     let (early, early_at) = node.put("a", 1);
     let (late, late_at) = node.put("b", 1);
     // The state has both; the ring is emptied, and told of them only afterwards.
     node.feed.replace(early_at);
-    node.feed.pass_on();
+    node.feed.publish_head();
     assert_eq!(next_change(&mut stream).await, early_at.as_u64());
     assert_eq!(next_change(&mut stream).await, late_at.as_u64());
     node.feed.push(early, early_at);
     node.feed.push(late, late_at);
-    node.feed.pass_on();
+    node.feed.publish_head();
     wait_at_head(&mut stream);
     let next = node.write("a", 1);
     assert_eq!(next_change(&mut stream).await, next);
 }
 
 #[tokio::test]
-async fn a_stream_that_falls_behind_what_is_kept_says_so() {
-    let node = Node::new();
-    let mut stream = node.watch("a", Patience::default());
+async fn a_stream_that_falls_behind_the_retained_history_ends_as_compacted() {
+    let node = WatchFixture::new();
+    let mut stream = node.watch("a", StreamLimits::default());
     for _ in 0..3 {
         node.put("a", 1);
     }
-    let compact = node.store.look(|view| view.compaction_due(holdfast_core::LogTime::from_ms(10)));
+    let compact = node.store.read(|view| view.compaction_due(holdfast_core::LogTime::from_ms(10)));
     node.store.run(Command::Compact(compact.unwrap()));
     node.feed.replace(node.store.revision());
     let end = stream.next().await;
-    let Some(Frame::End { ending: ExitReason::Compacted { oldest }, resume: None }) = end else {
+    let Some(WatchFrame::End { ending: WatchEndReason::Compacted { oldest }, resume: None }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(oldest, node.store.revision().next());
 }
 
 #[tokio::test]
-async fn a_node_that_shuts_down_says_where_to_resume_and_ends() {
-    let node = Node::new();
-    let mut stream = node.watch("", Patience::default());
+async fn shutdown_ends_a_stream_with_a_resume_position() {
+    let node = WatchFixture::new();
+    let mut stream = node.watch("", StreamLimits::default());
     let first = node.write("a", 1);
     node.write("a", 1);
     assert_eq!(next_change(&mut stream).await, first);
     node.control.advance(DrainStage::Closing);
     let end = stream.next().await;
-    let Some(Frame::End { ending: ExitReason::ShuttingDown, resume: Some(resume) }) = end else {
+    let Some(WatchFrame::End { ending: WatchEndReason::ShuttingDown, resume: Some(resume) }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), first);
@@ -592,15 +601,15 @@ async fn a_node_that_shuts_down_says_where_to_resume_and_ends() {
 
 #[tokio::test]
 async fn an_isolated_node_delivers_what_it_has_and_ends_with_a_resume_position() {
-    let mut node = Node::new();
+    let mut node = WatchFixture::new();
     let (isolation, isolated) = tokio::sync::watch::channel(false);
     node.drain = node.drain.with_isolation(isolated);
-    let mut stream = node.watch("", Patience::default());
+    let mut stream = node.watch("", StreamLimits::default());
     let written = node.write("a", 1);
     isolation.send_replace(true);
     assert_eq!(next_change(&mut stream).await, written);
     let end = stream.next().await;
-    let Some(Frame::End { ending: ExitReason::Isolated, resume: Some(resume) }) = end else {
+    let Some(WatchFrame::End { ending: WatchEndReason::Isolated, resume: Some(resume) }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), written);
@@ -608,21 +617,24 @@ async fn an_isolated_node_delivers_what_it_has_and_ends_with_a_resume_position()
 }
 
 #[tokio::test]
-async fn an_idle_stream_says_how_far_it_is() {
-    let node = Node::new();
-    let patience = Patience { progress_period: Duration::from_millis(1), ..Patience::default() };
-    let mut stream = node.watch("b", patience);
+async fn an_idle_stream_reports_progress() {
+    let node = WatchFixture::new();
+    let limits = StreamLimits { progress_period: Duration::from_millis(1), ..StreamLimits::default() };
+    let mut stream = node.watch("b", limits);
     let passed = node.write("a", 1);
     let frame = stream.next().await;
-    assert!(matches!(frame, Some(Frame::Progress(revision)) if revision.as_u64() == passed), "{frame:?}");
+    assert!(
+        matches!(frame, Some(WatchFrame::Progress(revision)) if revision.as_u64() == passed),
+        "{frame:?}"
+    );
 }
 
 #[tokio::test]
-async fn changes_of_one_revision_are_told_together_in_the_order_of_their_keys() {
-    let node = Node::new();
-    let mut stream = node.watch("", Patience::default());
+async fn changes_of_one_revision_are_delivered_together_in_key_order() {
+    let node = WatchFixture::new();
+    let mut stream = node.watch("", StreamLimits::default());
     let op = |key: &str| holdfast_core::domain::TxnOp::Put {
-        key: Node::key(key),
+        key: WatchFixture::key(key),
         value: Bytes::new(),
         content_type: String::new(),
         session: None,
@@ -638,12 +650,12 @@ async fn changes_of_one_revision_are_told_together_in_the_order_of_their_keys() 
     let events = node.store.run(Command::Txn(txn));
     node.feed.push(events, node.store.revision());
     let frame = stream.next().await;
-    let Some(Frame::Change(delivery)) = frame else { panic!("{frame:?}") };
-    let keys: Vec<String> = told(&delivery).1.iter().map(key_of).collect();
+    let Some(WatchFrame::Change(delivery)) = frame else { panic!("{frame:?}") };
+    let keys: Vec<String> = received(&delivery).1.iter().map(key_of).collect();
     assert_eq!(keys, ["a", "a/b", "b"]);
     let delete = DeleteConfig {
         namespace: NamespaceName::default_namespace(),
-        key: Node::key("a"),
+        key: WatchFixture::key("a"),
         precondition: Precondition::None,
         guard: None,
     };

@@ -3,7 +3,7 @@
 use holdfast_core::domain::{Change, ClaimRef, LockRef};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 
-use crate::watch::commit::Form;
+use crate::watch::commit::EventForm;
 
 /// What a stream is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Prefixes {
 
 /// How a change ends a stream that is about it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LastChange {
+pub(super) enum FinalChange {
     /// The namespace was deleted.
     OfNamespace,
     /// The session is over.
@@ -68,15 +68,15 @@ impl Subject {
     }
 
     /// The form in which its changes are told.
-    pub fn form(&self) -> Form {
+    pub fn form(&self) -> EventForm {
         match self {
-            Self::Config { .. } | Self::Lock(_) => Form::OfPlace,
-            Self::Session(_) => Form::OfSession,
+            Self::Config { .. } | Self::Lock(_) => EventForm::OfPlace,
+            Self::Session(_) => EventForm::OfSession,
         }
     }
 
     /// Whether a change is one of its own.
-    pub(super) fn picks(&self, change: &Change) -> bool {
+    pub(super) fn matches_change(&self, change: &Change) -> bool {
         match self {
             Self::Config { namespace, prefixes } => match change {
                 Change::ConfigPut { namespace: of, item } => of == namespace && prefixes.cover(&item.key),
@@ -112,15 +112,15 @@ impl Subject {
     }
 
     /// Whether nothing more can come after a change.
-    pub(super) fn ends_with(&self, change: &Change) -> Option<LastChange> {
+    pub(super) fn ends_with(&self, change: &Change) -> Option<FinalChange> {
         match (self, change) {
             (Self::Config { namespace, .. } | Self::Lock(LockRef { namespace, .. }), change) => {
                 let deleted = matches!(change, Change::NamespaceDeleted { name } if name == namespace);
-                deleted.then_some(LastChange::OfNamespace)
+                deleted.then_some(FinalChange::OfNamespace)
             }
             (Self::Session(session), change) => {
                 let ended = matches!(change, Change::SessionEnded { id, .. } if id == session);
-                ended.then_some(LastChange::OfSession)
+                ended.then_some(FinalChange::OfSession)
             }
         }
     }

@@ -8,20 +8,22 @@ use holdfast_core::domain::{
 use holdfast_core::{LeaderId, LogTime, NodeId, Revision, Term};
 
 use crate::watch::commit::commits;
-use crate::watch::past::{self, ListPage, Listing, Origin, Page, Past, Standing, Unreadable};
+use crate::watch::history::{
+    self, HistoryError, HistoryPage, HistorySource, ListPage, Listing, WatchBounds, WatchTarget,
+};
 use crate::watch::queue::Delivery;
 use crate::watch::subject::Subject;
 
 /// The state of one node.
 #[derive(Clone)]
-pub(super) struct Store {
+pub(super) struct MemoryStore {
     inner: Arc<Mutex<(Machine, MemoryTables)>>,
 }
 
 /// One revision as a reader sees it.
-pub(super) type Told = (Revision, Vec<Change>);
+pub(super) type ReceivedRevision = (Revision, Vec<Change>);
 
-impl Store {
+impl MemoryStore {
     pub(super) fn new() -> Self {
         let tables = MemoryTables::default();
         let machine = Machine::load(&tables).unwrap();
@@ -34,8 +36,8 @@ impl Store {
         act(machine, tables)
     }
 
-    pub(super) fn look<T>(&self, look: impl FnOnce(&View<'_, MemoryTables>) -> Result<T, Fault>) -> T {
-        self.with(|_, tables| look(&View::new(tables)).unwrap())
+    pub(super) fn read<T>(&self, read: impl FnOnce(&View<'_, MemoryTables>) -> Result<T, Fault>) -> T {
+        self.with(|_, tables| read(&View::new(tables)).unwrap())
     }
 
     /// Applies one entry: what happened.
@@ -59,41 +61,41 @@ impl Store {
         self.with(|machine, _| machine.meta().revision)
     }
 
-    pub(super) fn standing(&self, subject: &Subject) -> Standing {
-        self.look(|view| Standing::of(view, subject))
+    pub(super) fn bounds(&self, subject: &Subject) -> WatchBounds {
+        self.read(|view| WatchBounds::of(view, subject))
     }
 }
 
-impl Past for Store {
-    fn page(&self, origin: &Origin, after: Revision) -> Result<Page, Unreadable> {
-        self.look(|view| past::page(view, origin, after))
+impl HistorySource for MemoryStore {
+    fn page(&self, origin: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError> {
+        self.read(|view| history::page(view, origin, after))
     }
 
-    fn list(&self, origin: &Origin, listing: &Listing) -> Result<ListPage, Unreadable> {
-        self.look(|view| past::list(view, origin, listing))
+    fn list(&self, origin: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError> {
+        self.read(|view| history::list(view, origin, listing))
     }
 }
 
 /// A delivery as a reader sees it.
-pub(super) fn told(delivery: &Delivery) -> Told {
-    let changes = delivery.changes().map(|happened| happened.change().clone());
+pub(super) fn received(delivery: &Delivery) -> ReceivedRevision {
+    let changes = delivery.changes().map(|shared| shared.change().clone());
     (delivery.revision(), changes.collect())
 }
 
 /// All that a reader must be told of `all` after a revision, and whether the subject is over with that.
-pub(super) fn expected(subject: &Subject, all: &[Event], after: Revision) -> (Vec<Told>, bool) {
-    let mut told: Vec<Told> = Vec::new();
+pub(super) fn expected(subject: &Subject, all: &[Event], after: Revision) -> (Vec<ReceivedRevision>, bool) {
+    let mut received: Vec<ReceivedRevision> = Vec::new();
     for commit in commits(all.iter().filter(|event| after < event.revision).cloned().collect()) {
-        let changes = commit.changes.iter().map(|happened| happened.change());
+        let changes = commit.changes.iter().map(|shared| shared.change());
         let mine: Vec<Change> = changes.clone().filter(|change| is_about(subject, change)).cloned().collect();
         if !mine.is_empty() {
-            told.push((commit.revision, mine));
+            received.push((commit.revision, mine));
         }
         if changes.clone().any(|change| is_end_of(subject, change)) {
-            return (told, true);
+            return (received, true);
         }
     }
-    (told, false)
+    (received, false)
 }
 
 /// Written from the rules rather than from the filter.

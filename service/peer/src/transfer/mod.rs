@@ -14,14 +14,14 @@
 //!     │◄────────────────────────────────────────┤
 //! ```
 //!
-//! The sender paces itself ([`pace`]), and TCP slows it down further. Either side may stop at any time by closing; the receiver
+//! The sender paces itself ([`rate_limiter`]), and TCP slows it down further. Either side may stop at any time by closing; the receiver
 //! says why with `TransferFailed` when it can. What was received then stays, for the next transfer of the same files.
 //!
 //! Payloads: begin = header (4 + n), number of files (4), for each its name (2 + n) and size (8); ready = the bytes of each
 //! file that are there (8), in the same order, or nothing when there are none; chunk = bytes; file end = CRC-32C of the bytes
 //! that were sent of the file (4); answer = opaque; failed = text (2 + n); the others are empty.
 
-mod pace;
+mod rate_limiter;
 mod receive;
 mod send;
 
@@ -29,10 +29,10 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-pub(super) use pace::Pace;
+pub(super) use rate_limiter::RateLimiter;
 pub(super) use receive::{ReceiveError, receive};
 pub use send::SourceFile;
-pub(super) use send::{Conduct, send};
+pub(super) use send::{SendOptions, send};
 
 use crate::frame::FrameError;
 use crate::handshake::{put_text, text};
@@ -124,12 +124,12 @@ pub enum InvalidFiles {
 
 /// The announcement of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Begin {
+pub(super) struct TransferManifest {
     pub(super) header: Bytes,
     pub(super) files: Vec<FileSpec>,
 }
 
-impl Begin {
+impl TransferManifest {
     /// Checks every bound and name. Both sides do: the sender for a clear error, the receiver because it
     /// trusts nobody.
     ///
@@ -200,10 +200,10 @@ fn is_file_name(name: &str) -> bool {
 }
 
 /// The payload of a ready frame: how much of each file is there.
-pub(super) fn encode_stock(stock: &[u64]) -> Bytes {
+pub(super) fn encode_offsets(offsets: &[u64]) -> Bytes {
     let mut out = BytesMut::new();
-    if stock.iter().any(|bytes| *bytes != 0) {
-        stock.iter().for_each(|bytes| out.put_u64(*bytes));
+    if offsets.iter().any(|bytes| *bytes != 0) {
+        offsets.iter().for_each(|bytes| out.put_u64(*bytes));
     }
     out.freeze()
 }
@@ -212,13 +212,13 @@ pub(super) fn encode_stock(stock: &[u64]) -> Bytes {
 ///
 /// # Errors
 /// [`FrameError::Malformed`], also when more of a file is there than it has.
-pub(super) fn decode_stock(mut payload: Bytes, files: &[FileSpec]) -> Result<Vec<u64>, FrameError> {
+pub(super) fn decode_offsets(mut payload: Bytes, files: &[FileSpec]) -> Result<Vec<u64>, FrameError> {
     if payload.is_empty() {
         return Ok(vec![0; files.len()]);
     }
-    let there = |file: &FileSpec| payload.try_get_u64().ok().filter(|there| *there <= file.bytes);
-    let stock = files.iter().map(there).collect::<Option<Vec<_>>>();
-    stock.filter(|_| payload.is_empty()).ok_or(FrameError::Malformed { what: "transfer resume offsets" })
+    let offset = |file: &FileSpec| payload.try_get_u64().ok().filter(|offset| *offset <= file.bytes);
+    let offsets = files.iter().map(offset).collect::<Option<Vec<_>>>();
+    offsets.filter(|_| payload.is_empty()).ok_or(FrameError::Malformed { what: "transfer resume offsets" })
 }
 
 /// The payload of a failure frame.

@@ -10,10 +10,12 @@ use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use crate::frame::{Frame, FrameError, FrameReader, FrameType, FrameWriter, Link};
+use crate::frame::{Frame, FrameError, FrameReader, FrameType, FrameWriter, FramedStream};
 use crate::limits::{CHUNK_BYTES, FAILURE_LINGER, SYNC_BYTES, TRANSFER_WORKING_EVERY};
 use crate::service::PeerService;
-use crate::transfer::{Begin, FileSpec, InvalidFiles, decode_file_end, encode_failure, encode_stock};
+use crate::transfer::{
+    FileSpec, InvalidFiles, TransferManifest, decode_file_end, encode_failure, encode_offsets,
+};
 
 /// How a transfer failed, seen by the receiver.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +29,7 @@ pub(crate) enum ReceiveError {
     #[error("node is shutting down, or another transfer replaced this one")]
     Stopped,
     #[error("cannot read the transfer directory: {0}")]
-    TakeStock(io::Error),
+    ReadDir(io::Error),
     #[error("cannot write file {name:?}: {cause}")]
     WriteFile { name: String, cause: io::Error },
     #[error("cannot fsync the transfer directory: {0}")]
@@ -42,12 +44,12 @@ pub(crate) enum ReceiveError {
 
 impl ReceiveError {
     /// Whether what came of the file until then is good: each frame was checked, and only the rest is missing.
-    fn spares_the_file(&self) -> bool {
+    fn keeps_partial_file(&self) -> bool {
         match self {
             Self::Broken(_) | Self::Stopped => true,
             Self::InvalidFiles(_)
             | Self::Rejected(_)
-            | Self::TakeStock(_)
+            | Self::ReadDir(_)
             | Self::WriteFile { .. }
             | Self::SyncDir(_)
             | Self::FileTooLong { .. }
@@ -64,7 +66,7 @@ impl ReceiveError {
 pub(crate) async fn receive<P, S>(
     service: &P,
     from: NodeId,
-    link: &mut Link<S>,
+    link: &mut FramedStream<S>,
     idle_max: Duration,
     stop: &CancellationToken,
 ) -> Result<(), ReceiveError>
@@ -74,7 +76,7 @@ where
 {
     let received = receive_and_install(service, from, link, idle_max, stop).await;
     if let Err(error) = &received {
-        tell(link, error).await;
+        report_failure(link, error).await;
     }
     received
 }
@@ -82,7 +84,7 @@ where
 async fn receive_and_install<P, S>(
     service: &P,
     from: NodeId,
-    link: &mut Link<S>,
+    link: &mut FramedStream<S>,
     idle_max: Duration,
     stop: &CancellationToken,
 ) -> Result<(), ReceiveError>
@@ -92,16 +94,16 @@ where
 {
     let stop = stop.child_token();
     let begin = stop.run_until_cancelled(read_begin(&mut link.reader, idle_max)).await;
-    let Begin { header, files } = begin.ok_or(ReceiveError::Stopped)??;
-    let begun = working(&mut link.writer, service.snapshot_begin(from, &header, &files, &stop)).await;
+    let TransferManifest { header, files } = begin.ok_or(ReceiveError::Stopped)??;
+    let begun = with_keepalives(&mut link.writer, service.snapshot_begin(from, &header, &files, &stop)).await;
     let dir = begun.map_err(ReceiveError::Rejected)?;
     if let Err(error) = receive_files(service, link, &files, &dir, idle_max, &stop).await {
         service.snapshot_abort(&dir).await;
         return Err(error);
     }
     // Not interrupted by anything: half an installation would be worse than one that nobody waits for.
-    let answer = working(&mut link.writer, service.snapshot_finish(from, &header, &dir)).await;
-    link.writer.write(FrameType::TransferAnswer, 0, &[], &answer).await?;
+    let response = with_keepalives(&mut link.writer, service.snapshot_finish(from, &header, &dir)).await;
+    link.writer.write(FrameType::TransferResponse, 0, &[], &response).await?;
     link.writer.flush().await?;
     Ok(())
 }
@@ -109,19 +111,19 @@ where
 async fn read_begin<R: AsyncRead + Unpin>(
     reader: &mut FrameReader<R>,
     idle_max: Duration,
-) -> Result<Begin, ReceiveError> {
+) -> Result<TransferManifest, ReceiveError> {
     let frame = next(reader, idle_max).await?;
     if frame.kind != FrameType::TransferBegin {
         return Err(FrameError::Unexpected { kind: frame.kind.code() }.into());
     }
-    let begin = Begin::decode(frame.payload)?;
+    let begin = TransferManifest::decode(frame.payload)?;
     begin.check()?;
     Ok(begin)
 }
 
 async fn receive_files<P, S>(
     service: &P,
-    link: &mut Link<S>,
+    link: &mut FramedStream<S>,
     files: &[FileSpec],
     dir: &Path,
     idle_max: Duration,
@@ -131,21 +133,21 @@ where
     P: PeerService,
     S: AsyncRead + AsyncWrite,
 {
-    let (place, announced) = (dir.to_owned(), files.to_owned());
-    let stock = tokio::task::spawn_blocking(move || take_stock(&place, &announced)).await;
-    let stock =
-        stock.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(ReceiveError::TakeStock)?;
-    link.writer.write(FrameType::TransferReady, 0, &[], &encode_stock(&stock)).await?;
+    let (path, announced) = (dir.to_owned(), files.to_owned());
+    let offsets = tokio::task::spawn_blocking(move || resume_offsets(&path, &announced)).await;
+    let offsets =
+        offsets.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(ReceiveError::ReadDir)?;
+    link.writer.write(FrameType::TransferReady, 0, &[], &encode_offsets(&offsets)).await?;
     link.writer.flush().await?;
-    let bytes_done: u64 = stock.iter().sum();
+    let bytes_done: u64 = offsets.iter().sum();
     service.snapshot_progress(bytes_done);
-    let mut landing = Landing { service, reader: &mut link.reader, dir, idle_max, stop, bytes_done };
-    for (file, there) in files.iter().zip(stock) {
-        if there < file.bytes {
-            landing.receive_file(file, there).await?;
+    let mut receiver = FileReceiver { service, reader: &mut link.reader, dir, idle_max, stop, bytes_done };
+    for (file, offset) in files.iter().zip(offsets) {
+        if offset < file.bytes {
+            receiver.receive_file(file, offset).await?;
         }
     }
-    let frame = landing.next().await?;
+    let frame = receiver.next().await?;
     if frame.kind != FrameType::TransferFinish {
         return Err(FrameError::Unexpected { kind: frame.kind.code() }.into());
     }
@@ -155,7 +157,7 @@ where
 
 /// Makes the directory unless it is there, and the empty files; says how much of each file is there. Whether it is the right
 /// content is seen when all have come.
-fn take_stock(dir: &Path, files: &[FileSpec]) -> io::Result<Vec<u64>> {
+fn resume_offsets(dir: &Path, files: &[FileSpec]) -> io::Result<Vec<u64>> {
     match std::fs::create_dir(dir) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
         Ok(()) | Err(_) => {}
@@ -176,7 +178,7 @@ fn take_stock(dir: &Path, files: &[FileSpec]) -> io::Result<Vec<u64>> {
 }
 
 /// Where the files of a transfer come down.
-struct Landing<'a, P, R> {
+struct FileReceiver<'a, P, R> {
     service: &'a P,
     reader: &'a mut FrameReader<R>,
     dir: &'a Path,
@@ -186,33 +188,33 @@ struct Landing<'a, P, R> {
     bytes_done: u64,
 }
 
-impl<P: PeerService, R: AsyncRead + Unpin> Landing<'_, P, R> {
+impl<P: PeerService, R: AsyncRead + Unpin> FileReceiver<'_, P, R> {
     /// Only this is interrupted, never a write.
     async fn next(&mut self) -> Result<Frame, ReceiveError> {
         let next = self.stop.run_until_cancelled(next(self.reader, self.idle_max)).await;
         Ok(next.ok_or(ReceiveError::Stopped)??)
     }
 
-    /// Receives a file from its byte `there` on.
-    async fn receive_file(&mut self, file: &FileSpec, there: u64) -> Result<(), ReceiveError> {
+    /// Receives a file from its byte `offset` on.
+    async fn receive_file(&mut self, file: &FileSpec, offset: u64) -> Result<(), ReceiveError> {
         let path = self.dir.join(&file.name);
         let failed = |cause| ReceiveError::WriteFile { name: file.name.clone(), cause };
         let mut out = File::options().create(true).append(true).open(&path).await.map_err(failed)?;
-        let received = self.append(file, there, &mut out).await;
+        let received = self.append(file, offset, &mut out).await;
         // Writes go on in the background: the next transfer must not find the file before they have ended.
         let written = out.flush().await.map_err(failed);
         let Err(error) = received.and(written) else { return Ok(()) };
-        if !error.spares_the_file() {
+        if !error.keeps_partial_file() {
             // What cannot be removed is found damaged when all have come.
             let _ = tokio::fs::remove_file(&path).await;
         }
         Err(error)
     }
 
-    async fn append(&mut self, file: &FileSpec, there: u64, out: &mut File) -> Result<(), ReceiveError> {
+    async fn append(&mut self, file: &FileSpec, offset: u64, out: &mut File) -> Result<(), ReceiveError> {
         let name = || file.name.clone();
         let failed = |cause| ReceiveError::WriteFile { name: name(), cause };
-        let mut missing = file.bytes - there;
+        let mut missing = file.bytes - offset;
         let (mut found, mut unsynced) = (0, 0);
         loop {
             let frame = self.next().await?;
@@ -259,28 +261,31 @@ async fn next<R: AsyncRead + Unpin>(
 }
 
 /// Runs `work` to its end and tells the sender every few seconds that it is still running.
-async fn working<W: AsyncWrite + Unpin, F: Future>(writer: &mut FrameWriter<W>, work: F) -> F::Output {
+async fn with_keepalives<W: AsyncWrite + Unpin, F: Future>(
+    writer: &mut FrameWriter<W>,
+    work: F,
+) -> F::Output {
     let mut work = pin!(work);
-    let mut listened_to = true;
+    let mut is_connected = true;
     loop {
         let Ok(done) = tokio::time::timeout(TRANSFER_WORKING_EVERY, &mut work).await else {
-            listened_to = listened_to && say_working(writer).await.is_ok();
+            is_connected = is_connected && send_keepalive(writer).await.is_ok();
             continue;
         };
         return done;
     }
 }
 
-async fn say_working<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>) -> Result<(), FrameError> {
+async fn send_keepalive<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>) -> Result<(), FrameError> {
     writer.write(FrameType::TransferWorking, 0, &[], &[]).await?;
     writer.flush().await
 }
 
 /// Tells the sender why, as far as it listens, and reads until it has noticed.
-async fn tell<S: AsyncRead + AsyncWrite>(link: &mut Link<S>, error: &ReceiveError) {
+async fn report_failure<S: AsyncRead + AsyncWrite>(link: &mut FramedStream<S>, error: &ReceiveError) {
     let failure = encode_failure(&error.to_string());
-    let told = link.writer.write(FrameType::TransferFailed, 0, &[], &failure).await;
-    if told.is_ok() && link.writer.finish().await.is_ok() {
+    let sent = link.writer.write(FrameType::TransferFailed, 0, &[], &failure).await;
+    if sent.is_ok() && link.writer.finish().await.is_ok() {
         // Whether it noticed or not, the connection closes.
         let _ = tokio::time::timeout(FAILURE_LINGER, link.reader.drain()).await;
     }

@@ -11,29 +11,29 @@ use tokio::time::Instant;
 
 /// The turns of all senders of a node.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct RateLimiter {
     bytes_per_second: NonZeroU64,
     /// When the next chunk may go; nothing before the first.
     next: Mutex<Option<Instant>>,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(crate) fn new(bytes_per_second: NonZeroU64) -> Self {
         Self { bytes_per_second, next: Mutex::default() }
     }
 
     /// Waits until so many bytes may be read and sent. Who gives up meanwhile has used its turn.
-    pub(super) async fn wait_turn(&self, bytes: usize) {
-        tokio::time::sleep_until(self.turn(bytes, Instant::now())).await;
+    pub(super) async fn acquire(&self, bytes: usize) {
+        tokio::time::sleep_until(self.reserve(bytes, Instant::now())).await;
     }
 
     /// When so many bytes may go that somebody wants to send `now`.
-    fn turn(&self, bytes: usize, now: Instant) -> Instant {
+    fn reserve(&self, bytes: usize, now: Instant) -> Instant {
         let nanoseconds = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_second;
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
-        let turn = next.map_or(now, |next| next.max(now));
-        *next = Some(turn + Duration::from_nanos(nanoseconds));
-        turn
+        let slot = next.map_or(now, |next| next.max(now));
+        *next = Some(slot + Duration::from_nanos(nanoseconds));
+        slot
     }
 }
 
@@ -44,28 +44,28 @@ mod tests {
 
     use tokio::time::Instant;
 
-    use super::Pace;
+    use super::RateLimiter;
 
     const SECOND: Duration = Duration::from_secs(1);
 
     /// A pace of 1,000 bytes a second.
-    fn pace() -> Pace {
-        Pace::new(NonZeroU64::new(1_000).unwrap())
+    fn rate_limiter() -> RateLimiter {
+        RateLimiter::new(NonZeroU64::new(1_000).unwrap())
     }
 
     #[test]
     fn a_sender_that_is_always_ready_gets_the_whole_rate_and_no_more() {
-        let (pace, begin) = (pace(), Instant::now());
+        let (rate_limiter, begin) = (rate_limiter(), Instant::now());
         let mut now = begin;
         for chunk in 0..100 {
-            now = pace.turn(100, now);
+            now = rate_limiter.reserve(100, now);
             assert_eq!(now - begin, chunk * SECOND / 10);
         }
     }
 
     #[test]
     fn several_senders_share_the_rate_in_equal_parts() {
-        let (pace, begin) = (pace(), Instant::now());
+        let (rate_limiter, begin) = (rate_limiter(), Instant::now());
         // When each of them is ready for its next chunk, and how many it has sent. The third joins later.
         let mut senders = [(begin, 0_u32), (begin, 0), (begin + 5 * SECOND, 0)];
         loop {
@@ -73,7 +73,7 @@ mod tests {
             if begin + 11 * SECOND <= *now {
                 break;
             }
-            *now = pace.turn(100, *now);
+            *now = rate_limiter.reserve(100, *now);
             *sent += 1;
         }
         let sent = senders.map(|(_, sent)| sent);
@@ -83,17 +83,20 @@ mod tests {
     }
 
     #[test]
-    fn time_that_nobody_used_is_not_made_up_for() {
-        let (pace, begin) = (pace(), Instant::now());
-        assert_eq!(pace.turn(500, begin), begin);
+    fn idle_time_does_not_allow_a_burst() {
+        let (rate_limiter, begin) = (rate_limiter(), Instant::now());
+        assert_eq!(rate_limiter.reserve(500, begin), begin);
         let later = begin + 60 * SECOND;
-        assert_eq!(pace.turn(1_000, later), later);
-        assert_eq!(pace.turn(1_000, later), later + SECOND);
+        assert_eq!(rate_limiter.reserve(1_000, later), later);
+        assert_eq!(rate_limiter.reserve(1_000, later), later + SECOND);
     }
 
     #[test]
-    fn the_fastest_pace_and_the_largest_chunk_do_not_overflow() {
-        let (pace, now) = (Pace::new(NonZeroU64::MAX), Instant::now());
-        assert_eq!((pace.turn(usize::MAX, now), pace.turn(1, now)), (now, now + Duration::from_nanos(1)));
+    fn the_highest_rate_and_the_largest_chunk_do_not_overflow() {
+        let (rate_limiter, now) = (RateLimiter::new(NonZeroU64::MAX), Instant::now());
+        assert_eq!(
+            (rate_limiter.reserve(usize::MAX, now), rate_limiter.reserve(1, now)),
+            (now, now + Duration::from_nanos(1))
+        );
     }
 }

@@ -6,24 +6,24 @@ use holdfast_core::domain::{ConfigEntry, ConfigQuery, EventPage, Fault, Tables, 
 use holdfast_core::{ConfigKey, Revision};
 use holdfast_raft::{Handle, ReadError};
 
-use crate::watch::commit::{Commit, commits};
+use crate::watch::commit::{CommittedRevision, commits};
 use crate::watch::subject::{Prefixes, Subject};
 
 /// Items of one part of a listing. Their values are bounded by the state's own pages.
 const LISTED_MAX: usize = 256;
 
 /// Reads the state for streams. Blocks: not for an async worker.
-pub trait Past: Clone + Send + Sync + 'static {
+pub trait HistorySource: Clone + Send + Sync + 'static {
     /// What happened to a subject after a revision.
-    fn page(&self, origin: &Origin, after: Revision) -> Result<Page, Unreadable>;
+    fn page(&self, origin: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError>;
 
     /// The next part of what there is of a subject, when there is one.
-    fn list(&self, origin: &Origin, listing: &Listing) -> Result<ListPage, Unreadable>;
+    fn list(&self, origin: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError>;
 }
 
 /// What a stream was opened on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Origin {
+pub struct WatchTarget {
     /// What it is about.
     pub subject: Subject,
     /// The line of history that its revisions belong to.
@@ -34,7 +34,7 @@ pub struct Origin {
 
 /// Where a subject stands in the state at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub struct WatchBounds {
     /// The store's revision.
     pub revision: Revision,
     /// The line of history.
@@ -47,11 +47,11 @@ pub struct Standing {
 
 /// A part of what happened, whole revisions only.
 #[derive(Debug)]
-pub struct Page {
-    pub(super) commits: Vec<Arc<Commit>>,
+pub struct HistoryPage {
+    pub(super) commits: Vec<Arc<CommittedRevision>>,
     /// Everything up to here was looked at.
-    pub(super) seen: Revision,
-    /// Whether the subject's namespace is gone, so that nothing comes after `seen`.
+    pub(super) scanned_to: Revision,
+    /// Whether the subject's namespace is gone, so that nothing comes after `scanned_to`.
     pub(super) is_gone: bool,
 }
 
@@ -72,7 +72,7 @@ pub struct ListPage {
 
 /// Why the state cannot answer a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Unreadable {
+pub enum HistoryError {
     /// A part of it is compacted.
     Compacted {
         /// The oldest revision to watch from.
@@ -89,21 +89,21 @@ pub enum Unreadable {
     },
 }
 
-impl Past for Handle {
-    fn page(&self, origin: &Origin, after: Revision) -> Result<Page, Unreadable> {
+impl HistorySource for Handle {
+    fn page(&self, origin: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError> {
         self.read(|view| page(view, origin, after)).unwrap_or_else(|error| Err(failed(&error)))
     }
 
-    fn list(&self, origin: &Origin, listing: &Listing) -> Result<ListPage, Unreadable> {
+    fn list(&self, origin: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError> {
         self.read(|view| list(view, origin, listing)).unwrap_or_else(|error| Err(failed(&error)))
     }
 }
 
-fn failed(error: &ReadError) -> Unreadable {
-    Unreadable::Failed { reason: error.to_string() }
+fn failed(error: &ReadError) -> HistoryError {
+    HistoryError::Failed { reason: error.to_string() }
 }
 
-impl Standing {
+impl WatchBounds {
     /// Where a subject stands.
     pub fn of(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Self, Fault> {
         let meta = view.meta()?;
@@ -134,40 +134,40 @@ impl Listing {
 /// What happened to a subject after a revision, up to the end of its namespace.
 pub(super) fn page(
     view: &View<'_, impl Tables>,
-    origin: &Origin,
+    origin: &WatchTarget,
     after: Revision,
-) -> Result<Result<Page, Unreadable>, Fault> {
-    let Origin { subject, history, created } = origin;
-    let standing = Standing::of(view, subject)?;
-    if standing.history != *history {
-        return Ok(Err(Unreadable::HistoryChanged));
+) -> Result<Result<HistoryPage, HistoryError>, Fault> {
+    let WatchTarget { subject, history, created } = origin;
+    let bounds = WatchBounds::of(view, subject)?;
+    if bounds.history != *history {
+        return Ok(Err(HistoryError::HistoryChanged));
     }
     // The namespace may have been deleted, and even created again, while the stream was behind. What comes after that is not
     // its own any more; deletes of namespaces are not among the events of the state.
-    let end = match standing.created {
+    let end = match bounds.created {
         Some(present) if present == *created => None,
         Some(present) => Some(present),
-        None => Some(standing.revision),
+        None => Some(bounds.revision),
     };
     // With a namespace of today nothing older counts; with another one, only what is kept.
-    let oldest = if end.is_none() { standing.oldest } else { compacted_after(view, subject)? };
+    let oldest = if end.is_none() { bounds.oldest } else { compacted_after(view, subject)? };
     if after.next() < oldest {
-        return Ok(Err(Unreadable::Compacted { oldest }));
+        return Ok(Err(HistoryError::Compacted { oldest }));
     }
-    let EventPage { mut events, mut seen } = match subject {
+    let EventPage { mut events, seen: mut scanned_to } = match subject {
         Subject::Config { namespace, prefixes } => {
             view.config_events(namespace, after, |key| prefixes.cover(key))?
         }
         Subject::Lock(_) | Subject::Session(_) => {
-            view.logged_events(after, |change| subject.picks(change))?
+            view.logged_events(after, |change| subject.matches_change(change))?
         }
     };
     if let Some(end) = end {
-        events.retain(|event| event.revision < end || standing.created.is_none());
-        seen = seen.min(end);
+        events.retain(|event| event.revision < end || bounds.created.is_none());
+        scanned_to = scanned_to.min(end);
     }
     let commits = commits(events).into_iter().map(Arc::new).collect();
-    Ok(Ok(Page { commits, seen, is_gone: end.is_some_and(|end| end <= seen) }))
+    Ok(Ok(HistoryPage { commits, scanned_to, is_gone: end.is_some_and(|end| end <= scanned_to) }))
 }
 
 /// The oldest revision that the tables can tell of, whatever became of the namespace.
@@ -182,23 +182,23 @@ fn compacted_after(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Re
 /// The next part of a listing; one without items while there is more is possible.
 pub(super) fn list(
     view: &View<'_, impl Tables>,
-    origin: &Origin,
+    origin: &WatchTarget,
     listing: &Listing,
-) -> Result<Result<ListPage, Unreadable>, Fault> {
+) -> Result<Result<ListPage, HistoryError>, Fault> {
     let Listing { at, prefix, after } = listing;
     let Subject::Config { namespace, prefixes } = &origin.subject else {
         return Ok(Ok(ListPage { items: Vec::new(), next: None }));
     };
-    let standing = Standing::of(view, &origin.subject)?;
-    if standing.history != origin.history {
-        return Ok(Err(Unreadable::HistoryChanged));
+    let bounds = WatchBounds::of(view, &origin.subject)?;
+    if bounds.history != origin.history {
+        return Ok(Err(HistoryError::HistoryChanged));
     }
-    if standing.created != Some(origin.created) {
-        return Ok(Err(Unreadable::Gone));
+    if bounds.created != Some(origin.created) {
+        return Ok(Err(HistoryError::Gone));
     }
     let compacted = view.meta()?.compacted_revision;
     if *at < compacted {
-        return Ok(Err(Unreadable::Compacted { oldest: standing.oldest }));
+        return Ok(Err(HistoryError::Compacted { oldest: bounds.oldest }));
     }
     let found = view.config_list(&ConfigQuery {
         namespace,

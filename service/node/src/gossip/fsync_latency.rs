@@ -12,36 +12,42 @@ const PERIOD: Duration = Duration::from_secs(30);
 type Counts = [u64; SYNC_DURATION_US_MAX.len() + 1];
 
 /// The syncs of this period and the one before.
-pub(super) struct SyncPace {
+pub(super) struct FsyncLatency {
     stats: Arc<SyncStats>,
-    began: Instant,
+    period_start: Instant,
     /// What was counted when this period began.
-    before: Counts,
+    at_period_start: Counts,
     /// What was counted when the period before it began.
-    long_before: Counts,
-    told: Option<u64>,
+    at_previous_period_start: Counts,
+    last_p99_us: Option<u64>,
 }
 
-impl SyncPace {
+impl FsyncLatency {
     /// The pace of a log that is just opened.
     pub(super) fn new(stats: Arc<SyncStats>) -> Self {
         let none = Counts::default();
-        Self { stats, began: Instant::now(), before: none, long_before: none, told: None }
+        Self {
+            stats,
+            period_start: Instant::now(),
+            at_period_start: none,
+            at_previous_period_start: none,
+            last_p99_us: None,
+        }
     }
 
     /// So many microseconds, rounded up, were enough for 99 of 100 syncs. When there were none lately, as it was before.
     pub(super) fn p99_us(&mut self) -> Option<u64> {
         let now = self.stats.durations();
-        let mut lately = now;
-        for (count, before) in lately.iter_mut().zip(self.long_before) {
-            *count = count.saturating_sub(before);
+        let mut recent = now;
+        for (count, earlier) in recent.iter_mut().zip(self.at_previous_period_start) {
+            *count = count.saturating_sub(earlier);
         }
-        self.told = p99_us(lately).or(self.told);
-        if PERIOD <= self.began.elapsed() {
-            self.long_before = std::mem::replace(&mut self.before, now);
-            self.began = Instant::now();
+        self.last_p99_us = p99_us(recent).or(self.last_p99_us);
+        if PERIOD <= self.period_start.elapsed() {
+            self.at_previous_period_start = std::mem::replace(&mut self.at_period_start, now);
+            self.period_start = Instant::now();
         }
-        self.told
+        self.last_p99_us
     }
 }
 
@@ -62,16 +68,16 @@ fn p99_us(counts: Counts) -> Option<u64> {
 mod tests {
     use super::{Counts, p99_us};
 
-    fn counts(taken: &[(usize, u64)]) -> Counts {
+    fn counts(buckets: &[(usize, u64)]) -> Counts {
         let mut counts = Counts::default();
-        for (range, count) in taken {
+        for (range, count) in buckets {
             counts[*range] = *count;
         }
         counts
     }
 
     #[test]
-    fn one_slow_sync_in_a_hundred_does_not_count_and_two_do() {
+    fn p99_ignores_one_slow_fsync_in_a_hundred_but_not_two() {
         assert_eq!(p99_us(counts(&[])), None);
         assert_eq!(p99_us(counts(&[(3, 1)])), Some(1_000));
         assert_eq!(p99_us(counts(&[(0, 50), (3, 49), (8, 1)])), Some(1_000));

@@ -18,24 +18,24 @@ const NAMES_MAX: usize = 2_048;
 
 /// The names of other nodes.
 #[derive(Debug)]
-pub(super) struct Names {
+pub(super) struct DnsCache {
     /// Whether the socket that sends reaches IPv6 addresses.
     has_ipv6: bool,
-    known: BTreeMap<String, Known>,
+    cached: BTreeMap<String, CachedName>,
     lookups: JoinSet<(String, Vec<SocketAddr>)>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct CachedName {
     addresses: Vec<SocketAddr>,
     /// When it is to be looked up again.
     due: Instant,
 }
 
-impl Names {
+impl DnsCache {
     /// No names.
     pub(super) fn new(has_ipv6: bool) -> Self {
-        Self { has_ipv6, known: BTreeMap::new(), lookups: JoinSet::new() }
+        Self { has_ipv6, cached: BTreeMap::new(), lookups: JoinSet::new() }
     }
 
     /// One of the addresses of `host:port`, any of them. Nothing while it is looked up: then what was to be sent is lost, and
@@ -44,26 +44,26 @@ impl Names {
         if let Ok(address) = name.parse() {
             return Some(address);
         }
-        while let Some(ended) = self.lookups.try_join_next() {
-            if let Ok((name, found)) = ended {
-                self.learn(name, found);
+        while let Some(finished) = self.lookups.try_join_next() {
+            if let Ok((name, found)) = finished {
+                self.store(name, found);
             }
         }
-        if self.known.get(name).is_none_or(|known| known.due <= Instant::now()) {
+        if self.cached.get(name).is_none_or(|cached| cached.due <= Instant::now()) {
             self.look_up(name);
         }
-        self.known.get(name)?.addresses.choose(&mut rand::rng()).copied()
+        self.cached.get(name)?.addresses.choose(&mut rand::rng()).copied()
     }
 
-    fn learn(&mut self, name: String, mut found: Vec<SocketAddr>) {
-        let Some(known) = self.known.get_mut(&name) else { return };
+    fn store(&mut self, name: String, mut found: Vec<SocketAddr>) {
+        let Some(cached) = self.cached.get_mut(&name) else { return };
         found.retain(|address| self.has_ipv6 || address.is_ipv4());
         if found.is_empty() {
             tracing::debug!(%name, "gossip host name did not resolve to a usable address");
             // Where it was before is better than nowhere.
-            known.due = Instant::now() + RETRY_PAUSE;
+            cached.due = Instant::now() + RETRY_PAUSE;
         } else {
-            known.addresses = found;
+            cached.addresses = found;
         }
     }
 
@@ -72,11 +72,12 @@ impl Names {
             return;
         }
         let now = Instant::now();
-        if NAMES_MAX <= self.known.len() {
-            self.known.retain(|_, known| now < known.due);
+        if NAMES_MAX <= self.cached.len() {
+            self.cached.retain(|_, cached| now < cached.due);
         }
-        let known = self.known.entry(name.to_owned()).or_insert(Known { addresses: Vec::new(), due: now });
-        known.due = now + AGE_MAX;
+        let cached =
+            self.cached.entry(name.to_owned()).or_insert(CachedName { addresses: Vec::new(), due: now });
+        cached.due = now + AGE_MAX;
         let name = name.to_owned();
         self.lookups.spawn(async move {
             let found = match tokio::net::lookup_host(&*name).await {
@@ -92,16 +93,16 @@ impl Names {
 mod tests {
     use std::time::Duration;
 
-    use super::Names;
+    use super::DnsCache;
 
     #[tokio::test]
-    async fn a_name_has_an_address_once_it_was_looked_up() {
-        let mut names = Names::new(false);
-        assert_eq!(names.address("10.0.0.7:7702"), "10.0.0.7:7702".parse().ok());
-        assert_eq!(names.address("localhost:7702"), None);
+    async fn a_name_has_an_address_once_it_is_resolved() {
+        let mut dns_cache = DnsCache::new(false);
+        assert_eq!(dns_cache.address("10.0.0.7:7702"), "10.0.0.7:7702".parse().ok());
+        assert_eq!(dns_cache.address("localhost:7702"), None);
         let looked_up = async {
             loop {
-                if let Some(address) = names.address("localhost:7702") {
+                if let Some(address) = dns_cache.address("localhost:7702") {
                     return address;
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;

@@ -4,7 +4,7 @@ use holdfast_core::gossip::DecodeError;
 
 /// Why a message is dropped. Nothing is lost by it: what matters is said again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dropped {
+pub enum DropReason {
     /// No key of this node opens it, or only one of the two nodes has keys.
     WrongKey,
     /// It came before.
@@ -21,7 +21,7 @@ pub enum Dropped {
     Malformed,
 }
 
-impl Dropped {
+impl DropReason {
     /// All of them.
     pub const ALL: [Self; 7] = [
         Self::WrongKey,
@@ -47,7 +47,7 @@ impl Dropped {
     }
 }
 
-impl From<DecodeError> for Dropped {
+impl From<DecodeError> for DropReason {
     fn from(error: DecodeError) -> Self {
         match error {
             DecodeError::OtherVersion { .. } => Self::OtherVersion,

@@ -14,35 +14,35 @@ use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::gossip::Dropped;
-use crate::gossip::names::Names;
-use crate::gossip::replays::Replays;
-use crate::gossip::seal::{self, Place};
+use crate::gossip::DropReason;
+use crate::gossip::dns_cache::DnsCache;
+use crate::gossip::replay_filter::ReplayFilter;
+use crate::gossip::seal::{self, SequenceNumber};
 use crate::gossip::sockets::{self, Sockets};
 use crate::metrics::Metrics;
 
 /// Long messages that are sent at a time; others are lost.
-const SENDING_MAX: usize = 8;
+const OUTGOING_STREAMS_MAX: usize = 8;
 /// Questions to seeds whose answers are waited for. A node asks one a round at most, so each has three seconds or more.
-const ASKED_MAX: usize = 16;
+const SEED_QUERIES_MAX: usize = 16;
 /// Pause after a failed read of the socket, which would fail again at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Another node's message, and where it came from if that is where to answer to.
-pub(super) type Heard = (Message, Option<SocketAddr>);
+pub(super) type ReceivedMessage = (Message, Option<SocketAddr>);
 
 /// A node's line to the others of its cluster.
-pub(super) struct Line {
+pub(super) struct GossipTransport {
     node: NodeId,
     /// None while the node belongs to no cluster: then it says nothing, and nothing is for it.
-    cluster: Option<Cluster>,
+    cluster: Option<ClusterIdentity>,
     keys: Option<Secret<Keys>>,
     /// The place of the next message.
-    next: Place,
-    replays: Replays,
-    names: Names,
+    next: SequenceNumber,
+    replay_filter: ReplayFilter,
+    dns_cache: DnsCache,
     /// Where the last questions to seeds went, the newest first.
-    asked: VecDeque<SocketAddr>,
+    queried_seeds: VecDeque<SocketAddr>,
     datagrams: UdpSocket,
     has_ipv6: bool,
     buffer: Vec<u8>,
@@ -53,12 +53,12 @@ pub(super) struct Line {
     metrics: Arc<Metrics>,
 }
 
-struct Cluster {
+struct ClusterIdentity {
     id: String,
     tag: ClusterTag,
 }
 
-impl Line {
+impl GossipTransport {
     /// The line of a node whose process has this generation; without keys nothing is sealed.
     pub(super) fn new(
         node: NodeId,
@@ -76,10 +76,10 @@ impl Line {
             node,
             cluster: None,
             keys,
-            next: Place { generation, number: 1 },
-            replays: Replays::default(),
-            names: Names::new(has_ipv6),
-            asked: VecDeque::new(),
+            next: SequenceNumber { generation, number: 1 },
+            replay_filter: ReplayFilter::default(),
+            dns_cache: DnsCache::new(has_ipv6),
+            queried_seeds: VecDeque::new(),
             datagrams,
             has_ipv6,
             // One byte more than any packet has, to tell one that is too long.
@@ -92,19 +92,19 @@ impl Line {
     }
 
     /// Whether the node still has to be told its cluster.
-    pub(super) const fn is_outside(&self) -> bool {
+    pub(super) const fn has_no_cluster(&self) -> bool {
         self.cluster.is_none()
     }
 
     /// Tells the node its cluster.
-    pub(super) fn enter(&mut self, id: String) {
-        self.cluster = Some(Cluster { tag: ClusterTag::of(&id), id });
+    pub(super) fn set_cluster(&mut self, id: String) {
+        self.cluster = Some(ClusterIdentity { tag: ClusterTag::of(&id), id });
     }
 
     /// Goes on in this generation, if it is a later one: what is said in it is newer than all that the node said before.
-    pub(super) fn enter_generation(&mut self, generation: u64) {
+    pub(super) fn advance_generation(&mut self, generation: u64) {
         if self.next.generation < generation {
-            self.next = Place { generation, number: 1 };
+            self.next = SequenceNumber { generation, number: 1 };
         }
     }
 
@@ -120,7 +120,7 @@ impl Line {
     /// Sends a message that is too long for a packet, or loses it.
     pub(super) fn send_stream(&mut self, to: &Address, message: &Message) {
         while self.sending.try_join_next().is_some() {}
-        if SENDING_MAX <= self.sending.len() {
+        if OUTGOING_STREAMS_MAX <= self.sending.len() {
             return;
         }
         let Some((to, bytes)) = self.prepare(to, message) else { return };
@@ -136,11 +136,11 @@ impl Line {
 
     /// Where a message goes, and its bytes.
     fn prepare(&mut self, to: &Address, message: &Message) -> Option<(SocketAddr, Vec<u8>)> {
-        let Cluster { id, tag } = self.cluster.as_ref()?;
+        let ClusterIdentity { id, tag } = self.cluster.as_ref()?;
         let is_for_seed = message.to.is_none() && matches!(to, Address::Name(_));
         let to = match to {
             Address::Socket(address) => *address,
-            Address::Name(name) => self.names.address(name)?,
+            Address::Name(name) => self.dns_cache.address(name)?,
         };
         let to = match to {
             // A socket for IPv6 knows IPv4 addresses as mapped ones (RFC 4291, 2.5.5.2).
@@ -148,18 +148,18 @@ impl Line {
             SocketAddr::V4(_) | SocketAddr::V6(_) => to,
         };
         if is_for_seed {
-            self.asked.push_front(to);
-            self.asked.truncate(ASKED_MAX);
+            self.queried_seeds.push_front(to);
+            self.queried_seeds.truncate(SEED_QUERIES_MAX);
         }
         let bytes = message.encode(*tag);
         let Some(keys) = &self.keys else { return Some((to, bytes)) };
-        let place = self.next;
+        let sequence = self.next;
         self.next.number += 1;
-        Some((to, seal::seal(&keys.current(), id, place, &bytes)))
+        Some((to, seal::seal(&keys.current(), id, sequence, &bytes)))
     }
 
     /// Waits for a message that another node of the cluster really said. What else comes is counted.
-    pub(super) async fn receive(&mut self) -> Heard {
+    pub(super) async fn receive(&mut self) -> ReceivedMessage {
         loop {
             let (bytes, from) = tokio::select! {
                 received = self.datagrams.recv_from(&mut self.buffer) => match received {
@@ -173,12 +173,12 @@ impl Line {
                 Some(bytes) = self.streams.recv() => (bytes, None),
             };
             let is_too_long = from.is_some() && PACKET_BYTES_MAX < bytes.len();
-            let read = if is_too_long { Err(Dropped::Malformed) } else { self.read(&bytes) };
+            let read = if is_too_long { Err(DropReason::Malformed) } else { self.read(&bytes) };
             match read {
                 Ok(mut message) => {
                     // A seed cannot tell whether a question was passed on, and answers nobody in particular. But this node chose
                     // that address itself: who speaks from there is there. Else nodes that all moved would never meet.
-                    if from.is_some_and(|from| self.asked.contains(&from)) {
+                    if from.is_some_and(|from| self.queried_seeds.contains(&from)) {
                         message.to = Some(self.node);
                     }
                     self.metrics.gossip_received(message.body.kind());
@@ -190,21 +190,21 @@ impl Line {
     }
 
     /// What is for another node may have been passed on by anybody.
-    fn for_this_node(&self, message: Message) -> Result<Message, Dropped> {
-        if message.to.is_none_or(|to| to == self.node) { Ok(message) } else { Err(Dropped::OtherNode) }
+    fn for_this_node(&self, message: Message) -> Result<Message, DropReason> {
+        if message.to.is_none_or(|to| to == self.node) { Ok(message) } else { Err(DropReason::OtherNode) }
     }
 
-    fn read(&mut self, bytes: &[u8]) -> Result<Message, Dropped> {
-        let Some(Cluster { id, tag }) = &self.cluster else { return Err(Dropped::OtherCluster) };
+    fn read(&mut self, bytes: &[u8]) -> Result<Message, DropReason> {
+        let Some(ClusterIdentity { id, tag }) = &self.cluster else { return Err(DropReason::OtherCluster) };
         let Some(keys) = &self.keys else {
             if seal::is_sealed(bytes) {
-                return Err(Dropped::WrongKey);
+                return Err(DropReason::WrongKey);
             }
             return self.for_this_node(Message::decode(*tag, bytes)?);
         };
-        let (place, text) = seal::open(&keys.current(), id, bytes).ok_or(Dropped::WrongKey)?;
+        let (sequence, text) = seal::open(&keys.current(), id, bytes).ok_or(DropReason::WrongKey)?;
         let message = self.for_this_node(Message::decode(*tag, &text)?)?;
-        self.replays.note(message.from, place, Instant::now())?;
+        self.replay_filter.check(message.from, sequence, Instant::now())?;
         Ok(message)
     }
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::connection::{self, Ended, Terms};
+use crate::connection::{self, ConnectionEnd, ConnectionOptions};
 use crate::frame::FrameError;
 use crate::handshake::{CallChannel, Channel};
 use crate::limits::{
@@ -81,7 +81,7 @@ const SENT: u8 = 1;
 const ABANDONED: u8 = 2;
 
 /// A request in the line's queue.
-pub(super) struct Request {
+pub(super) struct QueuedRequest {
     kind: u8,
     payload: Bytes,
     reply: oneshot::Sender<Result<Bytes, CallError>>,
@@ -102,11 +102,11 @@ struct WindowShare {
     _bytes: OwnedSemaphorePermit,
 }
 
-impl Request {
+impl QueuedRequest {
     /// Takes the request for sending; nothing when its caller gave up.
     pub(super) fn claim(self) -> Option<SentRequest> {
         let Self { kind, payload, reply, state, _window } = self;
-        settle(&state, SENT).then_some(SentRequest { kind, payload, reply })
+        leave_queue(&state, SENT).then_some(SentRequest { kind, payload, reply })
     }
 
     /// Fails the request without sending it.
@@ -120,7 +120,7 @@ impl Request {
     }
 }
 
-fn settle(state: &AtomicU8, to: u8) -> bool {
+fn leave_queue(state: &AtomicU8, to: u8) -> bool {
     state.compare_exchange(QUEUED, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
 }
 
@@ -132,7 +132,7 @@ pub struct PendingCall {
     deadline: Instant,
     _window: Arc<WindowShare>,
     /// Keeps the line alive until the answer.
-    _line: mpsc::UnboundedSender<Request>,
+    _requests: mpsc::UnboundedSender<QueuedRequest>,
 }
 
 impl PendingCall {
@@ -143,43 +143,46 @@ impl PendingCall {
     pub async fn answer(mut self) -> Result<Bytes, CallError> {
         match tokio::time::timeout_at(self.deadline, &mut self.reply).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_line_ended)) => Err(self.give_up(NotSent::Closed, Lost::Closed)),
+            Ok(Err(_task_ended)) => Err(self.give_up(NotSent::Closed, Lost::Closed)),
             Err(_elapsed) => Err(self.give_up(NotSent::TimedOut, Lost::TimedOut)),
         }
     }
 
     fn give_up(&self, not_sent: NotSent, lost: Lost) -> CallError {
-        if settle(&self.state, ABANDONED) { CallError::NotSent(not_sent) } else { CallError::Lost(lost) }
+        if leave_queue(&self.state, ABANDONED) { CallError::NotSent(not_sent) } else { CallError::Lost(lost) }
     }
 }
 
 impl Drop for PendingCall {
     fn drop(&mut self) {
         // Already sent or answered: nothing to take back.
-        let _ = settle(&self.state, ABANDONED);
+        let _ = leave_queue(&self.state, ABANDONED);
     }
 }
 
 /// The callers' end of a line.
 #[derive(Debug)]
-pub(super) struct Line {
-    requests: mpsc::UnboundedSender<Request>,
+pub(super) struct RpcChannel {
+    requests: mpsc::UnboundedSender<QueuedRequest>,
     calls: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     /// Asks the task to end its backoff.
     reset: Arc<AtomicBool>,
 }
 
-impl Line {
+impl RpcChannel {
     /// A line and its task, which the pool runs.
-    pub(super) fn new(channel: CallChannel, dialer: Dialer) -> (Self, LineTask) {
+    pub(super) fn new(channel: CallChannel, dialer: Dialer) -> (Self, RpcChannelTask) {
         // Without bound of its own: the window bounds it.
         let (requests, queue) = mpsc::unbounded_channel();
         let calls = Arc::new(Semaphore::new(CALLS_IN_FLIGHT_MAX));
         let bytes = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
         let reset = Arc::<AtomicBool>::default();
-        let line = Self { requests, calls, bytes, reset: Arc::clone(&reset) };
-        (line, LineTask { channel, dialer, queue, backoff: Backoff::default(), reset, unreachable: false })
+        let rpc = Self { requests, calls, bytes, reset: Arc::clone(&reset) };
+        (
+            rpc,
+            RpcChannelTask { channel, dialer, queue, backoff: Backoff::default(), reset, unreachable: false },
+        )
     }
 
     /// Ends the backoff after failed dials: the next call dials again.
@@ -211,25 +214,25 @@ impl Line {
         let (reply, answer) = oneshot::channel();
         let state = Arc::new(AtomicU8::new(QUEUED));
         let request =
-            Request { kind, payload, reply, state: Arc::clone(&state), _window: Arc::clone(&window) };
+            QueuedRequest { kind, payload, reply, state: Arc::clone(&state), _window: Arc::clone(&window) };
         self.requests.send(request).map_err(|_| CallError::NotSent(NotSent::Closed))?;
         let deadline = Instant::now() + timeout;
-        Ok(PendingCall { reply: answer, state, deadline, _window: window, _line: self.requests.clone() })
+        Ok(PendingCall { reply: answer, state, deadline, _window: window, _requests: self.requests.clone() })
     }
 }
 
 /// The owner of a line's connection.
-pub(super) struct LineTask {
+pub(super) struct RpcChannelTask {
     channel: CallChannel,
     dialer: Dialer,
-    queue: mpsc::UnboundedReceiver<Request>,
+    queue: mpsc::UnboundedReceiver<QueuedRequest>,
     backoff: Backoff,
     reset: Arc<AtomicBool>,
     /// The last dial failed and a warning was logged.
     unreachable: bool,
 }
 
-impl LineTask {
+impl RpcChannelTask {
     /// Serves the line until the pool closes or every handle to it is gone.
     pub(super) async fn run(mut self) {
         let stop = self.dialer.stop().clone();
@@ -249,7 +252,7 @@ impl LineTask {
         self.refuse_queued(&NotSent::Closed);
     }
 
-    async fn connect_and_serve(&mut self, first: Request) {
+    async fn connect_and_serve(&mut self, first: QueuedRequest) {
         let stop = self.dialer.stop().clone();
         let channel = Channel::from(self.channel);
         let Some(dialed) = stop.run_until_cancelled(self.dialer.dial(channel)).await else {
@@ -269,12 +272,14 @@ impl LineTask {
         };
         self.unreachable = false;
         tracing::info!(peer = %self.dialer.peer(), channel = channel.name(), "connected to peer");
-        let terms = Terms { silence_max: silence_max(self.channel), rtt: self.rtt_metrics(), stop };
-        let Ended { cause, answered } = connection::run(link, first, &mut self.queue, &terms).await;
+        let options =
+            ConnectionOptions { silence_max: silence_max(self.channel), rtt: self.rtt_metrics(), stop };
+        let ConnectionEnd { cause, has_responded } =
+            connection::run(link, first, &mut self.queue, &options).await;
         let Some(cause) = cause else { return };
         let peer = self.dialer.peer();
         tracing::info!(%peer, channel = channel.name(), %cause, "lost connection to peer");
-        if answered {
+        if has_responded {
             self.backoff = Backoff::default();
         } else {
             // A peer that accepts and then drops us must not be dialed in a tight loop.
@@ -345,38 +350,38 @@ mod tests {
     use tokio::time::Instant;
     use tokio_util::sync::CancellationToken;
 
-    use super::{Backoff, CallError, Line, Lost, NotSent};
-    use crate::connection::{self, Terms};
-    use crate::frame::Link;
+    use super::{Backoff, CallError, Lost, NotSent, RpcChannel};
+    use crate::connection::{self, ConnectionOptions};
+    use crate::frame::FramedStream;
     use crate::limits::{BACKOFF_MAX, BACKOFF_MIN};
 
     #[tokio::test]
-    async fn a_broken_connection_tells_what_it_had_taken_from_what_was_still_queued() {
+    async fn a_broken_connection_distinguishes_sent_from_queued_calls() {
         let long = Duration::from_secs(60);
         let (requests, mut queue) = mpsc::unbounded_channel();
         let [calls, bytes] = [10, 100_000].map(|permits| Arc::new(Semaphore::new(permits)));
-        let line = Line { requests, calls, bytes, reset: Arc::default() };
+        let rpc = RpcChannel { requests, calls, bytes, reset: Arc::default() };
         // The first fits no buffer on the way, so the second never gets its turn.
-        let taken = line.start(1, Bytes::from(vec![0; 90_000]), long).unwrap();
-        let queued = line.start(1, Bytes::new(), long).unwrap();
+        let taken = rpc.start(1, Bytes::from(vec![0; 90_000]), long).unwrap();
+        let queued = rpc.start(1, Bytes::new(), long).unwrap();
         let first = queue.recv().await.unwrap();
 
         let (near, mut far) = tokio::io::duplex(1 << 10);
-        let terms = Terms { silence_max: long, rtt: None, stop: CancellationToken::new() };
+        let options = ConnectionOptions { silence_max: long, rtt: None, stop: CancellationToken::new() };
         let breaking = async move {
             let mut start = [0; 100];
             tokio::io::AsyncReadExt::read_exact(&mut far, &mut start).await.unwrap();
         };
-        let running = connection::run(Link::new(near, long), first, &mut queue, &terms);
+        let running = connection::run(FramedStream::new(near, long), first, &mut queue, &options);
         let (ended, ()) = tokio::join!(running, breaking);
-        assert!(ended.cause.is_some() && !ended.answered);
+        assert!(ended.cause.is_some() && !ended.has_responded);
         let (taken, queued) = tokio::join!(taken.answer(), queued.answer());
         assert!(matches!(taken, Err(CallError::Lost(Lost::Broken(_)))), "{taken:?}");
         assert!(matches!(queued, Err(CallError::NotSent(NotSent::Broken(_)))), "{queued:?}");
     }
 
     #[test]
-    fn the_pause_doubles_is_jittered_and_stays_bounded() {
+    fn the_backoff_doubles_is_jittered_and_stays_bounded() {
         let now = Instant::now();
         let mut backoff = Backoff::default();
         let mut expected = BACKOFF_MIN;

@@ -1,0 +1,180 @@
+//! Finds out which messages came before, so that whoever records them can play nothing back.
+//!
+//! Of every sender the last numbers are remembered. Numbers begin anew with a process, whose generation beats the one before:
+//! so a restart of the sender needs no agreement, and what its earlier processes said is refused. A message that others
+//! overtook counts for a few seconds only: one that was never delivered here must not make a dead node look alive later.
+//!
+//! A node that was itself restarted has forgotten all that. Until a sender speaks to it again, messages of that sender's
+//! process can be played back to it, each once; they tell nothing that the others do not know better.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use holdfast_core::NodeId;
+use holdfast_core::gossip::limits::NODES_MAX;
+
+use crate::gossip::DropReason;
+use crate::gossip::seal::SequenceNumber;
+
+/// Numbers of a sender that are told apart. It counts its messages to all nodes together.
+const WINDOW_SIZE: usize = 1_024;
+/// How long a message that another one overtook may still come.
+const REORDER_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// What came from each node.
+#[derive(Debug, Default)]
+pub(super) struct ReplayFilter(BTreeMap<NodeId, ReplayWindow>);
+
+/// What came from one node.
+#[derive(Debug)]
+struct ReplayWindow {
+    /// The newest that came.
+    newest: SequenceNumber,
+    at: Instant,
+    /// Which of the last numbers came, each in the place of its remainder.
+    received: Box<[bool]>,
+}
+
+impl ReplayFilter {
+    /// Takes note of a message.
+    ///
+    /// # Errors
+    /// [`DropReason::Replay`] or [`DropReason::TooOld`].
+    pub(super) fn check(
+        &mut self,
+        from: NodeId,
+        sequence: SequenceNumber,
+        now: Instant,
+    ) -> Result<(), DropReason> {
+        if let Some(window) = self.0.get_mut(&from) {
+            return window.check(sequence, now);
+        }
+        if NODES_MAX <= self.0.len() {
+            let stalest = self.0.iter().min_by_key(|(_, window)| window.at).map(|(node, _)| *node);
+            if let Some(node) = stalest {
+                self.0.remove(&node);
+            }
+        }
+        self.0.insert(from, ReplayWindow::new(sequence, now));
+        Ok(())
+    }
+}
+
+impl ReplayWindow {
+    fn new(sequence: SequenceNumber, now: Instant) -> Self {
+        let mut window = Self { newest: sequence, at: now, received: vec![false; WINDOW_SIZE].into() };
+        *window.received(sequence.number) = true;
+        window
+    }
+
+    fn received(&mut self, number: u64) -> &mut bool {
+        let numbers = self.received.len() as u64;
+        let at = usize::try_from(number % numbers).expect("a remainder is smaller than a length");
+        &mut self.received[at]
+    }
+
+    fn check(&mut self, sequence: SequenceNumber, now: Instant) -> Result<(), DropReason> {
+        if self.newest.generation < sequence.generation {
+            *self = Self::new(sequence, now);
+            return Ok(());
+        }
+        let numbers = self.received.len() as u64;
+        let oldest = self.newest.number.saturating_sub(numbers - 1);
+        if sequence.generation < self.newest.generation || sequence.number < oldest {
+            return Err(DropReason::TooOld);
+        }
+        if self.newest.number < sequence.number {
+            // Those in between have not come, whatever was in their places before.
+            let skipped = (sequence.number - self.newest.number).min(numbers);
+            for number in sequence.number - skipped + 1..=sequence.number {
+                *self.received(number) = false;
+            }
+            (self.newest, self.at) = (sequence, now);
+        } else if *self.received(sequence.number) {
+            return Err(DropReason::Replay);
+        } else if REORDER_DELAY_MAX < now.saturating_duration_since(self.at) {
+            return Err(DropReason::TooOld);
+        }
+        *self.received(sequence.number) = true;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use holdfast_core::NodeId;
+    use holdfast_core::gossip::limits::NODES_MAX;
+
+    use super::{REORDER_DELAY_MAX, ReplayFilter, WINDOW_SIZE};
+    use crate::gossip::DropReason;
+    use crate::gossip::seal::SequenceNumber;
+
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    fn sequence(generation: u64, number: u64) -> SequenceNumber {
+        SequenceNumber { generation, number }
+    }
+
+    #[test]
+    fn each_number_is_accepted_once_in_any_order() {
+        let (mut replay_filter, now) = (ReplayFilter::default(), Instant::now());
+        let numbers = WINDOW_SIZE as u64;
+        for number in [5, 7, 6, 3, 5 + numbers, 6 + numbers, 8] {
+            assert_eq!(replay_filter.check(node(1), sequence(1, number), now), Ok(()), "{number}");
+            assert_eq!(
+                replay_filter.check(node(1), sequence(1, number), now),
+                Err(DropReason::Replay),
+                "{number}"
+            );
+        }
+        // 7 is the oldest that is still told apart.
+        assert_eq!(replay_filter.check(node(1), sequence(1, 7), now), Err(DropReason::Replay));
+        assert_eq!(replay_filter.check(node(1), sequence(1, 6), now), Err(DropReason::TooOld));
+        assert_eq!(replay_filter.check(node(1), sequence(1, u64::MAX), now), Ok(()));
+        assert_eq!(replay_filter.check(node(1), sequence(1, u64::MAX - 1), now), Ok(()));
+        assert_eq!(replay_filter.check(node(2), sequence(1, 7), now), Ok(()), "nodes count for themselves");
+    }
+
+    #[test]
+    fn a_new_generation_resets_the_window_and_rejects_older_ones() {
+        let (mut replay_filter, now) = (ReplayFilter::default(), Instant::now());
+        for (generation, number, expected) in [
+            (1, 900, Ok(())),
+            (2, 1, Ok(())),
+            (2, 1, Err(DropReason::Replay)),
+            (1, 901, Err(DropReason::TooOld)),
+            (2, 2, Ok(())),
+        ] {
+            assert_eq!(
+                replay_filter.check(node(1), sequence(generation, number), now),
+                expected,
+                "{generation}/{number}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_reordered_message_is_rejected_after_the_maximum_delay() {
+        let (mut replay_filter, now) = (ReplayFilter::default(), Instant::now());
+        assert_eq!(replay_filter.check(node(1), sequence(1, 4), now), Ok(()));
+        assert_eq!(replay_filter.check(node(1), sequence(1, 3), now + REORDER_DELAY_MAX), Ok(()));
+        let late = now + REORDER_DELAY_MAX + Duration::from_millis(1);
+        assert_eq!(replay_filter.check(node(1), sequence(1, 2), late), Err(DropReason::TooOld));
+        assert_eq!(replay_filter.check(node(1), sequence(1, 5), late), Ok(()));
+    }
+
+    #[test]
+    fn a_new_sender_evicts_the_least_recently_seen_one() {
+        let (mut replay_filter, now) = (ReplayFilter::default(), Instant::now());
+        for id in 1..=NODES_MAX as u64 + 1 {
+            let at = now + Duration::from_millis(id);
+            assert_eq!(replay_filter.check(node(id), sequence(1, 1), at), Ok(()));
+        }
+        assert_eq!(replay_filter.0.len(), NODES_MAX);
+        assert!(!replay_filter.0.contains_key(&node(1)));
+    }
+}

@@ -1,0 +1,167 @@
+//! Lines between nodes on one machine: what is taken, and what is counted and dropped.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::NodeId;
+use holdfast_core::gossip::{Address, Body, Digest, Message, Stamp};
+use holdfast_runtime::keys::Secret;
+use tokio::net::UdpSocket;
+
+use crate::gossip::sockets::Sockets;
+use crate::gossip::transport::{GossipTransport, ReceivedMessage};
+use crate::metrics::Metrics;
+
+const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
+const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
+
+/// How long a message may take on a loaded machine.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+struct GossipEndpoint {
+    node: NodeId,
+    transport: GossipTransport,
+    address: SocketAddr,
+    metrics: Arc<Metrics>,
+}
+
+impl GossipEndpoint {
+    fn new(id: u64, generation: u64, keys: Option<&str>) -> Self {
+        let node = NodeId::new(id).unwrap();
+        let metrics = Arc::new(Metrics::new("n", Arc::default(), Arc::default()));
+        let sockets = Sockets::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = sockets.datagrams.local_addr().unwrap();
+        let keys = keys.map(|keys| Secret::fixed(keys.parse().unwrap()));
+        let mut transport = GossipTransport::new(node, generation, sockets, keys, Arc::clone(&metrics));
+        assert!(transport.has_no_cluster());
+        transport.set_cluster("c".to_owned());
+        Self { node, transport, address, metrics }
+    }
+
+    /// Asks whoever hears it whether the node with this id lives.
+    fn probe(&self, subject: u64) -> Message {
+        let body = Body::Probe { subject: NodeId::new(subject).unwrap(), asker: self.node };
+        Message { from: self.node, to: None, body }
+    }
+
+    async fn send(&mut self, to: SocketAddr, message: &Message) {
+        // The runtime has to learn first that a new socket takes what is sent.
+        self.transport.wait_writable().await.unwrap();
+        self.transport.send_datagram(&Address::Socket(to), message);
+    }
+
+    async fn receive(&mut self) -> ReceivedMessage {
+        tokio::time::timeout(TIMEOUT, self.transport.receive()).await.unwrap()
+    }
+
+    /// How many messages were dropped for this reason.
+    fn dropped(&self, reason: &str) -> u64 {
+        let series = format!("holdfast_gossip_dropped_total{{reason=\"{reason}\"}} ");
+        let text = self.metrics.encode();
+        text.lines().find_map(|counted| counted.strip_prefix(&series)).unwrap().parse().unwrap()
+    }
+}
+
+#[tokio::test]
+async fn messages_without_a_shared_key_are_dropped_and_counted() {
+    let both = format!("{TWOS}\n{ONES}");
+    let mut receiver = GossipEndpoint::new(1, 10, Some(&both));
+    let mut sender = GossipEndpoint::new(2, 10, Some(ONES));
+    for (outsider, dropped) in [(Some("AwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwM="), 1), (None, 2)] {
+        let mut outsider = GossipEndpoint::new(3, 10, outsider);
+        let (rejected, accepted) = (outsider.probe(3), sender.probe(2));
+        outsider.send(receiver.address, &rejected).await;
+        sender.send(receiver.address, &accepted).await;
+        assert_eq!(receiver.receive().await, (accepted, Some(sender.address)));
+        assert_eq!(receiver.dropped("wrong-key"), dropped);
+    }
+    // Without keys a node does not hear those that have some.
+    let mut open = GossipEndpoint::new(4, 10, None);
+    let mut other = GossipEndpoint::new(5, 10, None);
+    let (rejected, accepted) = (sender.probe(2), other.probe(5));
+    sender.send(open.address, &rejected).await;
+    other.send(open.address, &accepted).await;
+    assert_eq!(open.receive().await, (accepted, Some(other.address)));
+    assert_eq!(open.dropped("wrong-key"), 1);
+}
+
+#[tokio::test]
+async fn replayed_messages_are_dropped() {
+    let mut receiver = GossipEndpoint::new(1, 10, Some(ONES));
+    let mut sender = GossipEndpoint::new(2, 10, Some(ONES));
+    let eavesdropper = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let (first, second) = (sender.probe(1), sender.probe(2));
+    sender.send(eavesdropper.local_addr().unwrap(), &first).await;
+    let mut packet = [0; 2_048];
+    let length = eavesdropper.recv(&mut packet).await.unwrap();
+    for _ in 0..3 {
+        eavesdropper.send_to(&packet[..length], receiver.address).await.unwrap();
+    }
+    sender.send(receiver.address, &second).await;
+    // The ear cannot tell the first copy from the message itself.
+    assert_eq!(receiver.receive().await.0, first);
+    assert_eq!(receiver.receive().await, (second, Some(sender.address)));
+    assert_eq!(receiver.dropped("replay"), 2);
+}
+
+#[tokio::test]
+async fn a_large_message_is_delivered_over_tcp() {
+    let mut receiver = GossipEndpoint::new(1, 10, Some(ONES));
+    let mut sender = GossipEndpoint::new(2, 10, Some(ONES));
+    let stamp = Stamp { generation: 1, version: 1 };
+    let known = (1..=1_000).map(|id| (NodeId::new(id).unwrap(), stamp)).collect();
+    let message = Message { from: sender.node, to: None, body: Body::Push(Digest::new(known).unwrap()) };
+    sender.transport.send_stream(&Address::Socket(receiver.address), &message);
+    assert_eq!(receiver.receive().await, (message, None));
+}
+
+#[tokio::test]
+async fn messages_for_another_node_are_dropped() {
+    for keys in [Some(ONES), None] {
+        let mut receiver = GossipEndpoint::new(1, 10, keys);
+        let mut sender = GossipEndpoint::new(2, 10, keys);
+        let to = |id| Some(NodeId::new(id).unwrap());
+        let (other, own) =
+            (Message { to: to(3), ..sender.probe(1) }, Message { to: to(1), ..sender.probe(1) });
+        sender.send(receiver.address, &other).await;
+        sender.send(receiver.address, &own).await;
+        assert_eq!(receiver.receive().await, (own, Some(sender.address)));
+        assert_eq!(receiver.dropped("other-node"), 1);
+    }
+}
+
+#[tokio::test]
+async fn an_unaddressed_message_counts_as_addressed_only_if_it_comes_from_a_queried_seed() {
+    let mut receiver = GossipEndpoint::new(1, 10, Some(ONES));
+    let mut seed = GossipEndpoint::new(2, 10, Some(ONES));
+    let mut other = GossipEndpoint::new(3, 10, Some(ONES));
+    let query = receiver.probe(1);
+    // To be answered makes nobody a seed.
+    receiver.send(other.address, &query).await;
+    receiver.transport.send_datagram(&Address::Name(seed.address.to_string()), &query);
+    for (endpoint, to) in [(&mut other, None), (&mut seed, Some(receiver.node))] {
+        let response = endpoint.probe(1);
+        endpoint.send(receiver.address, &response).await;
+        assert_eq!(receiver.receive().await, (Message { to, ..response }, Some(endpoint.address)));
+    }
+}
+
+#[tokio::test]
+async fn a_node_whose_clock_went_back_is_accepted_after_it_advances_its_generation() {
+    let mut receiver = GossipEndpoint::new(1, 10, Some(ONES));
+    let mut before = GossipEndpoint::new(2, 10, Some(ONES));
+    let message = before.probe(1);
+    before.send(receiver.address, &message).await;
+    assert_eq!(receiver.receive().await.0, message);
+
+    let mut after = GossipEndpoint::new(2, 9, Some(ONES));
+    after.send(receiver.address, &message).await;
+    // An earlier one changes nothing.
+    for generation in [11, 8] {
+        after.transport.advance_generation(generation);
+        after.send(receiver.address, &message).await;
+        assert_eq!(receiver.receive().await, (message.clone(), Some(after.address)));
+    }
+    assert_eq!(receiver.dropped("too-old"), 1);
+}
