@@ -1,7 +1,7 @@
-//! Compaction of config's past: the leader proposes the slices that are due, one after another.
+//! History compaction: the leader proposes compaction entries, one bounded batch at a time.
 //!
-//! What may go is decided by the settings and by the core, which drops it when it applies the entry, on every node alike. This
-//! module only looks from time to time whether anything is due.
+//! The replicated settings and the state machine decide which rows are deleted, identically on
+//! every node. This module only checks periodically whether compaction is due.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
 use crate::metrics::Metrics;
 
-/// Why a compaction ended early; what is left goes with the next one.
+/// The reason why a compaction stopped early. The next run compacts the rest.
 #[derive(Debug, thiserror::Error)]
 enum CompactError {
-    /// The slice was not put into the log, or its outcome is not known.
+    /// The entry was not appended, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The store takes no compaction yet.
+    /// The store does not accept compactions yet.
     #[error("compaction rejected: {0:?}")]
     Rejected(Rejection),
     /// A bug.
@@ -27,14 +27,15 @@ enum CompactError {
     UnexpectedResult(Box<Success>),
 }
 
-/// What a slice did.
+/// The result of one compaction entry.
 struct CompactedBatch {
     rows: u64,
     compacted_revision: Revision,
     more: bool,
 }
 
-/// Compacts what is due, every `period` while this node leads. Runs for the life of the node.
+/// Checks every `period` while this node leads, and compacts if it is due. Runs for the life of the
+/// node.
 pub async fn run(handle: Handle, metrics: Arc<Metrics>, period: Duration) {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -52,7 +53,7 @@ pub async fn run(handle: Handle, metrics: Arc<Metrics>, period: Duration) {
     }
 }
 
-/// Drops all that is due, slice by slice; other entries go in between.
+/// Compacts batch by batch until nothing is due. Other entries are committed in between.
 async fn compact(handle: &Handle, metrics: &Metrics, due: Compact) {
     let (mut slices, mut rows) = (0_u64, 0_u64);
     loop {

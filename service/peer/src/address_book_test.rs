@@ -1,4 +1,4 @@
-//! Peers that are somewhere else than their names say. All of 127.0.0.0/8 is this machine.
+//! Tests of peers whose DNS names point elsewhere. All of 127.0.0.0/8 is loopback.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ fn at(host: &str, port: u16) -> SocketAddr {
     SocketAddr::new(host.parse().unwrap(), port)
 }
 
-/// Whether node 2 answers to its name while it counts as heard at this host.
+/// Asserts that node 2 is reached by its name while gossip reports it at `host`.
 async fn assert_found(port: u16, host: &str) {
     let (pool, _) = pool(id(1));
     pool.note_address(id(2), Source::Gossip, at(host, 7702));
@@ -43,7 +43,7 @@ async fn a_stale_address_falls_back_to_dns() {
 
 #[tokio::test]
 async fn a_peer_that_moves_while_it_is_dialed_is_dialed_again_at_once() {
-    // It takes connections and answers none, as the host does that a node has left.
+    // This listener accepts connections and never responds, like a host that a node has left.
     let left = TcpListener::bind(at("127.0.0.4", 0)).await.unwrap();
     let port = left.local_addr().unwrap().port();
     let node = TestNode::start_at(id(2), at("127.0.0.5", port)).await;
@@ -53,7 +53,7 @@ async fn a_peer_that_moves_while_it_is_dialed_is_dialed_again_at_once() {
     let call = peer.start(CallChannel::Control, ECHO, Bytes::from_static(b"found"), TIMEOUT).unwrap();
     let dialed = left.accept().await.unwrap();
     pool.note_address(id(2), Source::Inbound, at("127.0.0.5", 40_001));
-    // Whoever waits for an answer to the first greeting gives up in the end, and fails the call.
+    // A dialer that kept waiting for the first handshake would time out and fail the call.
     assert_eq!(call.answer().await.unwrap(), "found");
     drop(dialed);
     pool.close().await;

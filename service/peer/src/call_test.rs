@@ -1,4 +1,4 @@
-//! Calls through a pool to a served node.
+//! Tests of calls from a pool to a running server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +79,7 @@ async fn a_call_that_times_out_says_that_it_was_sent() {
 
 #[tokio::test]
 async fn a_call_that_times_out_while_connecting_says_that_it_was_not_sent() {
-    // The kernel completes connections to this listener, and nothing ever answers the hello.
+    // The kernel completes connections to this listener, but nothing responds to the Hello.
     let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (pool, _) = pool(id(1));
     let peer = pool.peer(id(2), &mute.local_addr().unwrap().to_string());
@@ -193,7 +193,7 @@ async fn a_call_that_is_dropped_in_the_queue_is_never_sent() {
     let (pool, _) = pool(id(1));
     let peer = pool.peer(id(2), &listener.local_addr().unwrap().to_string());
     let connecting = start(&peer, CallChannel::Append, ECHO, "kept");
-    // Nobody has accepted yet, so all of these are in the queue.
+    // The connection is not accepted yet, so all of these calls are queued.
     drop(start(&peer, CallChannel::Append, ECHO, "dropped"));
     let late = start(&peer, CallChannel::Append, ECHO, "kept too");
     let (_, mut link) = accept(&listener).await;

@@ -1,4 +1,4 @@
-//! One open connection of the dialer, for calls: writes requests, matches answers by request id.
+//! One outgoing RPC connection: writes requests and matches responses by request id.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,33 +14,33 @@ use crate::frame::{Frame, FrameError, FrameReader, FrameType, FrameWriter, Frame
 use crate::metrics::PeerMetrics;
 use crate::rpc_channel::{CallError, Lost, NotSent, QueuedRequest};
 
-/// Answers that nobody waits for are kept until there are this many, then forgotten together.
+/// Number of tracked calls at which those whose callers have gone are pruned.
 const PRUNE_THRESHOLD: usize = 1_024;
 
-/// How a connection is used and when it is given up.
+/// The options of a connection.
 pub(super) struct ConnectionOptions {
-    /// Longest time without a byte from the peer while it owes an answer.
+    /// Longest time without data from the peer while a call is in flight.
     pub(super) silence_max: Duration,
-    /// Where round trips are counted, when they are.
+    /// The metrics in which round trip times are recorded, if any.
     pub(super) rtt: Option<Arc<PeerMetrics>>,
     /// Ends the connection.
     pub(super) stop: CancellationToken,
 }
 
-/// How a connection ended.
+/// The way in which a connection ended.
 #[derive(Debug)]
 pub(super) struct ConnectionEnd {
-    /// Why; nothing when this side wanted it.
+    /// The error, or `None` if this side closed the connection.
     pub(super) cause: Option<Arc<FrameError>>,
-    /// Whether the peer ever answered on it.
+    /// Whether the peer ever responded on this connection.
     pub(super) has_responded: bool,
 }
 
-/// What writer, reader and watchdog of one connection share.
+/// The calls that await a response, shared by the writer, the reader and the watchdog.
 #[derive(Default)]
 struct InFlight {
     waiting: HashMap<u64, InFlightCall>,
-    /// Since when the peer owes an answer and has sent nothing.
+    /// The start of the peer's silence while a call is in flight.
     silent_since: Option<Instant>,
     has_responded: bool,
 }
@@ -50,8 +50,8 @@ struct InFlightCall {
     since: Instant,
 }
 
-/// Runs the connection until it breaks, `options.stop` fires or every handle to the line is gone. All calls on
-/// it and all that are queued have failed when this returns.
+/// Runs the connection until it breaks, `options.stop` fires or all handles to the channel are
+/// dropped. All sent and queued calls have failed when this returns.
 pub(super) async fn run<S>(
     link: FramedStream<S>,
     first: QueuedRequest,
@@ -63,8 +63,8 @@ where
 {
     let in_flight = Mutex::new(InFlight::default());
     let FramedStream { reader, writer } = link;
-    // The reader goes first: after a pause of this process, answers that have arrived count before the
-    // watchdog looks.
+    // Poll the reader first: after a pause of this process, responses that have arrived must be
+    // read before the watchdog checks for silence.
     let cause = tokio::select! {
         biased;
         cause = read(reader, &in_flight, options) => Some(cause),
@@ -85,7 +85,8 @@ where
     ConnectionEnd { cause, has_responded }
 }
 
-/// Returns only when the connection failed, or nothing when every handle to the line is gone.
+/// Returns the error when the connection fails, or `None` when all handles to the channel are
+/// dropped.
 async fn write<W: AsyncWrite + Unpin>(
     mut writer: FrameWriter<W>,
     first: QueuedRequest,
@@ -154,7 +155,7 @@ where
     }
 }
 
-/// The call that an answer is for; nothing when it was given up and forgotten.
+/// Removes the call that a response belongs to. Returns `None` if it was abandoned and pruned.
 fn take_waiting(in_flight: &Mutex<InFlight>, id: u64) -> Option<InFlightCall> {
     let mut in_flight = lock(in_flight);
     let call = in_flight.waiting.remove(&id);
@@ -163,7 +164,7 @@ fn take_waiting(in_flight: &Mutex<InFlight>, id: u64) -> Option<InFlightCall> {
     call
 }
 
-/// Returns when the peer owed an answer and sent nothing for `silence_max`.
+/// Returns once the peer has been silent for `silence_max` with a call in flight.
 async fn watchdog(in_flight: &Mutex<InFlight>, silence_max: Duration) -> FrameError {
     loop {
         let now = Instant::now();
@@ -175,7 +176,7 @@ async fn watchdog(in_flight: &Mutex<InFlight>, silence_max: Duration) -> FrameEr
     }
 }
 
-/// The data stays whole when a holder panics: every section is one step.
+/// Ignores poisoning: no critical section can leave the data half updated.
 fn lock(in_flight: &Mutex<InFlight>) -> MutexGuard<'_, InFlight> {
     in_flight.lock().unwrap_or_else(PoisonError::into_inner)
 }

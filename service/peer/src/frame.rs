@@ -1,4 +1,4 @@
-//! The envelope of everything on a peer connection.
+//! The framing of all messages on a peer connection.
 //!
 //! ```text
 //!  0        4         5      6             14        18
@@ -7,9 +7,9 @@
 //!  │ length │ version │ type │ request id  │ crc32c  │          │
 //! ```
 //!
-//! `length` counts everything after itself. The CRC-32C covers bytes 0–13 and the payload. All numbers are
-//! big endian. Length and version are looked at first, because another version may have another layout;
-//! nothing else is believed before the CRC holds.
+//! `length` counts everything after itself. The CRC-32C covers bytes 0–13 and the payload. All
+//! numbers are big-endian. Length and version are checked first, because another version may have
+//! another layout. No other field is trusted before the CRC is verified.
 
 use std::io;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter, R
 use crate::limits::{FRAME_BYTES_MAX, HELLO_FRAME_BYTES_MAX};
 use crate::metrics::ChannelMetrics;
 
-/// The only protocol version that there is. Handshake frames carry version 1 for ever, so that any two nodes
-/// can refuse each other in words that both read.
+/// The only protocol version. Handshake frames will always carry version 1, so that any two nodes
+/// can exchange a readable rejection.
 pub const PROTOCOL_VERSION: u8 = 1;
 
 /// Bytes before the payload.
@@ -37,22 +37,22 @@ const LENGTH_BYTES: usize = 4;
 /// Small frames are gathered into writes of this size.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
-/// Room made for a read when no frame says how much is to come.
+/// Buffer space reserved for a read when the size of the next frame is unknown.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// What a frame is. The numbers are on the wire.
+/// The type of a frame. The numbers are on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum FrameType {
     /// The dialer names both nodes.
     Hello = 1,
-    /// The acceptor agrees.
+    /// The acceptor accepts the connection.
     HelloAck = 2,
-    /// The acceptor does not.
+    /// The acceptor rejects the connection.
     HelloRefused = 3,
     /// A call: its kind, then its payload.
     Request = 4,
-    /// The answer to the request with the same id.
+    /// The response to the request with the same id.
     Response = 5,
     /// The header and the list of files of a transfer.
     TransferBegin = 6,
@@ -64,11 +64,11 @@ pub(super) enum FrameType {
     TransferFileEnd = 9,
     /// All files are complete.
     TransferFinish = 10,
-    /// The receiver is alive and still at it.
+    /// A keepalive from a receiver that is still working.
     TransferWorking = 11,
-    /// What the installation answered.
+    /// The result of the installation.
     TransferResponse = 12,
-    /// The receiver gave up, and why.
+    /// The receiver aborted the transfer; the reason.
     TransferFailed = 13,
     /// The acceptor wants a proof that the dialer knows the key.
     HelloChallenge = 16,
@@ -105,7 +105,7 @@ impl FrameType {
     }
 }
 
-/// A frame whose CRC held.
+/// A frame with a verified CRC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) kind: FrameType,
@@ -113,7 +113,7 @@ pub(super) struct Frame {
     pub(super) payload: Bytes,
 }
 
-/// Why a connection cannot go on.
+/// An error that ends a connection.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The other side closed between two frames.
@@ -122,37 +122,37 @@ pub enum FrameError {
     /// The other side closed inside a frame.
     #[error("connection closed in the middle of a frame")]
     Truncated,
-    /// A length beyond what this side takes.
+    /// The length exceeds this side's limit.
     #[error("frame of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLong { bytes: usize, bytes_max: usize },
-    /// A length that has no room for a header.
+    /// The length is less than that of a header.
     #[error("frame of {bytes} bytes is shorter than a frame header")]
     TooShort { bytes: usize },
-    /// Written by software that is newer than this.
+    /// The frame has a newer protocol version than this build.
     #[error(
         "peer protocol version {version} is newer than {PROTOCOL_VERSION}, the newest that this node \
          supports"
     )]
     NewerVersion { version: u8 },
-    /// Not a version at all.
+    /// The version is invalid.
     #[error("invalid peer protocol version {version}")]
     NoSuchVersion { version: u8 },
-    /// Damaged on the way, or not from a Holdfast node.
+    /// The frame was corrupted in transit, or is not from a Holdfast node.
     #[error("frame checksum mismatch: received {found:08x}, computed {computed:08x}")]
     Checksum { found: u32, computed: u32 },
     /// A type of frame that this protocol version does not have.
     #[error("unknown frame type {code}")]
     NoSuchType { code: u8 },
-    /// An intact frame that has no place here.
+    /// The frame is intact, but its type is not allowed at this point.
     #[error("unexpected frame of type {kind}")]
     Unexpected { kind: u8 },
-    /// An intact frame whose payload does not read.
+    /// The frame is intact, but its payload cannot be decoded.
     #[error("malformed {what}")]
     Malformed { what: &'static str },
-    /// The other side's socket takes no bytes.
+    /// The other side accepts no data.
     #[error("write to peer stalled for {} s", .after.as_secs())]
     Stalled { after: Duration },
-    /// The other side owes answers and sends nothing.
+    /// The other side sends nothing although a frame is due.
     #[error("no data received from peer for {} ms", .after.as_millis())]
     Silent { after: Duration },
     /// The socket failed.
@@ -161,8 +161,8 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// Whether the bytes received cannot come from a healthy node: worth a warning. A connection that merely
-    /// broke is not.
+    /// Returns whether the received bytes cannot come from a healthy node. That deserves a warning,
+    /// unlike a broken connection.
     pub(super) const fn is_protocol_violation(&self) -> bool {
         match self {
             Self::TooLong { .. }
@@ -208,11 +208,11 @@ pub(super) fn header(
     Ok(header)
 }
 
-/// Takes one frame off the front of `buffer`, or nothing while it is incomplete.
+/// Consumes one frame from the front of `buffer`. Returns `None` while it is incomplete.
 ///
 /// # Errors
-/// Any [`FrameError`] that the bytes show; the connection is then useless, because no later frame has a known
-/// start.
+/// A [`FrameError`] for invalid bytes. The connection is then unusable, because the start of the
+/// next frame is unknown.
 pub(super) fn decode(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame>, FrameError> {
     let Some(total) = total_bytes(buffer, bytes_max)? else { return Ok(None) };
     if let Some(&version) = buffer.get(LENGTH_BYTES) {
@@ -235,7 +235,7 @@ pub(super) fn decode(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<F
     Ok(Some(Frame { kind, id, payload: frame.freeze() }))
 }
 
-/// The size of the frame at the front with its length field, once that field is there.
+/// Returns the size of the first frame including its length field, once that field is buffered.
 fn total_bytes(buffer: &[u8], bytes_max: usize) -> Result<Option<usize>, FrameError> {
     let Some(length) = buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let bytes = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
@@ -264,13 +264,13 @@ pub(super) struct FramedStream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite> FramedStream<S> {
-    /// A link that takes only handshake frames until [`Self::opened`].
+    /// Wraps a stream. It accepts only frames of handshake size until [`Self::opened`] is called.
     pub(super) fn new(stream: S, write_stall: Duration) -> Self {
         let (read, write) = tokio::io::split(stream);
         Self { reader: FrameReader::new(read), writer: FrameWriter::new(write, write_stall) }
     }
 
-    /// The handshake is over: frames of any size come, and count into `metrics`.
+    /// Marks the handshake as complete: frames of full size are accepted, and counted in `metrics`.
     pub(super) fn opened(&mut self, metrics: &Arc<ChannelMetrics>) {
         self.reader.bytes_max = FRAME_BYTES_MAX;
         self.reader.metrics = Some(Arc::clone(metrics));
@@ -278,7 +278,7 @@ impl<S: AsyncRead + AsyncWrite> FramedStream<S> {
     }
 }
 
-/// Frames from a stream.
+/// Reads frames from a stream.
 #[derive(Debug)]
 pub(super) struct FrameReader<R> {
     stream: R,
@@ -288,17 +288,17 @@ pub(super) struct FrameReader<R> {
 }
 
 impl<R> FrameReader<R> {
-    /// A reader that takes only small frames, until its link is opened.
+    /// Creates a reader that accepts only frames of handshake size.
     pub(super) fn new(stream: R) -> Self {
         Self { stream, buffer: BytesMut::new(), bytes_max: HELLO_FRAME_BYTES_MAX, metrics: None }
     }
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// The next frame. May be dropped while it waits; no byte is lost.
+    /// Reads the next frame. Cancel safe.
     ///
     /// # Errors
-    /// Any [`FrameError`] of reading; the reader is then useless.
+    /// A [`FrameError`], after which the reader is unusable.
     pub(super) async fn next(&mut self) -> Result<Frame, FrameError> {
         loop {
             let total = total_bytes(&self.buffer, self.bytes_max)?;
@@ -316,18 +316,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Reads and forgets until the other side closes.
+    /// Discards input until the other side closes.
     pub(super) async fn drain(&mut self) {
         loop {
             self.buffer.clear();
             self.buffer.reserve(READ_BUFFER_BYTES);
-            // The connection is given up already: how it ends does not matter.
+            // The connection is already abandoned, so errors do not matter.
             let Ok(1..) = self.stream.read_buf(&mut self.buffer).await else { return };
         }
     }
 }
 
-/// Frames to a stream.
+/// Writes frames to a stream.
 #[derive(Debug)]
 pub(super) struct FrameWriter<W> {
     stream: BufWriter<W>,
@@ -336,7 +336,7 @@ pub(super) struct FrameWriter<W> {
 }
 
 impl<W: AsyncWrite> FrameWriter<W> {
-    /// A writer that fails when the other side takes no byte for `stall`.
+    /// Creates a writer that fails when the other side accepts no data for `stall`.
     pub(super) fn new(stream: W, stall: Duration) -> Self {
         Self { stream: BufWriter::with_capacity(WRITE_BUFFER_BYTES, stream), stall, metrics: None }
     }
@@ -376,7 +376,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Ok(())
     }
 
-    /// Flushes and says that nothing follows.
+    /// Flushes and shuts down the write side.
     ///
     /// # Errors
     /// The connection is broken.
@@ -386,7 +386,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Ok(())
     }
 
-    /// The stall is counted from the last progress, not for the whole: a large frame may be slow.
+    /// The stall timeout restarts at each partial write, because a large frame may take long.
     async fn write_all(&mut self, mut bytes: &[u8]) -> Result<(), FrameError> {
         while !bytes.is_empty() {
             let after = self.stall;

@@ -1,24 +1,26 @@
-//! Who talks to whom: the first frame in each direction, and one more where nodes have a key.
+//! The handshake that identifies both nodes: one frame in each direction, and one more each if the
+//! nodes have keys.
 //!
 //! ```text
 //!   dialer                                             acceptor
 //!     │ Hello {magic, versions, cluster, from, to, …}     │
-//!     ├──────────────────────────────────────────────────►│ versions? a key, or none, on both sides?
+//!     ├──────────────────────────────────────────────────►│ check versions; both or neither must have a key
 //!     │                            HelloChallenge {nonce} │
 //!     │◄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┤
 //!     │ HelloProof {proof}                                │
-//!     ├┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄►│ proved? then PeerService::admit
+//!     ├┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄►│ verify the proof, then PeerService::admit
 //!     │               HelloAck {version, software, proof} │
 //!     │                   or HelloRefused {reason, proof} │
 //!     │◄──────────────────────────────────────────────────┤
 //! ```
 //!
-//! Fields of a Hello, in order: magic (4), oldest version (1), newest version (1), from (8), to (8), channel
-//! (1), cluster id (2 + n), software (2 + n), nonce (1 + n). A node without a key has no nonce, and may leave out
-//! its length too. Bytes after them are ignored, so that a later version may say more and still be refused in words.
+//! Fields of a Hello, in order: magic (4), oldest version (1), newest version (1), from (8), to
+//! (8), channel (1), cluster id (2 + n), software (2 + n), nonce (1 + n). A node without a key has
+//! no nonce, and may omit its length too. Trailing bytes are ignored, so a later version can add
+//! fields and still get an explicit rejection.
 //!
-//! With keys each side proves that it knows one (`proof`). The dialer does so first: whoever merely connects gets
-//! nothing that is made by a key, and the service is not asked about strangers.
+//! With keys, each side proves that it knows one (see `proof`). The dialer goes first, so an
+//! unauthenticated peer obtains nothing derived from a key and never reaches the service.
 
 use std::ops::RangeInclusive;
 
@@ -31,17 +33,17 @@ use crate::frame::{Frame, FrameError, FrameType, FramedStream, PROTOCOL_VERSION}
 use crate::limits::{CLUSTER_ID_BYTES_MAX, HANDSHAKE_TIMEOUT, SOFTWARE_BYTES_MAX};
 use crate::proof::{HandshakeRole, NONCE_BYTES, Nonce, Proof, Transcript};
 
-/// What a node says it runs, in both directions.
+/// The software version that a node reports in handshakes, in both directions.
 pub const SOFTWARE: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 
 /// The first bytes of a Hello: "Holdfast peer".
 const MAGIC: [u8; 4] = *b"HFPR";
 
-/// The versions that this software speaks.
+/// The protocol versions that this build supports.
 pub(super) const VERSIONS: RangeInclusive<u8> = PROTOCOL_VERSION..=PROTOCOL_VERSION;
 
-/// What a connection is for. Each has its own, so that none waits behind another. The numbers are on the
-/// wire.
+/// The purpose of a connection. Each channel has its own connection, to avoid head-of-line
+/// blocking. The numbers are on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Channel {
@@ -94,14 +96,14 @@ impl From<CallChannel> for Channel {
     }
 }
 
-/// What the dialer says of itself and of the node that it means to reach.
+/// The dialer's identity and the node that it intends to reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
     /// The dialer.
     pub from: NodeId,
-    /// The node that the dialer means: an address may have gone to another.
+    /// The intended node. Its address may have been reassigned to another.
     pub to: NodeId,
-    /// What the connection is for.
+    /// The purpose of the connection.
     pub channel: Channel,
     /// The dialer's cluster; empty while it has none.
     pub cluster_id: String,
@@ -124,22 +126,22 @@ impl Hello {
         out.freeze()
     }
 
-    /// The same of a dialer with a key, who wants a proof for `nonce`.
+    /// Like [`Self::encode`], for a dialer with a key. The acceptor's proof must cover `nonce`.
     pub(super) fn encode_with_nonce(&self, versions: &RangeInclusive<u8>, nonce: &Nonce) -> Bytes {
         [&self.encode(versions)[..], &[NONCE_BYTES], nonce].concat().into()
     }
 }
 
-/// A Hello as the acceptor hears it.
+/// A Hello as the acceptor decodes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ReceivedHello {
     pub(super) hello: Hello,
-    /// What a dialer with a key wants a proof for.
+    /// The nonce of a dialer that has a key.
     pub(super) nonce: Option<Nonce>,
 }
 
 impl ReceivedHello {
-    /// The versions that the dialer offers, and the rest once the versions fit.
+    /// Checks the offered versions, and decodes the rest only if one is supported.
     fn decode(mut payload: Bytes) -> Result<Result<Self, Refusal>, FrameError> {
         const BROKEN: FrameError = FrameError::Malformed { what: "hello message" };
         if payload.try_get_u32().ok() != Some(u32::from_be_bytes(MAGIC)) {
@@ -165,25 +167,26 @@ impl ReceivedHello {
     }
 }
 
-/// Why an acceptor wants no connection. The dialer gets it as a typed error.
+/// The reason why an acceptor rejects a connection. The dialer receives it as a typed error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Another node lives at this address.
+    /// The address belongs to another node.
     #[error("address belongs to a different node, {actual}")]
     WrongNode { actual: NodeId },
     /// The node belongs to another cluster.
     #[error("peer belongs to a different cluster, {actual:?}")]
     WrongCluster { actual: String },
-    /// No version is spoken by both.
+    /// The nodes have no protocol version in common.
     #[error("no common peer protocol version: peer supports {min} to {max}")]
     UnsupportedVersion { min: u8, max: u8 },
-    /// The dialer was removed from the cluster, for ever.
+    /// The dialer was permanently removed from the cluster.
     #[error("connecting node was removed from the cluster")]
     Removed,
-    /// The node is stopping, or may not take part.
+    /// The node is stopping, or may not participate in the cluster.
     #[error("peer is not accepting connections")]
     NotAccepting,
-    /// The node has too many connections, or an earlier one of the same kind has not ended.
+    /// The node has too many connections, or the dialer's previous connection on this channel has
+    /// not closed.
     #[error("peer is busy")]
     Busy,
     /// The dialer has no key, and the node has one.
@@ -195,7 +198,7 @@ pub enum Refusal {
     /// The dialer has a key, and the node has none.
     #[error("connecting node requires a peer key and the peer has none; start the peer with --peer-key-file")]
     NoKey,
-    /// Both have keys, and the dialer's is none of the node's.
+    /// Both have keys, but the node does not accept the dialer's.
     #[error(
         "peer key mismatch: the first line of the connecting node's --peer-key-file must be one of the lines \
          in the peer's"
@@ -296,10 +299,10 @@ impl Refusal {
         out.freeze()
     }
 
-    /// Reads it off the front of a refusal frame's payload.
+    /// Consumes a refusal from the front of a frame's payload.
     ///
     /// # Errors
-    /// [`FrameError::Malformed`] for a reason that this version does not have, or one that is not whole.
+    /// [`FrameError::Malformed`] for an unknown or truncated reason.
     pub(super) fn decode(payload: &mut Bytes) -> Result<Self, FrameError> {
         const BROKEN: FrameError = FrameError::Malformed { what: "handshake rejection" };
         let code = payload.try_get_u8().map_err(|_| BROKEN)?;
@@ -324,7 +327,7 @@ impl Refusal {
     }
 }
 
-/// How the dialer's half of the handshake failed.
+/// A failure of the dialer's side of the handshake.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     #[error("peer rejected the connection: {0}")]
@@ -337,8 +340,8 @@ pub(super) enum HandshakeError {
     Unauthenticated,
 }
 
-/// The dialer's half: says hello and waits for the answer, which tells the peer's software. With `keys` both sides prove that
-/// they know the first of them.
+/// Performs the dialer's side of the handshake and returns the peer's software version. With
+/// `keys`, both sides prove that they know the first one.
 ///
 /// # Errors
 /// See [`HandshakeError`].
@@ -383,7 +386,7 @@ where
     send_frame(link, FrameType::Hello, &hello.encode_with_nonce(&VERSIONS, &dialer_nonce)).await?;
     let challenge = link.reader.next().await?;
     if challenge.kind != FrameType::HelloChallenge {
-        // Whoever asks for no proof can give none.
+        // An acceptor that sends no challenge cannot authenticate itself.
         return trusted_decision(HelloResponse::of(challenge)?.decision, false);
     }
     let acceptor_nonce = Nonce::try_from(&challenge.payload[..])
@@ -394,8 +397,8 @@ where
     trusted_decision(decision, transcript.is_valid_proof(HandshakeRole::Acceptor, key, &proof))
 }
 
-/// What counts of a decision. Whoever does not know the key may be anybody: it can refuse this node, but neither take it in nor
-/// tell it that it was removed, which is for ever.
+/// Filters the acceptor's decision. An unauthenticated acceptor could be anyone: it may reject this
+/// node, but it can neither accept it nor report its removal, which is permanent.
 fn trusted_decision(
     decision: Result<String, Refusal>,
     is_valid_proof: bool,
@@ -406,11 +409,11 @@ fn trusted_decision(
     }
 }
 
-/// What an acceptor says in the end.
+/// The acceptor's final handshake frame.
 struct HelloResponse {
-    /// Its software, or why it wants no connection.
+    /// The acceptor's software version, or its refusal.
     decision: Result<String, Refusal>,
-    /// What shows that it knows the key; empty where it does not, or where there is none.
+    /// The acceptor's proof; empty if the nodes share no key.
     proof: Bytes,
 }
 
@@ -441,7 +444,7 @@ impl HelloResponse {
     }
 }
 
-/// The payload of the frame that accepts a Hello: the version that is spoken from here on, and the software.
+/// Encodes the payload of a `HelloAck`: the negotiated protocol version and the software version.
 pub(super) fn encode_ack(software: &str) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(PROTOCOL_VERSION);
@@ -449,17 +452,18 @@ pub(super) fn encode_ack(software: &str) -> Bytes {
     out.freeze()
 }
 
-/// The software of a peer that accepts this node's version.
+/// Returns the software version of a peer that accepted this node's protocol version.
 fn decode_ack(payload: &mut Bytes) -> Option<String> {
     let version = payload.try_get_u8().ok()?;
     let software = text(payload, SOFTWARE_BYTES_MAX)?;
     (version == PROTOCOL_VERSION).then_some(software)
 }
 
-/// The acceptor's first part: what the dialer says, or the refusal that its versions deserve.
+/// The acceptor's first step: reads the Hello, or returns a refusal if its versions are
+/// unsupported.
 ///
 /// # Errors
-/// Not a Hello of any version, or none within [`HANDSHAKE_TIMEOUT`].
+/// The frame is not a Hello of any version, or none arrives within [`HANDSHAKE_TIMEOUT`].
 pub(super) async fn read_hello<S>(
     link: &mut FramedStream<S>,
 ) -> Result<Result<ReceivedHello, Refusal>, FrameError>
@@ -469,11 +473,12 @@ where
     ReceivedHello::decode(expect_frame(link, FrameType::Hello).await?)
 }
 
-/// The acceptor's second part: lets a dialer prove that it knows one of `keys`. Gives this node's own proof, by the same key:
-/// while keys are exchanged, the dialer may know no other one. Without keys on both sides there is nothing to prove.
+/// The acceptor's second step: verifies that the dialer knows one of `keys`. Returns this node's
+/// proof, made with the same key, because during a rotation the dialer may know no other. Does
+/// nothing if neither side has keys.
 ///
 /// # Errors
-/// Not a proof, or none within [`HANDSHAKE_TIMEOUT`].
+/// The frame is not a proof, or none arrives within [`HANDSHAKE_TIMEOUT`].
 pub(super) async fn challenge<S>(
     link: &mut FramedStream<S>,
     greeting: &ReceivedHello,
@@ -496,7 +501,8 @@ where
     Ok(matching_key.map(|key| Some(transcript.prove(HandshakeRole::Acceptor, key))).ok_or(Refusal::WrongKey))
 }
 
-/// The acceptor's last part: agrees or refuses, with its own proof for a dialer that gave one.
+/// The acceptor's last step: accepts or rejects the connection, with its own proof if the dialer
+/// authenticated.
 ///
 /// # Errors
 /// The connection broke.
@@ -525,7 +531,7 @@ where
     link.writer.flush().await
 }
 
-/// The payload of the next frame, which must be of this type.
+/// Reads the next frame, which must be of type `kind`, and returns its payload.
 async fn expect_frame<S>(link: &mut FramedStream<S>, kind: FrameType) -> Result<Bytes, FrameError>
 where
     S: AsyncRead + AsyncWrite,
@@ -540,7 +546,7 @@ where
     }
 }
 
-/// A text with its length before it, cut at a character when it is longer than `bytes_max`.
+/// Writes a length-prefixed string, truncated to `bytes_max` at a character boundary.
 pub(super) fn put_text(out: &mut BytesMut, text: &str, bytes_max: usize) {
     let mut end = text.len().min(bytes_max).min(usize::from(u16::MAX));
     while !text.is_char_boundary(end) {
@@ -551,7 +557,7 @@ pub(super) fn put_text(out: &mut BytesMut, text: &str, bytes_max: usize) {
     out.put_slice(text.as_bytes());
 }
 
-/// A text with its length before it; nothing when it is not whole, too long, or not UTF-8.
+/// Reads a length-prefixed string. Returns `None` if it is truncated, too long or not UTF-8.
 pub(super) fn text(payload: &mut Bytes, bytes_max: usize) -> Option<String> {
     let length = usize::from(payload.try_get_u16().ok()?);
     if payload.len() < length || bytes_max < length {

@@ -1,4 +1,5 @@
-//! Nodes with keys: who is let in, and what does not help those who are not.
+//! Tests of peer authentication: key rotation, missing and wrong keys, and reflected and replayed
+//! proofs.
 
 use std::net::SocketAddr;
 
@@ -89,7 +90,7 @@ async fn a_peer_without_a_shared_key_is_rejected_without_side_effects() {
         };
         let (known, known_metrics) = pool_with(id(1), there);
         echo(&known, node.address).await.unwrap();
-        // It says that it is the same node, whose connection a new one would replace.
+        // It claims the same node id, so its connection would replace the existing one.
         let (outsider, metrics) = pool_with(id(1), here);
         assert_eq!(refusal_of(echo(&outsider, node.address).await), expected);
         assert_eq!(metrics.refused_there(expected.reason()), 1);
@@ -144,7 +145,8 @@ async fn a_reflected_proof_is_rejected() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (pool, _) = pool_with(id(1), Some(keys(&[1])));
     let attack = async {
-        // Node 1 greets what it takes for node 2, which greets node 1 with the same nonce and hands its challenge on.
+        // Node 1 dials an impostor of node 2, which dials node 1 with the same nonce and relays its
+        // challenge.
         let mut dialed = FramedStream::new(listener.accept().await.unwrap().0, WRITE_STALL);
         let greeting = receive(&mut dialed).await.payload;
         let nonce = Nonce::try_from(&greeting[greeting.len() - 32..]).unwrap();

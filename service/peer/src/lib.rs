@@ -1,22 +1,23 @@
-//! The peers' transport: frames over TCP on the port that only Holdfast nodes speak to.
+//! The transport between Holdfast nodes: framed RPC and file transfer over TCP on the peer port.
 //!
-//! It moves opaque bytes between two nodes that have checked each other's identity. It does not know what the
-//! bytes mean: the consensus module encodes its messages, and nothing here names it, the storage or HTTP.
+//! This crate moves opaque bytes between two nodes that have verified each other's identity. Its
+//! users, such as `holdfast-raft`, encode the messages; it depends on neither Raft, storage nor
+//! HTTP.
 //!
 //! ```text
-//!   PeerPool ── Peer ──┬── Append  connection ──►┐
-//!                      ├── Control connection ──►├── serve() ── PeerService
-//!                      └── Snapshot, one per transfer ►┘
+//!   PeerPool ── Peer ──┬── Append connection ──────────►┐
+//!                      ├── Control connection ─────────►├── serve() ── PeerService
+//!                      └── Snapshot, one per transfer ─►┘
 //! ```
 //!
-//! Each purpose has a TCP connection of its own, so that a peer that reads one slowly never delays another: a
-//! heartbeat does not queue behind a megabyte of entries. Every connection starts with a handshake that names
-//! both nodes and the cluster, and in which they prove a common key if they have one. What follows is neither
-//! encrypted nor authenticated.
+//! Each channel has its own TCP connection, so a slow one never delays another: a heartbeat does
+//! not queue behind a megabyte of entries. Every connection starts with a handshake that names both
+//! nodes and the cluster, and authenticates the nodes if they have a peer key. Later frames are
+//! neither encrypted nor authenticated.
 //!
-//! Bytes on the wire are big endian and written by hand (`frame`, `handshake`, `transfer`), frozen by golden
-//! tests. Beyond the handshake there are no optional fields: what changes gets another protocol version, agreed
-//! in it.
+//! The wire format is big-endian, encoded explicitly (`frame`, `handshake`, `transfer`) and pinned
+//! by golden tests. Only the handshake has optional fields. Any other change needs a new protocol
+//! version, which the handshake negotiates.
 
 pub mod address_book;
 mod connection;

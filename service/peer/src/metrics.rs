@@ -1,4 +1,4 @@
-//! Numbers of the transport: plain counters that anyone may read at any time.
+//! Transport metrics: plain atomic counters that can be read at any time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use crate::handshake::{Channel, RefusalReason};
 
-/// What one node's transport did since it started, for all peers together. Shared by the pool and the server.
+/// The counters of one node's transport since it started, over all peers. Shared by the pool and
+/// the server.
 #[derive(Debug, Default)]
 pub struct PeerMetrics {
     append: Arc<ChannelMetrics>,
@@ -19,7 +20,7 @@ pub struct PeerMetrics {
     control_rtt_micros_last: AtomicU64,
 }
 
-/// What one channel did, in both roles, without handshakes.
+/// The counters of one channel, as dialer and as acceptor. Handshake frames are not counted.
 #[derive(Debug, Default)]
 pub struct ChannelMetrics {
     bytes_in: AtomicU64,
@@ -34,7 +35,7 @@ pub struct ChannelMetrics {
 struct RefusalCounts([AtomicU64; RefusalReason::ALL.len()]);
 
 impl PeerMetrics {
-    /// The numbers of one channel.
+    /// Returns the counters of one channel.
     pub const fn channel(&self, channel: Channel) -> &Arc<ChannelMetrics> {
         match channel {
             Channel::Append => &self.append,
@@ -53,12 +54,13 @@ impl PeerMetrics {
         self.refused_there.read(reason)
     }
 
-    /// Answered control calls: how many, and the sum of their round trips in microseconds.
+    /// Returns the number of control calls with a response, and the sum of their round trip times
+    /// in microseconds.
     pub fn control_rtt_micros(&self) -> (u64, u64) {
         (read(&self.control_rtt_count), read(&self.control_rtt_micros_sum))
     }
 
-    /// The round trip of the last answered control call, in microseconds; 0 before the first.
+    /// Returns the round trip time of the last control call, in microseconds; 0 before the first.
     pub fn control_rtt_micros_last(&self) -> u64 {
         read(&self.control_rtt_micros_last)
     }
@@ -143,7 +145,7 @@ impl RefusalCounts {
     }
 }
 
-// Each number stands alone, so no ordering between them is needed.
+// The counters are independent, so they need no ordering.
 fn add(counter: &AtomicU64, n: u64) {
     counter.fetch_add(n, Ordering::Relaxed);
 }

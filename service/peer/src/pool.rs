@@ -1,4 +1,4 @@
-//! The dialing half of a node: one [`Peer`] per node that it talks to.
+//! The client side of the transport: one [`Peer`] for each node that this node connects to.
 
 use std::collections::HashMap;
 use std::io;
@@ -24,44 +24,45 @@ use crate::rpc_channel::{CallError, PendingCall, RpcChannel};
 use crate::stream::{self, PeerStream};
 use crate::transfer::{self, RateLimiter, SendOptions, SourceFile, TransferError};
 
-/// How long a listener whose process is dead may keep a connection.
+/// Time within which the listener of a dead process drops a connection that it accepted.
 const DROP_TIMEOUT: Duration = Duration::from_millis(100);
-/// How many it may drop before it counts as something else that listens there.
+/// Number of dropped connections after which the listener is taken to be another, live program.
 const DROPS_MAX: usize = 20;
 
-/// What this node says of itself in a Hello, and proves.
+/// The identity that this node presents in handshakes.
 #[derive(Debug, Clone)]
 pub struct PeerIdentity {
     /// This node.
     pub node: NodeId,
     /// Its software version.
     pub software: String,
-    /// The keys that it and its peers prove to know.
+    /// The keys for mutual authentication.
     pub keys: Option<Secret<Keys>>,
 }
 
-/// Why no connection could be made.
+/// The reason why a connection could not be established.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum DialError {
-    /// The address does not resolve, or nothing answers there.
+    /// The address does not resolve, or the TCP connection failed.
     #[error("cannot connect to {address}: {cause}")]
     Unreachable { address: Arc<str>, cause: Arc<io::Error> },
-    /// The node there wants no connection with this one.
+    /// The peer rejected the handshake.
     #[error("{address} rejected the connection: {refusal}")]
     Refused { address: Arc<str>, refusal: Refusal },
-    /// Something answered that is no Holdfast node, or the connection broke.
+    /// The remote side is not a Holdfast node, or the connection broke.
     #[error("handshake with {address} failed: {cause}")]
     Handshake { address: Arc<str>, cause: Arc<FrameError> },
-    /// Something accepted and said nothing.
+    /// The remote side accepted the connection and did not respond.
     #[error("handshake with {address} timed out")]
     Silent { address: Arc<str> },
-    /// Something answered as a node does, and does not know the peer key.
+    /// The remote side speaks the protocol but did not prove the peer key.
     #[error("rejected {address}: it failed to authenticate with the peer key")]
     Unauthenticated { address: Arc<str> },
 }
 
 impl DialError {
-    /// Whether the peer may be at another address: here is nobody, or somebody else.
+    /// Returns whether another address is worth trying, because the intended peer did not respond
+    /// at this one.
     const fn may_be_elsewhere(&self) -> bool {
         match self {
             Self::Unreachable { .. }
@@ -75,7 +76,7 @@ impl DialError {
                 | Refusal::KeyRequired
                 | Refusal::NoKey
                 | Refusal::WrongKey => true,
-                // A node says so only to whoever means it.
+                // Only the intended peer sends these.
                 Refusal::Removed | Refusal::NotAccepting | Refusal::Busy => false,
             },
         }
@@ -95,11 +96,11 @@ struct PoolShared {
     cluster_id: OnceLock<String>,
     /// The addresses at which the peers were last seen.
     address_book: watch::Sender<AddressBook>,
-    /// What the peers said that they run, when this node last greeted them.
+    /// The software version of each peer at the last handshake.
     software: Mutex<HashMap<NodeId, String>>,
-    /// Cancelled once a peer said that this node was removed from the cluster.
+    /// Cancelled once a peer reports that this node was removed from the cluster.
     removed: CancellationToken,
-    /// Of all transfers of files together.
+    /// Shared by all file transfers.
     rate_limiter: OnceLock<RateLimiter>,
     metrics: Arc<PeerMetrics>,
     stop: CancellationToken,
@@ -107,7 +108,7 @@ struct PoolShared {
 }
 
 impl PeerPool {
-    /// A pool without peers, of a node without a cluster.
+    /// Creates an empty pool, without a cluster id.
     pub fn new(identity: PeerIdentity, metrics: Arc<PeerMetrics>) -> Self {
         let shared = PoolShared {
             identity,
@@ -123,16 +124,16 @@ impl PeerPool {
         Self { shared: Arc::new(shared), peers: Arc::default() }
     }
 
-    /// The node belongs to a cluster: every later handshake says so.
+    /// Sets the cluster id for all later handshakes.
     ///
     /// # Errors
-    /// The cluster that it belongs to already, when that is another one: a node never changes its cluster.
+    /// Returns the current id if it differs: a node never changes its cluster.
     pub fn join_cluster(&self, cluster_id: &str) -> Result<(), String> {
         let own = self.shared.cluster_id.get_or_init(|| cluster_id.to_owned());
         if own == cluster_id { Ok(()) } else { Err(own.clone()) }
     }
 
-    /// From now on files go at this rate, to all peers together. Only the first call counts.
+    /// Limits the combined rate of file transfers to all peers. Only the first call has an effect.
     pub fn limit_transfer_rate(&self, bytes_per_second: NonZeroU64) {
         self.shared.rate_limiter.get_or_init(|| RateLimiter::new(bytes_per_second));
     }
@@ -147,9 +148,9 @@ impl PeerPool {
         self.shared.note(id, source, at);
     }
 
-    /// The handle for a peer. It connects when it is first used; `address` (`host:port`) is resolved for each
-    /// connection. Calls with the same id share their connections; another address for the id starts over
-    /// there. Needs a tokio runtime.
+    /// Returns the handle for a peer. It connects on first use, and resolves `address`
+    /// (`host:port`) for each connection. Handles for the same id share their connections, unless
+    /// the address has changed. Needs a tokio runtime.
     pub fn peer(&self, id: NodeId, address: &str) -> Peer {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = peers.get(&id).filter(|peer| peer.inner.dialer.address() == address) {
@@ -176,13 +177,14 @@ impl PeerPool {
         Ok(at)
     }
 
-    /// The software that a peer said to run when this node last greeted it.
+    /// Returns the software version that a peer reported in the last handshake.
     pub fn software_of(&self, id: NodeId) -> Option<String> {
         self.shared.software().get(&id).cloned()
     }
 
-    /// Greets a peer and hangs up, to learn whether it still takes this node for a member: see [`PeerPool::removed`]. Only for
-    /// a node that does not lead: it takes the place of the connection that carries entries.
+    /// Performs a handshake and disconnects, to learn whether the peer still considers this node a
+    /// member; see [`PeerPool::removed`]. A leader must not call this, because it displaces the
+    /// append connection.
     pub async fn probe(&self, id: NodeId, address: &str) {
         let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
         let dialed = self.shared.stop.run_until_cancelled(dialer.dial(Channel::Append)).await;
@@ -196,14 +198,16 @@ impl PeerPool {
         }
     }
 
-    /// Returns once a peer said that this node was removed from the cluster, which is for ever.
+    /// Waits until a peer reports that this node was removed from the cluster, which is permanent.
     pub async fn removed(&self) {
         self.shared.removed.cancelled().await;
     }
 
-    /// Whether the host of a peer answers that nobody listens there: then no process of ours runs behind it.
+    /// Returns whether the peer's host refuses connections to its port, which means that the peer's
+    /// process is not running.
     pub async fn is_refused_by(&self, id: NodeId, address: &str) -> bool {
-        // The name may still lead to a host that the peer has left, and that says nothing of it.
+        // DNS may still point to a host that the peer has left, and a refusal there would prove
+        // nothing.
         let seen_at = self.address_book().borrow().confirmed(id, address).map(|at| at.to_string());
         let address = seen_at.as_deref().unwrap_or(address);
         for _ in 0..DROPS_MAX {
@@ -211,8 +215,9 @@ impl PeerPool {
                 Ok(connected) => connected,
                 Err(error) => return error.kind() == io::ErrorKind::ConnectionRefused,
             };
-            // The kernel closes what a dead process had open one by one: its listener may still take connections, and drops
-            // them a moment later. A node that lives says nothing before it is greeted.
+            // The kernel closes the sockets of a dead process one by one, so its listener may still
+            // accept connections and drop them a moment later. A live node stays silent until it
+            // receives a Hello.
             let dropped = tokio::time::timeout(DROP_TIMEOUT, connected.read(&mut [0])).await;
             if dropped.is_err() {
                 return false;
@@ -221,7 +226,7 @@ impl PeerPool {
         false
     }
 
-    /// Forgets the peers that `keep` does not name. Their connections close with the last handle.
+    /// Forgets the peers for which `keep` is false. Their connections close with the last handle.
     pub fn retain(&self, keep: impl Fn(NodeId) -> bool) {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         peers.retain(|id, _| keep(*id));
@@ -246,7 +251,7 @@ impl PoolShared {
     }
 }
 
-/// A node to talk to. Cheap to clone; clones share connections.
+/// A handle for calling one peer. Cheap to clone; clones share connections.
 #[derive(Debug, Clone)]
 pub struct Peer {
     inner: Arc<PeerInner>,
@@ -257,7 +262,8 @@ struct PeerInner {
     dialer: Dialer,
     append: RpcChannel,
     control: RpcChannel,
-    /// Two transfers at once would fight for the acceptor's one connection of that kind.
+    /// Allows one transfer at a time, because the acceptor keeps only one snapshot connection per
+    /// peer.
     transfer: tokio::sync::Mutex<()>,
 }
 
@@ -278,12 +284,11 @@ impl Peer {
         self.inner.control.reset_backoff();
     }
 
-    /// Starts a call and returns without waiting. Calls of one channel are sent, and reach the peer's
-    /// service, in the order in which they were started; a call that follows a lost one may arrive all the
-    /// same.
+    /// Starts a call and returns without waiting. Calls on one channel reach the peer's service in
+    /// the order in which they were started. A call may arrive even if an earlier one was lost.
     ///
     /// # Errors
-    /// `NotSent`, when the window is full, the payload too large or the pool closed.
+    /// `NotSent` if the window is full, the payload is too large or the pool is closed.
     pub fn start(
         &self,
         channel: CallChannel,
@@ -298,10 +303,10 @@ impl Peer {
         rpc.start(kind, payload, timeout)
     }
 
-    /// Sends a request and waits for its answer, `timeout` in all: connecting is part of it.
+    /// Sends a request and waits for its response. `timeout` includes the time to connect.
     ///
     /// # Errors
-    /// See [`CallError`]. Nothing is ever sent twice.
+    /// See [`CallError`]. A request is never sent twice.
     pub async fn call(
         &self,
         channel: CallChannel,
@@ -312,9 +317,10 @@ impl Peer {
         self.start(channel, kind, payload, timeout)?.answer().await
     }
 
-    /// Sends files on a connection of their own and returns what the receiver's installation answered.
-    /// `header` is opaque. There is no limit for the whole, only for standing still (30 s); a broken transfer goes
-    /// on where it ended when the caller sends the same files again. `on_progress` is called at each sign that the peer takes them.
+    /// Sends files on a dedicated connection and returns the receiver's response after it installed
+    /// them. `header` is opaque. A transfer has no total time limit, only an idle timeout of 30 s.
+    /// An interrupted transfer resumes when the caller sends the same files again. `on_progress` is
+    /// called whenever the peer shows progress.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -342,7 +348,7 @@ impl Peer {
     }
 }
 
-/// A connection after its handshake, and the address that it leads to.
+/// A connection after its handshake, and its remote address.
 type Established = (FramedStream<PeerStream>, SocketAddr);
 
 /// Makes connections to one peer.
@@ -354,7 +360,7 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    /// Connects and shakes hands.
+    /// Connects and performs the handshake.
     ///
     /// # Errors
     /// See [`DialError`].
@@ -387,7 +393,7 @@ impl Dialer {
         Ok(link)
     }
 
-    /// Greets the peer, and starts over as soon as it is seen at a new address.
+    /// Connects to the peer, and starts over as soon as it is seen at a new address.
     async fn connect(&self, channel: Channel) -> Result<Established, DialError> {
         let mut address_book = self.shared.address_book.subscribe();
         loop {
@@ -403,7 +409,7 @@ impl Dialer {
         }
     }
 
-    /// Greets the peer at each address at which it was seen, and last at its advertised address.
+    /// Tries each address at which the peer was seen, and then its advertised address.
     async fn connect_first_at(
         &self,
         seen_at: &[SocketAddr],
@@ -470,7 +476,8 @@ impl Dialer {
     }
 }
 
-/// How long a peer may take no byte. The receiver of files fsyncs each of them before it reads on.
+/// Returns the time for which a peer may accept no data. It is longer for transfers, because the
+/// receiver fsyncs each file before it reads on.
 const fn stall_max(channel: Channel) -> Duration {
     match channel {
         Channel::Append | Channel::Control => WRITE_STALL,

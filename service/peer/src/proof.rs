@@ -1,8 +1,9 @@
-//! How two nodes prove to each other that they know the same key, without telling it.
+//! Mutual authentication of two nodes by a shared key, which is never sent.
 //!
-//! A proof is an HMAC-SHA256 over both nodes, their cluster, the channel, a random number of each side, and which side proves.
-//! So it is good for one handshake only, and nobody can send a node its own proof back. It says nothing of the frames that
-//! follow: whoever can change them on their way can do so after the handshake as well.
+//! A proof is an HMAC-SHA256 over both node ids, the cluster id, the channel, a nonce from each
+//! side and the role of the prover. It is therefore valid for one handshake only, and cannot be
+//! reflected to its sender. It does not protect later frames: an attacker who can modify traffic
+//! can do so after the handshake.
 
 use hmac::{Hmac, Mac};
 use holdfast_runtime::keys::{Key, Keys};
@@ -10,29 +11,29 @@ use sha2::Sha256;
 
 use crate::handshake::Hello;
 
-/// Begins every statement: what a key is used for elsewhere must never read like one.
+/// Domain separation: no MAC that the key produces elsewhere can be mistaken for a proof.
 const CONTEXT: &[u8] = b"holdfast peer handshake 1";
 
 /// Bytes of a [`Nonce`]; the number is on the wire.
 pub(super) const NONCE_BYTES: u8 = 32;
 
-/// A random number that was never used before.
+/// A random number that is used once.
 pub(super) type Nonce = [u8; NONCE_BYTES as usize];
 
-/// What shows that its sender knows a key.
+/// A MAC that proves knowledge of a key.
 pub(super) type Proof = [u8; 32];
 
-/// Who proves.
+/// The side that produces a proof.
 #[derive(Debug, Clone, Copy)]
 #[repr(u8)]
 pub(super) enum HandshakeRole {
     /// The side that connected.
     Dialer = 1,
-    /// The other one.
+    /// The side that accepted the connection.
     Acceptor = 2,
 }
 
-/// What is proved: who speaks to whom in this one handshake.
+/// The handshake data that a proof covers.
 #[derive(Debug)]
 pub(super) struct Transcript<'a> {
     pub(super) hello: &'a Hello,
@@ -41,17 +42,17 @@ pub(super) struct Transcript<'a> {
 }
 
 impl Transcript<'_> {
-    /// The proof of one side.
+    /// Computes the proof of one side.
     pub(super) fn prove(&self, side: HandshakeRole, key: &Key) -> Proof {
         self.mac(side, key).finalize().into_bytes().into()
     }
 
-    /// Whether `proof` is that of a side that knows `key`. Takes the same time wherever they differ.
+    /// Verifies the proof of one side against `key`, in constant time.
     pub(super) fn is_valid_proof(&self, side: HandshakeRole, key: &Key, proof: &[u8]) -> bool {
         self.mac(side, key).verify_slice(proof).is_ok()
     }
 
-    /// The one of `keys` that the side knows.
+    /// Returns the key that produced `proof`, if it is one of `keys`.
     pub(super) fn matching_key<'k>(
         &self,
         side: HandshakeRole,
@@ -72,7 +73,7 @@ impl Transcript<'_> {
             .chain_update(to.as_u64().to_be_bytes())
             .chain_update(dialer_nonce)
             .chain_update(acceptor_nonce)
-            // The only part without a fixed length comes last, so that no two handshakes read alike.
+            // The only field of variable length comes last, so that the encoding is unambiguous.
             .chain_update(cluster_id)
     }
 }

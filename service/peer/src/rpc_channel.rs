@@ -1,8 +1,9 @@
-//! All calls of one channel to one peer: a bounded window of calls, and one task that owns the connection.
+//! The calls on one channel to one peer: a bounded window of calls, and one task that owns the
+//! connection.
 //!
-//! The task dials when a call needs it, fails calls at once while it backs off, and starts over when the
-//! connection breaks. It never sends a call twice: whether to try again is the caller's decision, because
-//! only the caller knows what a repetition does.
+//! The task dials on demand, fails calls immediately during backoff, and reconnects after the
+//! connection breaks. It never sends a call twice. Retrying is left to the caller, which alone
+//! knows whether a call is idempotent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -22,36 +23,36 @@ use crate::limits::{
 use crate::metrics::PeerMetrics;
 use crate::pool::{DialError, Dialer};
 
-/// How a call failed, split by what the caller needs to know: can the peer have seen it?
+/// A failed call, classified by whether the peer may have received it.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum CallError {
     /// No byte of the request left this node.
     #[error("request not sent: {0}")]
     NotSent(NotSent),
-    /// The request was handed to the connection, and no answer came: the peer may or may not have acted on
-    /// it.
+    /// The request was passed to the connection, but no response arrived. The peer may or may not
+    /// have acted on it.
     #[error("request sent but no response received: {0}")]
     Lost(Lost),
 }
 
-/// Why a request was not sent.
+/// The reason why a request was not sent.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NotSent {
-    /// No connection could be made. During the pause after a failed dial this comes at once, with that dial's
-    /// reason.
+    /// No connection could be established. During backoff this is returned immediately, with the
+    /// error of the last dial.
     #[error("{0}")]
     Unreachable(DialError),
-    /// The connection broke while the request was queued, or was dropped by the peer before it answered
-    /// anything.
+    /// The connection broke while the request was queued, or the peer dropped it before any
+    /// response.
     #[error("{0}")]
     Broken(Arc<FrameError>),
-    /// As many calls or bytes wait for answers as may.
+    /// The limit of calls or bytes in flight is reached.
     #[error("too many requests to the peer are in flight")]
     WindowFull,
     /// The payload does not fit a frame.
     #[error("payload of {bytes} bytes exceeds the limit of {CALL_BYTES_MAX} bytes")]
     TooLarge { bytes: usize },
-    /// The time was over before the request's turn came.
+    /// The call timed out while it was queued.
     #[error("timed out in the send queue")]
     TimedOut,
     /// The pool is closed.
@@ -59,10 +60,10 @@ pub enum NotSent {
     Closed,
 }
 
-/// Why no answer came.
+/// The reason why no response arrived.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Lost {
-    /// The time was over.
+    /// The call timed out.
     #[error("timed out")]
     TimedOut,
     /// The connection broke.
@@ -73,20 +74,20 @@ pub enum Lost {
     Closed,
 }
 
-/// Where a request stands. Exactly one side moves it away from `QUEUED`.
+/// The initial state of a request. Exactly one side moves it to another state.
 const QUEUED: u8 = 0;
-/// The connection took it: it counts as sent.
+/// The connection took the request, so it counts as sent.
 const SENT: u8 = 1;
-/// The caller gave up first: it will never be sent.
+/// The caller gave up first, so the request will never be sent.
 const ABANDONED: u8 = 2;
 
-/// A request in the line's queue.
+/// A request in the channel's queue.
 pub(super) struct QueuedRequest {
     kind: u8,
     payload: Bytes,
     reply: oneshot::Sender<Result<Bytes, CallError>>,
     state: Arc<AtomicU8>,
-    /// Held by both sides: an abandoned request takes its place until it leaves the queue.
+    /// Shared with the caller: an abandoned request occupies the window until it leaves the queue.
     _window: Arc<WindowShare>,
 }
 
@@ -103,7 +104,7 @@ struct WindowShare {
 }
 
 impl QueuedRequest {
-    /// Takes the request for sending; nothing when its caller gave up.
+    /// Marks the request as sent. Returns `None` if its caller abandoned it.
     pub(super) fn claim(self) -> Option<SentRequest> {
         let Self { kind, payload, reply, state, _window } = self;
         leave_queue(&state, SENT).then_some(SentRequest { kind, payload, reply })
@@ -124,19 +125,19 @@ fn leave_queue(state: &AtomicU8, to: u8) -> bool {
     state.compare_exchange(QUEUED, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
 }
 
-/// A call that was started. Dropping it gives it up: it is not sent if it is still queued.
+/// A started call. Dropping it abandons the call, which is not sent if it is still queued.
 #[must_use = "a call that is dropped may never be sent"]
 pub struct PendingCall {
     reply: oneshot::Receiver<Result<Bytes, CallError>>,
     state: Arc<AtomicU8>,
     deadline: Instant,
     _window: Arc<WindowShare>,
-    /// Keeps the line alive until the answer.
+    /// Keeps the channel's task alive until the response arrives.
     _requests: mpsc::UnboundedSender<QueuedRequest>,
 }
 
 impl PendingCall {
-    /// Waits for the answer until the call's time is over.
+    /// Waits for the response until the call's deadline.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -155,12 +156,12 @@ impl PendingCall {
 
 impl Drop for PendingCall {
     fn drop(&mut self) {
-        // Already sent or answered: nothing to take back.
+        // This has no effect if the request was already sent.
         let _ = leave_queue(&self.state, ABANDONED);
     }
 }
 
-/// The callers' end of a line.
+/// The callers' handle to a channel.
 #[derive(Debug)]
 pub(super) struct RpcChannel {
     requests: mpsc::UnboundedSender<QueuedRequest>,
@@ -171,9 +172,9 @@ pub(super) struct RpcChannel {
 }
 
 impl RpcChannel {
-    /// A line and its task, which the pool runs.
+    /// Creates a channel and its task, which the pool spawns.
     pub(super) fn new(channel: CallChannel, dialer: Dialer) -> (Self, RpcChannelTask) {
-        // Without bound of its own: the window bounds it.
+        // The window bounds this queue.
         let (requests, queue) = mpsc::unbounded_channel();
         let calls = Arc::new(Semaphore::new(CALLS_IN_FLIGHT_MAX));
         let bytes = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
@@ -221,7 +222,7 @@ impl RpcChannel {
     }
 }
 
-/// The owner of a line's connection.
+/// The task that owns a channel's connection.
 pub(super) struct RpcChannelTask {
     channel: CallChannel,
     dialer: Dialer,
@@ -233,7 +234,7 @@ pub(super) struct RpcChannelTask {
 }
 
 impl RpcChannelTask {
-    /// Serves the line until the pool closes or every handle to it is gone.
+    /// Serves the channel until the pool closes or all handles are dropped.
     pub(super) async fn run(mut self) {
         let stop = self.dialer.stop().clone();
         while let Some(Some(request)) = stop.run_until_cancelled(self.queue.recv()).await {
@@ -300,7 +301,7 @@ impl RpcChannelTask {
         }
     }
 
-    /// Once per outage: a peer that is down for a day is one line, not a hundred thousand.
+    /// Warns once per outage, so that a peer that is down for a day does not flood the log.
     fn log_unreachable(&mut self, error: &DialError) {
         let (peer, address, channel) =
             (self.dialer.peer(), self.dialer.address(), Channel::from(self.channel).name());
@@ -320,7 +321,7 @@ const fn silence_max(channel: CallChannel) -> Duration {
     }
 }
 
-/// The pause after failed dials.
+/// The backoff after failed dials.
 #[derive(Default)]
 struct Backoff {
     failures: u32,
@@ -328,7 +329,7 @@ struct Backoff {
 }
 
 impl Backoff {
-    /// The reason of the last failure while its pause lasts.
+    /// Returns the last failure while its backoff lasts.
     fn failure(&self, now: Instant) -> Option<NotSent> {
         self.pause.as_ref().filter(|(until, _)| now < *until).map(|(_, why)| why.clone())
     }
@@ -361,7 +362,7 @@ mod tests {
         let (requests, mut queue) = mpsc::unbounded_channel();
         let [calls, bytes] = [10, 100_000].map(|permits| Arc::new(Semaphore::new(permits)));
         let rpc = RpcChannel { requests, calls, bytes, reset: Arc::default() };
-        // The first fits no buffer on the way, so the second never gets its turn.
+        // The first request exceeds all buffers, so the second is never sent.
         let taken = rpc.start(1, Bytes::from(vec![0; 90_000]), long).unwrap();
         let queued = rpc.start(1, Bytes::new(), long).unwrap();
         let first = queue.recv().await.unwrap();

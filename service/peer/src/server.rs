@@ -1,4 +1,4 @@
-//! The accepting half of a node.
+//! The server side of the transport: accepts connections and dispatches them to a [`PeerService`].
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -28,8 +28,9 @@ use crate::service::PeerService;
 use crate::stream::{self, PeerStream};
 use crate::transfer::{self, ReceiveError};
 
-/// Accepts peers until `shutdown` fires, with `keys` only those that prove one. The task ends when every connection
-/// has ended: calls are dropped at once, an installation of received files runs to its end.
+/// Accepts peers until `shutdown` fires; with `keys`, only authenticated ones. The task ends once
+/// all connections have ended. Running calls are dropped immediately, but an installation of
+/// received files completes.
 pub fn serve<P: PeerService>(
     listener: TcpListener,
     service: Arc<P>,
@@ -56,12 +57,12 @@ struct OpenConnections {
     by_peer: HashMap<(NodeId, Channel), ConnectionTokens>,
 }
 
-/// The one connection of a peer and channel.
+/// Controls the single connection of a peer and channel.
 #[derive(Clone)]
 struct ConnectionTokens {
-    /// Asks it to end.
+    /// Asks the connection to close.
     stop: CancellationToken,
-    /// Fires when it has ended.
+    /// Fires when the connection has closed.
     ended: CancellationToken,
 }
 
@@ -121,7 +122,8 @@ impl<P: PeerService> PeerServer<P> {
         };
         let served = serve_calls(&*self.service, from, calls, link, stop).await;
         if channel == Channel::Control && !stop.is_cancelled() {
-            // A new connection of the peer need not wait for what the service does about the end of this one.
+            // Unregister first, so that a new connection of the peer need not wait for the
+            // callback.
             let stop = stop.clone();
             drop(registration);
             stop.run_until_cancelled(self.service.disconnected(from)).await;
@@ -129,7 +131,7 @@ impl<P: PeerService> PeerServer<P> {
         served.map_err(|error| ConnectionError::Calls { from, channel, error })
     }
 
-    /// The acceptor's half of the handshake.
+    /// Performs the acceptor's side of the handshake.
     async fn handshake(
         &self,
         link: &mut FramedStream<PeerStream>,
@@ -147,8 +149,9 @@ impl<P: PeerService> PeerServer<P> {
         }
     }
 
-    /// Who dials, and what this node proves to it. One that does not know the key changes nothing here: no waiting node
-    /// joins its cluster, and no peer's connection ends for it.
+    /// Authenticates the dialer, and returns its Hello and this node's proof. A dialer without the
+    /// key has no effect: it cannot make a waiting node join its cluster, or displace a peer's
+    /// connection.
     async fn authenticate(
         &self,
         link: &mut FramedStream<PeerStream>,
@@ -169,13 +172,13 @@ impl<P: PeerService> PeerServer<P> {
         proof: Option<&Proof>,
     ) -> ConnectionError {
         self.metrics.count_refused_here(refusal.reason());
-        // The dialer may have gone; the refusal is what matters here.
+        // The dialer may have disconnected. The refusal is still the error to report.
         let _ = handshake::respond(link, Err(&refusal), proof).await;
         ConnectionError::Refused(refusal)
     }
 
-    /// The service's decision, and then the end of the peer's earlier connection of this kind: a dialer that
-    /// connects again has given that one up, even if nothing here shows it yet.
+    /// Asks the service to admit the peer, and then closes the peer's previous connection on this
+    /// channel. A dialer that reconnects has abandoned that one, even if it still looks open here.
     async fn admit(&self, hello: &Hello) -> Result<Registration<'_>, Refusal> {
         self.service.admit(hello).await?;
         let key = (hello.from, hello.channel);
@@ -187,7 +190,7 @@ impl<P: PeerService> PeerServer<P> {
         }
         let mut open = lock(&self.open);
         if open.by_peer.contains_key(&key) {
-            // Several connections at once: another one was faster.
+            // A concurrent connection of the same peer won the race.
             return Err(Refusal::Busy);
         }
         let tokens = ConnectionTokens { stop: self.shutdown.child_token(), ended: CancellationToken::new() };
@@ -196,7 +199,7 @@ impl<P: PeerService> PeerServer<P> {
     }
 }
 
-/// The place of an admitted connection, given up when it is dropped.
+/// Registers an admitted connection until it is dropped.
 struct Registration<'a> {
     open: &'a Mutex<OpenConnections>,
     key: (NodeId, Channel),
@@ -210,7 +213,7 @@ impl Drop for Registration<'_> {
     }
 }
 
-/// Why an accepted connection ended, when neither side wanted it to.
+/// The reason why an accepted connection ended unexpectedly.
 #[derive(Debug)]
 enum ConnectionError {
     Handshake(FrameError),
@@ -225,8 +228,9 @@ impl From<FrameError> for ConnectionError {
     }
 }
 
-/// The one line that a failed connection gets. Refusals are counted and the dialer logs them, so that a
-/// removed node which keeps knocking does not fill this log.
+/// Logs one line for a failed connection. Refusals are logged only at debug level, so that a
+/// removed node that keeps dialing does not flood the log; they are counted, and the dialer logs
+/// them.
 fn log_end(remote: SocketAddr, error: &ConnectionError) {
     match error {
         ConnectionError::Handshake(error) if error.is_protocol_violation() => {
@@ -267,8 +271,8 @@ fn log_panic(ended: Result<(), JoinError>) {
     }
 }
 
-/// Answers calls until the connection ends. Requests are started in the order received and answered as each
-/// completes; while as many run as may, nothing more is read.
+/// Serves calls until the connection ends. Requests start in the order received, and each response
+/// is sent as it completes. Reading pauses while [`CALLS_IN_FLIGHT_MAX`] requests are running.
 async fn serve_calls<P: PeerService>(
     service: &P,
     from: NodeId,
@@ -308,7 +312,7 @@ async fn serve_calls<P: PeerService>(
     }
 }
 
-/// A request that is being answered, with its id.
+/// A running request, which yields its id and its response.
 type RunningCall<'a> = Pin<Box<dyn Future<Output = (u64, Bytes)> + Send + 'a>>;
 
 fn start<P: PeerService>(
@@ -325,12 +329,12 @@ fn start<P: PeerService>(
     Ok(Box::pin(async move { (id, service.handle(from, channel, kind, payload).await) }))
 }
 
-/// Lets a request take its place in line before the next one is read.
+/// Polls a request once before the next is read, so that handlers can preserve the order.
 async fn first_poll(running: &mut RunningCall<'_>) -> Poll<(u64, Bytes)> {
     poll_fn(|context| Poll::Ready(running.as_mut().poll(context))).await
 }
 
-/// A connection's share of the bounds, given back when it is dropped.
+/// Counts a connection against the limits until it is dropped.
 struct ConnectionPermit<P> {
     server: Arc<PeerServer<P>>,
     remote: IpAddr,
@@ -362,6 +366,6 @@ impl<P> Drop for ConnectionPermit<P> {
 }
 
 fn lock(open: &Mutex<OpenConnections>) -> MutexGuard<'_, OpenConnections> {
-    // Every section is one step, so the data is whole even when a holder panicked.
+    // No critical section can leave the data half updated, so poisoning is ignored.
     open.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! What a served node does with strangers, garbage and crowds.
+//! Tests of the server with unknown peers, invalid input and many connections.
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
@@ -11,7 +11,8 @@ use crate::limits::{CONNECTIONS_PER_REMOTE_MAX, HANDSHAKE_TIMEOUT};
 use crate::test_support::{ECHO, NEVER, TIMEOUT, TestNode, connect_raw, hello, id, pool, receive, send};
 use crate::{CallChannel, Channel, Refusal, RefusalReason};
 
-/// Sends raw bytes and returns what comes back until the node closes, which it must.
+/// Sends raw bytes, and returns all that the node sends before it closes the connection, which it
+/// must.
 async fn response_to(node: &TestNode, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(node.address).await.unwrap();
     let mut answer = Vec::new();
@@ -125,7 +126,7 @@ async fn connections_from_one_address_are_bounded() {
     }
     assert_eq!(response_to(&node, &[]).await, b"");
     held.clear();
-    // The places come back as the node notices the ends.
+    // The permits are released as the node notices the closed connections.
     let served = tokio::time::timeout(TIMEOUT, async {
         let (pool, _) = pool(id(1));
         let peer = pool.peer(id(2), &node.address.to_string());

@@ -1,4 +1,4 @@
-//! What a node does with its peers' connections, requests and files.
+//! The interface through which a node handles its peers' connections, requests and files.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,24 +10,24 @@ use tokio_util::sync::CancellationToken;
 use crate::handshake::{CallChannel, Hello, Refusal};
 use crate::transfer::FileSpec;
 
-/// The receiving half of a node. Implementations write the methods as plain `async fn`.
+/// The handler of incoming peer traffic. Implementations write the methods as plain `async fn`.
 pub trait PeerService: Send + Sync + 'static {
-    /// Decides on a new connection, before anything else from it is read. A node that waits for its cluster
-    /// takes only its own id as `hello.to` and stores the cluster id durably before it returns; a removed id
-    /// is refused for ever.
+    /// Accepts or rejects a new connection, before anything else is read from it. A node that waits
+    /// to join a cluster accepts only its own id as `hello.to`, and persists the cluster id before
+    /// it returns. A removed node is rejected permanently.
     fn admit(&self, hello: &Hello) -> impl Future<Output = Result<(), Refusal>> + Send;
 
     /// Reports that a peer completed the handshake on a connection from `remote`.
     fn connected(&self, from: NodeId, remote: SocketAddr);
 
-    /// Answers one request. What `kind` and `payload` mean is between the two services, and so is the answer
-    /// to a kind that is not known. A future may be dropped when its connection ends. An answer is at most
-    /// [`CALL_BYTES_MAX`](crate::limits::CALL_BYTES_MAX) long.
+    /// Handles one request. The two services define the meaning of `kind` and `payload`, and the
+    /// response to an unknown kind. The future may be dropped when its connection ends. A response
+    /// is at most [`CALL_BYTES_MAX`](crate::limits::CALL_BYTES_MAX) bytes.
     ///
-    /// Order: the futures of one connection are polled for the first time in the order in which the peer sent
-    /// the requests, on both channels; then they run concurrently. A handler keeps the order by handing its
-    /// request on before or at its first `await`: to a queue without bound, or to a fair one such as tokio's
-    /// channels, where the first poll takes the place in line.
+    /// On both channels, the futures of one connection are first polled in the order in which the
+    /// peer sent the requests, and then run concurrently. To preserve the order, a handler passes
+    /// its request on before or at its first `await`: to an unbounded queue, or to a fair one such
+    /// as a tokio channel, where the first poll fixes the position.
     fn handle(
         &self,
         from: NodeId,
@@ -36,13 +36,15 @@ pub trait PeerService: Send + Sync + 'static {
         payload: Bytes,
     ) -> impl Future<Output = Bytes> + Send;
 
-    /// The peer's control connection ended, and not because this node or a newer connection wanted it. It may be back at
-    /// once, or never.
+    /// Reports that the peer's control connection ended, unless this node closed it or a newer
+    /// connection replaced it. The peer may reconnect immediately, or never.
     fn disconnected(&self, from: NodeId) -> impl Future<Output = ()> + Send;
 
-    /// Decides on a transfer and names the directory for its files. Its parent exists; the transport creates it, or goes on
-    /// with what an earlier transfer of the same files left in it. The names and sizes in `files` are checked already. The
-    /// error goes to the sender as text. `stop` ends this transfer, for a service that wants another one instead.
+    /// Accepts or rejects a transfer, and returns the directory for its files. Its parent must
+    /// exist. The transport creates the directory, or resumes with the files that an earlier
+    /// transfer left in it. The names and sizes in `files` are already validated. An error is sent
+    /// to the sender as text. The service can cancel `stop` to abort this transfer in favour of
+    /// another.
     fn snapshot_begin(
         &self,
         from: NodeId,
@@ -51,15 +53,17 @@ pub trait PeerService: Send + Sync + 'static {
         stop: &CancellationToken,
     ) -> impl Future<Output = Result<PathBuf, String>> + Send;
 
-    /// So many bytes of the transfer's files are here, those of earlier transfers included.
+    /// Reports the bytes received so far, including those of earlier attempts.
     fn snapshot_progress(&self, bytes: u64);
 
-    /// Takes over a directory that holds the announced files in their full length, fsynced together with the directory itself
-    /// (its entry in the parent is not). What came in one go is as it was sent; what came in parts is for the service to
-    /// verify. The answer goes back to the sender. Runs to its end even when the connection breaks meanwhile.
+    /// Takes over a directory with all announced files at full length. The files and the directory
+    /// are fsynced, but its entry in the parent is not. Files received in one piece are verified;
+    /// the service must verify resumed ones. The result is returned to the sender. Runs to
+    /// completion even if the connection breaks.
     fn snapshot_finish(&self, from: NodeId, header: &Bytes, dir: &Path)
     -> impl Future<Output = Bytes> + Send;
 
-    /// The transfer has failed. What came of it is good, and the next one of the same files goes on there if it stays.
+    /// Reports that the transfer failed. The received data is valid, and the next transfer of the
+    /// same files resumes from it if the service keeps `dir`.
     fn snapshot_abort(&self, dir: &Path) -> impl Future<Output = ()> + Send;
 }

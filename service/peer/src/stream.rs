@@ -1,6 +1,7 @@
-//! The one place where a byte stream between two nodes is made.
+//! Creates the byte streams between nodes.
 //!
-//! Everything else is generic over `AsyncRead + AsyncWrite`: TLS will wrap the socket here, on both sides.
+//! The rest of the crate is generic over `AsyncRead + AsyncWrite`, so a layer such as TLS needs to
+//! wrap the socket only here.
 
 use std::io;
 use std::time::Duration;
@@ -13,14 +14,14 @@ use crate::limits::WRITE_STALL;
 /// A connection to a peer.
 pub(super) type PeerStream = TcpStream;
 
-/// Resolves `address` (`host:port`) and connects to the first of its addresses that answers. Resolved each
-/// time: a pod that was restarted has another address under the same name.
+/// Resolves `address` (`host:port`) and connects to the first address that accepts. The name is
+/// resolved each time, because a restarted pod keeps its name but changes its IP address.
 ///
-/// `within` is how long that may take, and `stall_max` how long the peer may take no byte. The kernel counts a full
-/// receive window too, not only a dead host.
+/// `within` limits the time to connect. `stall_max` is the time for which the peer may accept no
+/// data, whether its host is dead or its receive window is full.
 ///
 /// # Errors
-/// What the resolver or the kernel says; `TimedOut` when it takes too long.
+/// The error of the resolver or the kernel, or `TimedOut`.
 pub(super) async fn connect(address: &str, within: Duration, stall_max: Duration) -> io::Result<PeerStream> {
     let connected = tokio::time::timeout(within, TcpStream::connect(address)).await;
     let socket = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -28,10 +29,10 @@ pub(super) async fn connect(address: &str, within: Duration, stall_max: Duration
     Ok(socket)
 }
 
-/// A stream from an accepted socket.
+/// Configures an accepted socket.
 ///
 /// # Errors
-/// The socket died already.
+/// The connection is already broken.
 pub(super) fn accepted(socket: TcpStream) -> io::Result<PeerStream> {
     prepare(&socket, WRITE_STALL)?;
     Ok(socket)

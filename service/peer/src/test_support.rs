@@ -1,4 +1,4 @@
-//! A second implementation of [`PeerService`], and peers that speak the protocol by hand.
+//! A test implementation of [`PeerService`], and helpers that speak the protocol frame by frame.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,11 +29,11 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) const CLUSTER: &str = "cluster-a";
 
-/// Answers with the payload.
+/// Responds with the payload.
 pub(super) const ECHO: u8 = 1;
-/// Notes its payload, then answers with it when the gate has a permit.
+/// Records the payload, and responds with it once the gate has a permit.
 pub(super) const WAIT: u8 = 2;
-/// Never answers.
+/// Never responds.
 pub(super) const NEVER: u8 = 3;
 /// Panics.
 pub(super) const PANIC: u8 = 4;
@@ -42,7 +42,7 @@ pub(super) fn id(n: u64) -> NodeId {
     NodeId::new(n).unwrap()
 }
 
-/// What a [`TestService`] has done with transfers, and what it was told of ended connections.
+/// Counts the transfer and disconnect callbacks of a [`TestService`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ServiceCalls {
     pub(super) begun: usize,
@@ -59,14 +59,14 @@ pub(super) struct TestService {
     pub(super) noted: Mutex<Vec<Bytes>>,
     pub(super) admitted: Mutex<Vec<Hello>>,
     pub(super) calls: watch::Sender<ServiceCalls>,
-    /// What it was told of the bytes of transfers.
+    /// The reported progress of transfers, in bytes.
     pub(super) progress: Mutex<Vec<u64>>,
     /// Ends the last transfer.
     pub(super) stop: Mutex<CancellationToken>,
     root: TempDir,
 }
 
-/// Where transfers with this header go, and stay when they fail.
+/// Transfers with this header use the directory of this name, which is kept when they fail.
 const KEPT: &str = "kept";
 
 impl TestService {
@@ -84,7 +84,7 @@ impl TestService {
         }
     }
 
-    /// Names and contents of what was installed last; nothing when nothing was.
+    /// Returns the names and contents of the files that were installed last, if any.
     pub(super) fn installed(&self) -> BTreeMap<String, Vec<u8>> {
         let Ok(entries) = std::fs::read_dir(self.root.path().join("installed")) else {
             return BTreeMap::new();
@@ -192,7 +192,7 @@ impl PeerService for TestService {
     }
 }
 
-/// Keys of one byte each, the first of them to be used.
+/// Builds keys that each repeat one byte. The first is the current key.
 pub(super) fn keys(bytes: &[u8]) -> Secret<Keys> {
     let lines: Vec<String> = bytes.iter().map(|byte| STANDARD.encode([*byte; 32])).collect();
     Secret::fixed(lines.join("\n").parse().unwrap())
@@ -216,7 +216,7 @@ impl TestNode {
         Self::serve(node, address, None).await
     }
 
-    /// A node that takes only peers that prove a key.
+    /// Starts a node that accepts only authenticated peers.
     pub(super) async fn start_with(node: NodeId, keys: Secret<Keys>) -> Self {
         Self::serve(node, "127.0.0.1:0".parse().unwrap(), Some(keys)).await
     }
@@ -248,7 +248,7 @@ pub(super) fn pool(node: NodeId) -> (PeerPool, Arc<PeerMetrics>) {
     pool_with(node, None)
 }
 
-/// The same with keys.
+/// Like [`pool`], with keys.
 pub(super) fn pool_with(node: NodeId, keys: Option<Secret<Keys>>) -> (PeerPool, Arc<PeerMetrics>) {
     let metrics = Arc::<PeerMetrics>::default();
     let identity = PeerIdentity { node, software: "0.1.0".to_owned(), keys };
@@ -261,7 +261,7 @@ pub(super) fn hello(from: NodeId, to: NodeId, channel: Channel) -> Hello {
     Hello { from, to, channel, cluster_id: CLUSTER.to_owned(), software: "0.1.0".to_owned() }
 }
 
-/// A dialer that has shaken hands and now says what the test wants.
+/// Connects and performs the handshake, so that a test can send arbitrary frames.
 pub(super) async fn connect_raw(address: SocketAddr, hello: &Hello) -> FramedStream<TcpStream> {
     let mut link = FramedStream::new(TcpStream::connect(address).await.unwrap(), WRITE_STALL);
     handshake::initiate(&mut link, hello, None).await.unwrap();
@@ -269,7 +269,7 @@ pub(super) async fn connect_raw(address: SocketAddr, hello: &Hello) -> FramedStr
     link
 }
 
-/// Accepts one connection and agrees to whatever its hello says.
+/// Accepts one connection and acknowledges any Hello.
 pub(super) async fn accept(listener: &TcpListener) -> (Hello, FramedStream<TcpStream>) {
     let (socket, _) = listener.accept().await.unwrap();
     let mut link = FramedStream::new(socket, WRITE_STALL);

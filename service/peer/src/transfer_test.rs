@@ -1,4 +1,4 @@
-//! Transfers of files between two nodes.
+//! Tests of file transfers between two nodes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use crate::transfer::{
 };
 use crate::{Channel, FileSpec, Refusal, SourceFile, TransferError};
 
-/// Frames that a sender by hand sends: types and payloads.
+/// Frames for a raw sender, as types and payloads.
 type Frames<'a> = &'a [(FrameType, &'a [u8])];
 
 /// Files of every interesting size, with bytes that differ from chunk to chunk.
@@ -57,7 +57,7 @@ async fn send_files(
     sent
 }
 
-/// As fast as possible, and nobody is told.
+/// Returns options without a rate limit or a progress callback.
 fn options(idle_max: Duration) -> SendOptions<'static> {
     static IGNORE: fn() = || {};
     SendOptions { idle_max, rate_limiter: None, on_progress: &IGNORE }
@@ -71,7 +71,7 @@ async fn assert_a_whole_transfer_works(node: &TestNode) {
     assert_eq!(node.service.leftovers(), Vec::<PathBuf>::new());
 }
 
-/// A sender by hand that has announced `files` and been told to go on.
+/// Returns a raw sender that has announced `files` and received `TransferReady`.
 async fn begun(node: &TestNode, header: &'static str, files: &[(&str, u64)]) -> FramedStream<TcpStream> {
     let mut link = connect_raw(node.address, &hello(id(1), id(2), Channel::Snapshot)).await;
     let files =
@@ -130,7 +130,7 @@ async fn an_interrupted_transfer_resumes() {
     let (_dir, sources) = on_disk(&files);
     let specs: Vec<_> = files.iter().map(|(name, content)| (name.as_str(), content.len() as u64)).collect();
     let mut link = begun(&node, "kept", &specs).await;
-    // The empty file is there already; the second is sent as a whole, and of the third the beginning.
+    // The empty file already exists. Send all of the second file and the start of the third.
     let (second, third) = (&files["000001.sst"], &files["000002.sst"]);
     send(&mut link, FrameType::TransferChunk, second).await;
     send(&mut link, FrameType::TransferFileEnd, &encode_file_end(crc32c::crc32c(second))).await;
@@ -378,7 +378,7 @@ async fn an_idle_transfer_times_out_on_both_sides() {
 
 #[tokio::test]
 async fn keepalives_prevent_a_timeout_during_a_slow_installation() {
-    // Three pauses after the first word: together longer than the sender waits for one.
+    // Three pauses follow the first frame. Together they exceed the sender's idle timeout.
     let idle = Duration::from_secs(2);
     let (near, far) = tokio::io::duplex(1 << 10);
     let receiving = async {

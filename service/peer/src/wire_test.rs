@@ -1,5 +1,5 @@
-//! Golden bytes of everything on a peer connection, and what damage does to it. A difference here is a new
-//! protocol version.
+//! Golden bytes of every frame, and tests of corrupted frames. A change of the golden bytes
+//! requires a new protocol version.
 
 use std::fmt::Write;
 use std::time::Duration;

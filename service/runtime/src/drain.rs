@@ -1,22 +1,24 @@
-//! The way out: what a node that was told to stop still does, step by step. A node that is out of service although it goes on
-//! running is closed in the same way: while its state is known to be wrong, or for ever once it was removed from its cluster.
+//! The stages of a graceful shutdown.
 //!
-//! An isolated node is not closed, because it still serves stale reads, but it sends its clients elsewhere too.
+//! A running node that is out of service is closed in the same way: temporarily while its state is
+//! known to be wrong (withdrawn), or permanently once it was removed from its cluster. An isolated
+//! node is not closed, because it still serves stale reads, but it also sends its clients to other
+//! nodes.
 
 use tokio::sync::watch;
 
-/// How far the node is on its way out.
+/// The stage of a node's shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DrainStage {
-    /// It serves.
+    /// The node serves normally.
     Serving,
-    /// It says that it is not ready and hands over the leadership; it still takes requests.
+    /// The node reports that it is not ready and transfers leadership. It still accepts requests.
     HandingOver,
-    /// It takes no new requests and ends those that wait.
+    /// The node rejects new requests and ends waiting ones.
     Closing,
 }
 
-/// Reads the stage. Cheap to clone.
+/// Observes the shutdown stage. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Drain {
     stage: watch::Receiver<DrainStage>,
@@ -25,16 +27,16 @@ pub struct Drain {
     isolated: watch::Receiver<bool>,
 }
 
-/// Moves the stage on.
+/// Advances the shutdown stage.
 #[derive(Debug)]
 pub struct DrainControl {
     stage: watch::Sender<DrainStage>,
 }
 
-/// A drain and its control, serving.
+/// Creates a drain in the stage [`DrainStage::Serving`], and its control.
 pub fn drain() -> (DrainControl, Drain) {
     let (sender, stage) = watch::channel(DrainStage::Serving);
-    // Nobody says so of a node without a consensus.
+    // Without Raft a node is never withdrawn, removed or isolated.
     let never = watch::Sender::new(false).subscribe();
     (
         DrainControl { stage: sender },
@@ -43,7 +45,7 @@ pub fn drain() -> (DrainControl, Drain) {
 }
 
 impl DrainControl {
-    /// Goes on to a later stage; never back.
+    /// Advances to a later stage. An earlier one is ignored.
     pub fn advance(&self, to: DrainStage) {
         self.stage.send_if_modified(|stage| {
             let later = *stage < to;
@@ -54,12 +56,12 @@ impl DrainControl {
 }
 
 impl Drain {
-    /// This drain of a node that is closed also while its state is known to be wrong.
+    /// Returns this drain with a channel that closes the node while its state is known to be wrong.
     pub fn with_withdrawal(self, withdrawn: watch::Receiver<bool>) -> Self {
         Self { withdrawn, ..self }
     }
 
-    /// This drain of a node that is closed also once it was removed from its cluster.
+    /// Returns this drain with a channel that closes the node once it is removed from its cluster.
     pub fn with_removal(self, removed: watch::Receiver<bool>) -> Self {
         Self { removed, ..self }
     }
@@ -80,30 +82,30 @@ impl Drain {
         wait_until_set(self.isolated.clone()).await;
     }
 
-    /// Whether the node is out of service until it has another state.
+    /// Whether the node is out of service until its state is replaced.
     pub fn is_withdrawn(&self) -> bool {
         *self.withdrawn.borrow()
     }
 
-    /// Whether the node is out of service for ever.
+    /// Whether the node was removed from its cluster, which is permanent.
     pub fn is_removed(&self) -> bool {
         *self.removed.borrow()
     }
 
-    /// Whether the node is on its way out.
+    /// Whether the node is shutting down.
     pub fn is_leaving(&self) -> bool {
         DrainStage::HandingOver <= *self.stage.borrow()
     }
 
-    /// Whether the node takes no new requests.
+    /// Whether the node rejects new requests.
     pub fn is_closed(&self) -> bool {
         DrainStage::Closing <= *self.stage.borrow() || self.is_withdrawn() || self.is_removed()
     }
 
-    /// Waits until the node takes no new requests.
+    /// Waits until the node rejects new requests.
     pub async fn closing(&self) {
         let mut stage = self.stage.clone();
-        // A control that is gone means that the node ends.
+        // A dropped control also means that the node is stopping.
         let exit = async { drop(stage.wait_for(|stage| DrainStage::Closing <= *stage).await) };
         tokio::select! {
             () = exit => {}
@@ -113,7 +115,7 @@ impl Drain {
     }
 }
 
-/// Waits until something is so; for ever when nobody is left who could say it.
+/// Waits until the flag is set. Never returns if its sender is dropped first.
 async fn wait_until_set(mut flag: watch::Receiver<bool>) {
     if flag.wait_for(|is_set| *is_set).await.is_err() {
         std::future::pending().await

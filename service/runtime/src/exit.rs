@@ -1,5 +1,5 @@
-//! How the process ends: each refusal to start and each fatal end has its own exit code and says why, once, in a form
-//! that people and Kubernetes read.
+//! Exit reasons. Each startup failure and fatal error has its own exit code, and is reported once,
+//! in a form that both people and Kubernetes can read.
 
 mod panic;
 
@@ -10,52 +10,55 @@ pub use panic::{panicked, supervise};
 
 use crate::log_queue;
 
-/// Where Kubernetes looks for a container's last words.
+/// The file from which Kubernetes reads a container's termination message.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
-/// Why the process ends.
+/// The reason why the process exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitReason {
     /// A flag or the configuration is wrong.
     Usage,
-    /// Whoever read the output has gone away: there is nothing left to do, and nothing to say.
+    /// The reader of the output closed it. The process exits silently.
     ReaderGone,
-    /// The cluster refused the request for a reason that none of the next ones names, or the answer is "no".
+    /// The cluster rejected the request for a reason without an exit code of its own, or a check
+    /// had a negative result.
     Refused,
-    /// What was asked for does not exist, or no longer.
+    /// The requested object does not exist.
     NotFound,
-    /// What is there does not go together with the request, or its condition does not hold.
+    /// The request conflicts with the current state, or its precondition failed.
     Conflict,
-    /// No answer, not in time, or none that says whether the request was carried out.
+    /// No response arrived in time, or the outcome of the request is unknown.
     Unavailable,
-    /// The caller may not do this.
+    /// The caller is not authorized.
     Denied,
-    /// Somebody else holds the lock.
+    /// Another session holds the lock.
     Held,
     /// The data directory is in use by another process.
     DataInUse,
     /// The data directory cannot be written. The data in it is untouched.
     DataUnwritable,
-    /// The data directory belongs to something else: another cluster, or no node.
+    /// The data directory belongs to another cluster, or is not a node's data directory.
     DataForeign,
     /// The data directory is written in a newer format.
     DataNewer,
     /// The data directory is written in a format that is too old.
     DataOlder,
-    /// The data is damaged, or a part of it is gone. Nothing else is a reason to give up what is on the disk.
+    /// The data is corrupt or incomplete. This is the only reason that justifies discarding the
+    /// disk.
     DataDamaged,
-    /// An address cannot be listened on.
+    /// A listen address cannot be bound.
     AddressInUse,
-    /// The log or the state could not be read or written. That does not say that the data is damaged.
+    /// The log or the state could not be read or written. This does not imply that the data is
+    /// corrupt.
     StorageFailed,
     /// Raft stopped, or another internal error: a panic, or a failure to start a thread or runtime.
     ConsensusStopped,
-    /// The disk has no room for what a node must write. The data on it is whole.
+    /// The disk has no space for the node's writes. The data on it is intact.
     DiskFull,
 }
 
 impl ExitReason {
-    /// How a client command can fail, in the order of the exit codes.
+    /// The failures of a client command, in the order of their exit codes.
     pub const OF_CLIENT_COMMANDS: [Self; 7] = [
         Self::Refused,
         Self::Usage,
@@ -90,7 +93,7 @@ impl ExitReason {
         }
     }
 
-    /// A stable name for machines.
+    /// Returns the stable, machine-readable name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Usage => "usage",
@@ -115,23 +118,24 @@ impl ExitReason {
     }
 }
 
-/// A fatal end with its reason.
+/// An error that ends the process.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Fatal {
-    /// Which kind of end.
+    /// The exit reason, which determines the exit code.
     pub exit: ExitReason,
-    /// Why, with paths and what to do.
+    /// The message: the cause, the paths involved and the remedy.
     pub reason: String,
 }
 
 impl Fatal {
-    /// A fatal end.
+    /// Creates a fatal error.
     pub fn new(exit: ExitReason, reason: impl Into<String>) -> Self {
         Self { exit, reason: reason.into() }
     }
 
-    /// Says why on standard error, as a JSON line for nodes also to the termination log, and gives the exit code.
+    /// Writes the error as a JSON line to standard error and to the termination log, if there is
+    /// one. Returns the exit code.
     pub fn report(&self) -> ExitCode {
         let line = serde_json::json!({
             "level": "FATAL",

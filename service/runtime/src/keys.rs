@@ -1,13 +1,14 @@
-//! Secrets in files: keys by which nodes prove who they are or encrypt what they say, and tokens. A running node takes over a
-//! file that changes, so that secrets are exchanged without a restart.
+//! Secrets in files: keys that authenticate peers or encrypt gossip, and tokens. A running node
+//! reloads a changed file, so secrets can be rotated without a restart.
 //!
 //! ```text
-//!   file ──(each second)──► changed, and the same twice? ──► usable? ──► Secret::current
-//!                                                              └──► no: a warning, and what was there stays
+//!   file ──(each second)──► changed, and the same twice? ──► valid? ──► Secret::current
+//!                                                              └──► no: a warning; the previous secret stays
 //! ```
 //!
-//! A key is exchanged in three steps, each on all nodes before the next: the new key comes second, then first, then alone.
-//! No message and no `Debug` text has anything of a secret.
+//! A key is rotated in three steps, each completed on all nodes before the next: add the new key as
+//! the second line, move it to the first, and remove the old key. No message or `Debug` output
+//! contains any part of a secret.
 
 use std::fmt;
 use std::io;
@@ -27,12 +28,12 @@ use crate::exit::{ExitReason, Fatal};
 
 /// Bytes of a key.
 const KEY_BYTES: usize = 32;
-/// Keys of a file: the one in use, and room for the one before it and the one after it.
+/// Maximum number of keys in a file: the current, the previous and the next one.
 const KEYS_MAX: usize = 3;
-/// How often a file is looked at.
+/// Interval at which a file is checked for changes.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 
-/// Why a file has no usable secret.
+/// The reason why a secret file is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     /// The file cannot be read as text.
@@ -41,16 +42,16 @@ pub enum SecretError {
     /// No line has a secret.
     #[error("file is empty, apart from blank lines and # comments")]
     Empty,
-    /// A line is no key.
+    /// A line is not a valid key.
     #[error(
         "line {line} is not a base64-encoded {KEY_BYTES}-byte key; generate one with `openssl rand -base64 \
          {KEY_BYTES}`"
     )]
     NotAKey { line: usize },
-    /// More keys than an exchange needs.
+    /// The file has more keys than a rotation needs.
     #[error("file contains more than {KEYS_MAX} keys")]
     TooManyKeys,
-    /// A line is no token.
+    /// A line is not a valid token.
     #[error("line {line} is not a token of {min} to {max} visible ASCII characters")]
     NotAToken { line: usize, min: usize, max: usize },
 }
@@ -71,17 +72,17 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The keys of a file, one a line in base64. There is at least one.
+/// The keys of a file, one per line in base64. Never empty.
 #[derive(Debug)]
 pub struct Keys(Vec<Key>);
 
 impl Keys {
-    /// The key to prove or encrypt by.
+    /// Returns the key with which this node authenticates and encrypts.
     pub fn first(&self) -> &Key {
         &self.0[0]
     }
 
-    /// The keys by which others may prove or encrypt, the first one first.
+    /// Returns all keys that are accepted from other nodes, in file order.
     pub fn all(&self) -> &[Key] {
         &self.0
     }
@@ -105,18 +106,18 @@ impl FromStr for Keys {
     }
 }
 
-/// What a file says, or said when it was last usable. Clones see the same.
+/// The last valid contents of a secret file. Clones share them.
 pub struct Secret<T> {
     current: watch::Receiver<Arc<T>>,
 }
 
 impl<T> Secret<T> {
-    /// The secret as it is at this moment.
+    /// Returns the current secret.
     pub fn current(&self) -> Arc<T> {
         Arc::clone(&self.current.borrow())
     }
 
-    /// A secret that is in no file.
+    /// Creates a secret that has no file and never changes.
     pub fn fixed(secret: T) -> Self {
         Self { current: watch::channel(Arc::new(secret)).1 }
     }
@@ -134,10 +135,11 @@ impl<T> fmt::Debug for Secret<T> {
     }
 }
 
-/// Reads the file that a flag names, if it names one, and from then on whenever it changes, in one of `tasks`.
+/// Reads the file given by a flag, if any, and spawns a task on `tasks` that reloads it when it
+/// changes.
 ///
 /// # Errors
-/// [`Fatal`] names the flag, the file and what is wrong with it.
+/// [`Fatal`] names the flag, the file and the cause.
 pub async fn follow<T>(
     flag: &'static str,
     path: Option<&Path>,
@@ -154,17 +156,18 @@ where
     Ok(Some(secret))
 }
 
-/// What a look at a file showed: a digest of its text, so that no copy of the secret is kept, or why there is none.
+/// The digest of a file, or the error from reading it. A digest avoids keeping a copy of the
+/// secret.
 type FileDigest = Result<[u8; 32], SecretError>;
 
-/// A file that is looked at for as long as the node runs.
+/// A secret file that is polled for the life of the node.
 struct SecretFile<T> {
     flag: &'static str,
     path: PathBuf,
     sender: watch::Sender<Arc<T>>,
-    /// What the last look showed.
+    /// The result of the last poll.
     last_polled: FileDigest,
-    /// What was taken over or refused last.
+    /// The contents that were last loaded or rejected.
     last_handled: FileDigest,
 }
 
@@ -185,7 +188,8 @@ impl<T: FromStr<Err = SecretError>> SecretFile<T> {
         }
     }
 
-    /// Takes over a change that was there at the last look too: before that, somebody may be in the middle of writing it.
+    /// Reloads a changed file once two consecutive polls agree. Before that it may be partly
+    /// written.
     async fn poll(&mut self) {
         let text = read(&self.path).await;
         let polled = text.as_ref().map(|text| digest(text)).map_err(Clone::clone);

@@ -1,5 +1,7 @@
-//! What every layer of a Holdfast process shares: exit codes, the log queue, shutdown stages, secrets in files and listening
-//! sockets. It depends on no other crate of the project.
+//! The process-level utilities that all crates of a Holdfast node share: exit codes, the log queue,
+//! shutdown stages, secret files, socket options and seeded bugs for tests.
+//!
+//! Of the project's crates it depends only on `holdfast-api`, for reading text files.
 
 pub mod drain;
 pub mod exit;

@@ -1,4 +1,5 @@
-//! What every TCP connection of a node has in common: small messages leave at once, and a dead host is noticed.
+//! Socket options for all TCP connections of a node: small messages are sent without delay, and
+//! dead hosts are detected.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,34 +8,34 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// An idle connection is probed after this.
+/// Idle time before the first keepalive probe.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
-/// And then this often.
+/// Interval between keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
-/// So many probes without an answer end it.
+/// Number of unacknowledged probes that close the connection.
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// Connections that wait to be accepted: all clients of a dead node come at once, and one that finds no place tries again
-/// only after a second. The system may allow fewer.
+/// The listen backlog. All clients of a failed node reconnect at once, and a dropped SYN is only
+/// retransmitted after a second. The kernel may cap this value.
 const BACKLOG: u32 = 4_096;
 
 /// Listens on an address. Needs a tokio runtime.
 ///
 /// # Errors
-/// The address is taken, or not of this machine.
+/// The address is in use, or is not local.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // A restarted node takes its port although connections of the one before it are not forgotten yet.
+    // A restarted node must bind its port while connections of its predecessor are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// Prepares a socket. `stall_max` is how long the other side may take no byte of what was sent; the kernel counts a full
-/// receive window too, not only a dead host.
+/// Sets the options of a connected socket. `stall_max` is the time for which the remote side may
+/// accept no data, whether its host is dead or its receive window is full.
 ///
 /// # Errors
-/// The socket died already.
+/// The connection is already broken.
 pub fn prepare(socket: &TcpStream, stall_max: Duration) -> io::Result<()> {
     socket.set_nodelay(true)?;
     sockopt::set_socket_keepalive(socket, true)?;

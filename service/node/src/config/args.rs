@@ -1,4 +1,4 @@
-//! The flags of `holdfast serve`, with the environment variables beside them.
+//! The flags of `holdfast serve` and their environment variables.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! What a cluster keeps of its past and takes for one lock, for the node that founds it. From then on it is a replicated setting: what a node of an
-//! existing cluster is started with here changes nothing.
+//! Retention and queue limits for a new cluster. The bootstrapping node proposes them as replicated
+//! settings; on a node of an existing cluster these flags have no effect.
 
 use clap::Args;
 use holdfast_core::domain::Settings;
@@ -8,13 +8,13 @@ use crate::config::ConfigError;
 
 /// The longest retention, in milliseconds: ten years.
 const RETENTION_MS_MAX: u64 = 315_360_000_000;
-/// The most bytes of superseded versions: 1 TiB.
+/// Upper bound of `--found-history-bytes`: 1 TiB.
 const HISTORY_BYTES_MAX: u64 = 1 << 40;
-/// The most changes of locks and sessions that are kept.
+/// Upper bound of `--found-events`.
 const EVENTS_MAX: u64 = 10_000_000;
-/// The most versions of one key that its number keeps.
+/// Upper bound of `--found-history-versions`.
 const HISTORY_VERSIONS_MAX: u64 = 10_000;
-/// The most claims of one lock.
+/// Upper bound of `--found-queue`.
 const QUEUE_MAX: u64 = 1_000_000;
 
 /// The flags.
@@ -52,7 +52,7 @@ pub struct FoundingArgs {
     queue: Option<u64>,
 }
 
-/// The replicated settings with which this node founds a cluster.
+/// Returns the replicated settings with which this node bootstraps a cluster.
 ///
 /// # Errors
 /// [`ConfigError`] names the flag.

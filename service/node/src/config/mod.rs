@@ -1,7 +1,9 @@
-//! The configuration of one node: flags, environment and file become one validated, immutable value.
+//! The configuration of one node: flags, environment and file are merged into one validated,
+//! immutable value.
 //!
-//! Order of precedence: flag, environment (`HOLDFAST_…`), file, default. What the cluster shares (limits, retention) is
-//! replicated; only its beginning, which a founding node proposes, is here.
+//! Order of precedence: flag, environment (`HOLDFAST_…`), file, default. Cluster-wide settings
+//! (limits, retention) are replicated; this module has only the initial values that a bootstrapping
+//! node proposes.
 
 mod args;
 mod file;

@@ -1,4 +1,4 @@
-//! One node's settings.
+//! Resolves and validates the settings of one node.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::num::NonZeroU64;
@@ -11,31 +11,31 @@ use holdfast_raft::RaftConfig;
 
 use crate::config::{LogFormat, ServeArgs, file, founding};
 
-/// Why a configuration is refused; the process exits with 2.
+/// An invalid configuration. The process exits with code 2.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read, or is not a configuration.
+    /// The file cannot be read or parsed.
     #[error("--config {path}: {error}", path = path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Where and why.
+        /// The position and the cause.
         error: String,
     },
-    /// A value is not usable.
+    /// A value is invalid.
     #[error("--{field} {value}: {why}")]
     Invalid {
         /// The flag's name.
         field: &'static str,
         /// Its value.
         value: String,
-        /// What is wrong.
+        /// The cause.
         why: String,
     },
 }
 
 impl ConfigError {
-    /// A value that is not usable.
+    /// Creates the error for an invalid value.
     pub(super) fn invalid(field: &'static str, value: impl ToString, why: impl Into<String>) -> Self {
         Self::Invalid { field, value: value.to_string(), why: why.into() }
     }
@@ -44,76 +44,76 @@ impl ConfigError {
 /// The validated settings of one node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// A label for people.
+    /// The human-readable name of the node.
     pub name: String,
     /// The data directory.
     pub data_dir: PathBuf,
     /// The cluster that the data directory must belong to, if it belongs to one.
     pub cluster_id: Option<String>,
-    /// Where the API listens.
+    /// The listen address of the REST API.
     pub api_addr: SocketAddr,
-    /// Where peers connect.
+    /// The listen address for peers.
     pub peer_addr: SocketAddr,
-    /// Where other nodes tell how they do, if the node takes part in that.
+    /// The listen address for gossip, if gossip is enabled.
     pub gossip_addr: SocketAddr,
-    /// Where health checks and metrics listen.
+    /// The listen address for health checks and metrics.
     pub ops_addr: SocketAddr,
     /// The `Host` headers that the API and the ops port accept.
     pub hosts: Hosts,
-    /// The API's address as others reach it.
+    /// The advertised address of the REST API.
     pub api_advertised: String,
-    /// The peer port's address as others reach it.
+    /// The advertised peer address.
     pub peer_advertised: String,
-    /// The gossip address as others reach it.
+    /// The advertised gossip address.
     pub gossip_advertised: String,
-    /// The ops port's address as others reach it.
+    /// The advertised address of the ops port.
     pub ops_advertised: String,
-    /// Addresses where gossip may begin, `host:port`.
+    /// Gossip seeds, as `host:port`.
     pub gossip_seeds: Vec<String>,
-    /// The file of the keys that seal gossip.
+    /// The file with the keys that encrypt gossip.
     pub gossip_key_file: Option<PathBuf>,
-    /// The file of the keys that nodes prove to each other.
+    /// The file with the keys that authenticate peers.
     pub peer_key_file: Option<PathBuf>,
-    /// The file of the tokens without which nobody administers.
+    /// The file with the admin tokens.
     pub admin_token_file: Option<PathBuf>,
-    /// Timing of the consensus.
+    /// Raft timing and snapshot settings.
     pub raft: RaftConfig,
-    /// The settings of a cluster that this node founds.
+    /// The replicated settings that this node proposes if it bootstraps a cluster.
     pub founding: Settings,
-    /// How often the leader looks for what is to be compacted.
+    /// Interval at which the leader checks whether compaction is due.
     pub compaction_period: Duration,
-    /// Streams of events at a time.
+    /// Maximum number of concurrent watch streams.
     pub streams_max: usize,
-    /// How fast snapshots go to other nodes.
+    /// Rate limit for sending snapshots.
     pub snapshot_bytes_per_second: NonZeroU64,
-    /// What is kept back of the disk, when its size does not decide.
+    /// The size of the disk reserve; `None` derives it from the disk size.
     pub disk_reserve_bytes: Option<u64>,
-    /// What to log.
+    /// The log filter.
     pub log_level: String,
-    /// How.
+    /// The log format.
     pub log_format: LogFormat,
 }
 
 /// The longest name and host: a DNS name (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
-/// Streams of events that a node serves at a time; each costs a connection and a little memory.
+/// Default limit of concurrent watch streams. Each costs a connection and a little memory.
 const STREAMS_MAX_DEFAULT: usize = 10_000;
-/// A tenth of a fast network, and less than most disks read beside their other work.
+/// A tenth of a fast network, and less than most disks can read beside their other work.
 const SNAPSHOT_MB_PER_S_DEFAULT: u64 = 100;
 /// Faster than any disk.
 const SNAPSHOT_MB_PER_S_MAX: u64 = 100_000;
-/// Less would be used up before the next look at the disk.
+/// A smaller reserve would be used up before the next free space check.
 const DISK_RESERVE_BYTES_MIN: u64 = 1 << 20;
 /// More than any disk has: 1 PiB.
 const DISK_RESERVE_BYTES_MAX: u64 = 1 << 50;
-/// A look costs two reads; more often than this nothing would be gained.
+/// A check costs two reads, and more frequent ones gain nothing.
 const COMPACTION_PERIOD_MS_MIN: u64 = 100;
 const COMPACTION_PERIOD_MS_DEFAULT: u64 = 60_000;
-/// A day: bounds by size must not wait longer.
+/// One day. Size limits must not go unenforced for longer.
 const COMPACTION_PERIOD_MS_MAX: u64 = 86_400_000;
 
 impl NodeConfig {
-    /// The settings of flags, environment and file together.
+    /// Merges flags, environment and file, and validates the result.
     ///
     /// # Errors
     /// [`ConfigError`] names the field.
@@ -162,7 +162,7 @@ impl NodeConfig {
         })
     }
 
-    /// The node as the membership names it.
+    /// Returns this node's membership entry.
     pub fn member(&self) -> Member {
         Member {
             name: self.name.clone(),
@@ -174,7 +174,7 @@ impl NodeConfig {
     }
 }
 
-/// Whether a node may have this name.
+/// Validates a node name.
 ///
 /// # Errors
 /// [`ConfigError::Invalid`].
@@ -193,7 +193,8 @@ fn listen_address(field: &'static str, text: &str) -> Result<SocketAddr, ConfigE
     addresses.next().ok_or_else(|| invalid(field, text, "the host does not resolve to an address"))
 }
 
-/// The address that others use: the advertised host, else the one to listen on, which must then be a reachable one.
+/// Returns the advertised address: `host` if it is set, or else the listen address, which must not
+/// be a wildcard.
 fn advertise(field: &'static str, host: Option<&str>, addr: SocketAddr) -> Result<String, ConfigError> {
     match host {
         Some(host) if host.contains(':') => Ok(format!("[{host}]:{}", addr.port())),
@@ -267,7 +268,7 @@ fn log_level(text: Option<String>) -> Result<String, ConfigError> {
     Ok(filter)
 }
 
-/// The host's name, as a default label.
+/// Returns the hostname, which is the default node name.
 fn host_name() -> String {
     let uname = rustix::system::uname();
     let name = uname.nodename().to_string_lossy().into_owned();

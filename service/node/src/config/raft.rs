@@ -1,4 +1,5 @@
-//! Timing of the consensus. The defaults suit disks that sync within 50 ms; slower ones want all of them longer.
+//! Raft timing and snapshot settings. The defaults suit disks that sync within 50 ms; slower disks
+//! need longer timeouts.
 
 use clap::Args;
 use holdfast_raft::RaftConfig;
@@ -45,13 +46,13 @@ pub struct RaftArgs {
 }
 
 impl RaftArgs {
-    /// The settings of flags and file.
+    /// Merges the flags with the file, applies the defaults and validates the result.
     ///
     /// # Errors
     /// [`ConfigError`] names the flag.
     pub(super) fn resolve(self, file: Self) -> Result<RaftConfig, ConfigError> {
         let heartbeat_ms = self.heartbeat_ms.or(file.heartbeat_ms).unwrap_or(100);
-        // A default that does not fit the settings below it grows with them.
+        // A default timeout grows when the heartbeat interval or the lower bound would exceed it.
         let fitting_min = if heartbeat_ms <= 400 / 3 { 400 } else { heartbeat_ms.saturating_mul(4) };
         let election_ms_min = self.election_ms_min.or(file.election_ms_min).unwrap_or(fitting_min);
         let fitting_max =

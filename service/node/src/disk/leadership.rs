@@ -1,9 +1,10 @@
-//! A leader whose disk is full or slow hands over to a voter whose disk is neither.
+//! Transfers leadership from a leader with a full or slow disk to a voter with a healthy one.
 //!
-//! Every node measures its own disk by what it writes anyway, the syncs of the log, and tells it when the leader asks. A second
-//! counts by its quickest sync, and a disk is slow when all of some seconds in a row are: a machine that is busy for a moment
-//! still has a quick one now and then. Only a disk that was much quicker in each of those seconds is worth a change: nodes that
-//! share a slow one are all quick now and then. And every leadership lasts a while, so that it never goes to and fro.
+//! Every node measures its disk by the fsyncs of its Raft log, and reports the result when the
+//! leader asks. Each second is represented by its fastest fsync, and a disk is slow only if several
+//! consecutive seconds are slow: a briefly busy machine still has an occasional fast fsync. The
+//! target's disk must have been much faster in each of those seconds, because nodes that share a
+//! slow disk all have occasional fast ones. A cooldown keeps leadership from flapping.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,20 +15,21 @@ use holdfast_peer::PeerPool;
 use holdfast_raft::{DiskReport, Handle, Status};
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// How often the disk is judged, and the leader asks the others.
+/// Interval at which a node evaluates its disk and the leader polls the other voters.
 const PERIOD: Duration = Duration::from_secs(1);
-/// So many seconds with writes make a judgement.
+/// Number of seconds with writes that an evaluation needs.
 const WINDOW_SECONDS: usize = 5;
-/// After so many seconds without any, the ones before say nothing.
+/// After this many seconds without writes, earlier measurements are discarded.
 const IDLE_SECONDS_MAX: usize = 10;
-/// Another disk is worth a change when it is so many times as quick.
+/// The factor by which the target's disk must be faster.
 const SPEEDUP_MIN: u32 = 4;
-/// How long a leadership lasts before a disk can end it, and the pause after a vain attempt.
+/// Minimum time as leader before a disk can cause a transfer, and the pause after a failed
+/// transfer.
 const TRANSFER_COOLDOWN: Duration = Duration::from_secs(10);
-/// A member that misses a question or two is still taken to be as it said.
+/// A report stays valid for this long, so that a member may miss one or two polls.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
 
-/// The last seconds in which something was written, each by its quickest sync.
+/// The fastest fsync of each of the last seconds with writes.
 #[derive(Debug, Default)]
 struct LatencyWindow {
     seconds: VecDeque<Duration>,
@@ -35,8 +37,8 @@ struct LatencyWindow {
 }
 
 impl LatencyWindow {
-    /// Notes a second, and judges the last ones: how long the quickest sync of all took, and that of the slowest second.
-    /// Nothing when there are too few.
+    /// Records one second, and returns the minimum and the maximum over the window. Returns `None`
+    /// until the window is full.
     fn record(&mut self, fastest: Option<Duration>) -> Option<(Duration, Duration)> {
         match fastest {
             Some(fastest) => {
@@ -60,11 +62,11 @@ impl LatencyWindow {
     }
 }
 
-/// What the other voters said of their disks.
+/// The disk reports of the other voters.
 type DiskReports = BTreeMap<NodeId, DiskReport>;
 
-/// Who should lead instead, and why; nothing when nobody does better. Of the leader counts the quickest sync, of the others
-/// that of their slowest second.
+/// Returns the voter to transfer leadership to, with the reason, or `None` if no voter is better.
+/// Compares the leader's fastest second with the slowest second of each other voter.
 fn transfer_target(own: DiskReport, others: &DiskReports, slow: Duration) -> Option<(NodeId, &'static str)> {
     let why = if !own.takes_data {
         "leader's disk is full"
@@ -85,8 +87,8 @@ fn transfer_target(own: DiskReport, others: &DiskReports, slow: Duration) -> Opt
     best.map(|(node, _)| (*node, why))
 }
 
-/// Whether so many voters are full that no majority could take more data, whatever room the leader has. One that does not
-/// answer is not full, but nobody can count on it either.
+/// Returns whether full voters prevent a quorum from accepting more data, regardless of the
+/// leader's own disk. A voter that does not respond counts neither as full nor as having space.
 fn quorum_lacks_space(leader: NodeId, voter_sets: &[BTreeSet<NodeId>], others: &DiskReports) -> bool {
     voter_sets.iter().any(|voters| {
         let is_full = |voter: &&NodeId| others.get(*voter).is_some_and(|other| !other.takes_data);
@@ -97,7 +99,7 @@ fn quorum_lacks_space(leader: NodeId, voter_sets: &[BTreeSet<NodeId>], others: &
     })
 }
 
-/// Asks the other voters, and forgets what nobody has repeated for long.
+/// Polls the other voters and returns the reports that have not expired.
 async fn poll_voters(
     handle: &Handle,
     peers: &PeerPool,
@@ -120,12 +122,12 @@ async fn poll_voters(
     received.iter().map(|(voter, (_, report))| (*voter, *report)).collect()
 }
 
-/// Judges this node's disk, and while it leads, looks whether another one should. A disk is slow when a sync takes longer than
-/// `slow`. Runs for the life of the node.
+/// Evaluates this node's disk and, while the node leads, transfers leadership if the disk is full
+/// or slow. An fsync is slow if it takes longer than `slow`. Runs for the life of the node.
 pub async fn transfer_on_bad_disk(handle: Handle, peers: PeerPool, slow: Duration) {
     let (syncs, mut window) = (handle.syncs(), LatencyWindow::default());
     let mut received = BTreeMap::new();
-    // A leadership, and since when no disk has moved it.
+    // The current leadership and the start of its cooldown.
     let mut settled: Option<(LeaderId, Instant)> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -160,7 +162,8 @@ pub async fn transfer_on_bad_disk(handle: Handle, peers: PeerPool, slow: Duratio
             if since.elapsed() < TRANSFER_COOLDOWN { None } else { transfer_target(own, &others, slow) };
         let Some((to, why)) = better else { continue };
         tracing::warn!(%to, why, "transferring leadership");
-        // The voter with the best disk may not reach all the others.
+        // Offer all better voters, because the one with the best disk may not reach all other
+        // members.
         let is_better =
             |node: &NodeId| transfer_target(own, &DiskReports::from([(*node, others[node])]), slow).is_some();
         let wanted: Vec<NodeId> =
@@ -181,7 +184,7 @@ mod tests {
 
     const SLOW: Duration = Duration::from_millis(200);
 
-    /// The quickest sync of a second, if there was one.
+    /// Builds the fastest fsync of a second, if it had one.
     fn ms(fastest: impl Into<Option<u64>>) -> Option<Duration> {
         fastest.into().map(Duration::from_millis)
     }

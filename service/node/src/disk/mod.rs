@@ -1,12 +1,12 @@
-//! How a node lives with a full, slow or failing disk.
+//! Handles a full, slow or failing disk.
 //!
-//! | the disk | what happens |
+//! | Disk condition | Reaction |
 //! |---|---|
-//! | has little room | the log that a snapshot can stand for is given up |
-//! | has no more than the reserve | what adds data is refused, all else goes on; a leader hands over to a voter with room |
-//! | has hardly anything | a follower takes no more of the log; in the end the node ends, before a database finds no block |
-//! | is slow for seconds | a leader hands over to a voter whose disk is much quicker |
-//! | fails a write or a sync | the node ends (`node`): nothing is tried again, see `storage::sticky_error` |
+//! | free space is low | the node takes a snapshot and purges the log that it covers |
+//! | only the reserve is left | writes that add data are rejected, other requests are served; a leader transfers leadership to a voter with free space |
+//! | almost no space is left | a follower stops accepting log entries; finally the node exits, before a database write fails |
+//! | slow for several seconds | a leader transfers leadership to a voter with a much faster disk |
+//! | a write or an fsync fails | the node exits without retrying; see `holdfast_storage::sticky_error` |
 
 mod leadership;
 mod space;
@@ -20,10 +20,10 @@ use holdfast_storage::snapshot_store::SnapshotStore;
 pub use leadership::transfer_on_bad_disk;
 pub use space::SpaceMonitor;
 
-/// How long the log is left alone after it was given up: a snapshot costs something too.
+/// Pause between two attempts to reclaim space, because each takes a snapshot.
 const RECLAIM_PAUSE: Duration = Duration::from_secs(30);
 
-/// Gives up what the node can do without whenever the room is low. Runs for the life of the node.
+/// Reclaims disk space whenever free space is low. Runs for the life of the node.
 pub async fn reclaim_space(handle: Handle, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) {
     let mut space = data.watch_space();
     while space.wait_for(|space| space.is_low).await.is_ok() {

@@ -1,13 +1,15 @@
-//! The room on the disk: looked at as often as it could run out, kept back in time, and told to everybody on the node.
+//! Monitors free disk space, maintains the disk reserve, and publishes the result to the rest of
+//! the node. Checks become more frequent as space runs out.
 //!
 //! ```text
-//!   0     what the databases may write before the next look       the reserve                          the disk's size
+//!   0     writes of the databases until the next check            the reserve                        disk size
 //!   ├─────────────────────────┼────────────────────────────────────────┼───────────────────────────────────┤
-//!   ends  spent               the reserve gives way: no more data      ample
+//!   Exhausted, Spent          Reserve: it shrinks, no new data         Ample
 //! ```
 //!
-//! The scale is the room that nobody has taken, the reserve included. The reserve is a file, so that other programs on the disk
-//! cannot take it. It shrinks as much as the databases need, and is made anew when there is room for all of it.
+//! The scale is the free space including the reserve. The reserve is a file, so that other programs
+//! on the disk cannot take it. It shrinks as far as the databases need, and is restored once there
+//! is space for all of it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,47 +23,51 @@ use holdfast_storage::reserve::ReserveFile;
 use holdfast_storage::space::{DiskSize, Fullness, Space};
 use holdfast_storage::state_db::StateDb;
 
-/// The reserve is this part of the disk, ...
+/// The default reserve is the disk size divided by this.
 const RESERVE_SHARE: u64 = 20;
-/// ... and no less than this, ...
+/// Lower bound of the default reserve.
 const RESERVE_BYTES_MIN: u64 = 32 << 20;
-/// ... and no more.
+/// Upper bound of the default reserve.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// What the databases may write between two looks, besides what they have in memory: logs, lists of files, a snapshot.
+/// Allowance for database writes between two checks, in addition to unflushed data: write-ahead
+/// logs, manifests and a snapshot.
 const SLACK_BYTES: u64 = 16 << 20;
-/// With less than this a follower takes nothing more of the log.
+/// With less free space than this beyond the unflushed data, a follower stops accepting log
+/// entries.
 const SPENT_BYTES: u64 = 8 << 20;
-/// With less than this the node ends.
+/// With less free space than this, the node exits.
 const EXIT_BYTES: u64 = 4 << 20;
-/// So much more must be free before data is taken again, or a node at the edge would change its mind with every file.
+/// Extra free space needed before writes are accepted again. Without it, a node at the threshold
+/// would flap with every file.
 const HYSTERESIS_BYTES: u64 = 16 << 20;
 
-/// No disk of a node is filled quicker: a gigabyte a second.
+/// The highest assumed rate at which a disk fills: about 1 GiB per second.
 const FILL_BYTES_PER_MS: u64 = 1 << 20;
-/// The longest pause between two looks.
+/// The longest interval between two checks.
 const CHECK_PERIOD_MAX: Duration = Duration::from_secs(1);
-/// The shortest.
+/// The shortest interval between two checks.
 const CHECK_PERIOD_MIN: Duration = Duration::from_millis(50);
 
-/// Merging files of the state takes hardly ever more than this at a time: a file, and those of the next level that it overlaps.
+/// Practical upper bound of one RocksDB compaction of the state: one file and the overlapping files
+/// of the next level.
 const COMPACTION_BYTES_MAX: u64 = 768 << 20;
-/// The log keeps no larger part of what is free in memory.
+/// The log keeps at most the free space divided by this in memory.
 const MEMORY_SHARE: u64 = 16;
 
-/// The room at one look.
+/// The available and the needed space at one check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct DiskBudget {
-    /// Bytes that nobody has taken, the reserve included.
+    /// Free bytes, including the reserve.
     total: u64,
-    /// Bytes that the databases have in memory and write out sooner or later.
+    /// Bytes that the databases hold in memory and will flush.
     owed: u64,
-    /// The size that the reserve is to have.
+    /// The target size of the reserve.
     wanted: u64,
 }
 
 impl DiskBudget {
-    /// What must be free for the databases.
+    /// Returns the space that must be free for the databases.
     const fn need(self) -> u64 {
         self.owed + SLACK_BYTES
     }
@@ -80,29 +86,31 @@ impl DiskBudget {
         }
     }
 
-    /// The size that the reserve, which has `held` bytes, may have beside the databases. It never takes what little is left.
+    /// Returns the size for a reserve that currently has `held` bytes. It grows only to its full
+    /// size, so it never takes the last free space.
     fn reserve(self, held: u64) -> u64 {
         let spare = self.total.saturating_sub(self.need());
         if self.wanted <= spare { self.wanted } else { spare.min(held) }
     }
 
-    /// Whether so little is free that the node should let go of what it can do without.
+    /// Returns whether the node should reclaim space.
     const fn is_low(self) -> bool {
         self.total < 2 * self.wanted + self.need()
     }
 
-    /// When to look again: before it can be full.
+    /// Returns the interval until the next check, short enough that the disk cannot fill up in
+    /// between.
     fn pause(self) -> Duration {
         let spare = self.total.saturating_sub(self.wanted + self.need());
         Duration::from_millis(spare / FILL_BYTES_PER_MS).clamp(CHECK_PERIOD_MIN, CHECK_PERIOD_MAX)
     }
 }
 
-/// How a database may merge its files when `free` bytes are there for that alone.
+/// Chooses the compaction mode of a database that has `free` bytes available for compactions.
 fn compactions(SpaceDemand { files, live, .. }: SpaceDemand, before: Compactions, free: u64) -> Compactions {
     let fits = |bytes: u64, beside: u64| {
         let bytes = bytes.min(COMPACTION_BYTES_MAX);
-        // Files are laid out a little larger than they become.
+        // RocksDB preallocates files slightly larger than their final size.
         bytes + bytes / 8 + beside <= free
     };
     let hysteresis = match before {
@@ -119,26 +127,27 @@ fn compactions(SpaceDemand { files, live, .. }: SpaceDemand, before: Compactions
     }
 }
 
-/// The size of the reserve on a disk, unless somebody says another.
+/// Returns the default size of the reserve for a disk.
 fn default_reserve(disk_bytes: u64) -> u64 {
     (disk_bytes / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
 }
 
-/// Keeps the reserve, and an eye on the room.
+/// Monitors free space and maintains the reserve.
 #[derive(Debug)]
 pub struct SpaceMonitor {
     data: Arc<DataDir>,
-    /// None where no such file can be made: then only what is free counts.
+    /// `None` if the file cannot be created. Only the free space counts then.
     reserve: Option<ReserveFile>,
     wanted: u64,
 }
 
 impl SpaceMonitor {
-    /// Looks at the disk before the databases are opened, and leaves them the room for that. `reserve_bytes` is the size of the
-    /// reserve, when it is not to follow from that of the disk.
+    /// Checks the disk before the databases are opened, and shrinks the reserve if opening them
+    /// needs its space. `reserve_bytes` overrides the default size of the reserve.
     ///
     /// # Errors
-    /// [`Fatal`] when there is no room to open them; nothing was changed then.
+    /// [`Fatal`] if there is not enough space to open the databases. Nothing was changed in that
+    /// case.
     pub async fn open(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
         let opened = tokio::task::spawn_blocking(move || Self::open_blocking(data, reserve_bytes)).await;
         opened.unwrap_or_else(|error| Err(Fatal::new(ExitReason::DataUnwritable, error.to_string())))
@@ -188,7 +197,7 @@ impl SpaceMonitor {
         Ok(monitor)
     }
 
-    /// Looks for the life of the node.
+    /// Checks the disk periodically for the life of the node.
     pub async fn run(mut self, handle: Handle) {
         loop {
             let (log, state) = handle.databases();
@@ -196,14 +205,15 @@ impl SpaceMonitor {
                 let pause = self.check(&log, &state);
                 (self, pause)
             });
-            // It only fails while the node ends.
+            // The task fails only while the node exits.
             let Ok((monitor, pause)) = checked.await else { return };
             self = monitor;
             tokio::time::sleep(pause).await;
         }
     }
 
-    /// One look, and what follows from it. Blocks for some microseconds, and for longer when something changes.
+    /// Checks the disk once, acts on the result, and returns the interval until the next check.
+    /// Blocks for microseconds, or longer when something changes.
     fn check(&mut self, log: &LogDb, state: &StateDb) -> Duration {
         let disk = match DiskSize::of(self.data.root()) {
             Ok(disk) => disk,
@@ -220,17 +230,18 @@ impl SpaceMonitor {
         self.resize_reserve(budget.reserve(held));
         let Space { fullness, free_bytes, .. } = self.publish(budget);
         log.keep_in_memory(free_bytes / MEMORY_SHARE);
-        // What is on the disk needs no room there any more, whoever takes what is free.
+        // Flush while there is space: flushed data is safe even if another program takes the rest.
         if fullness != Fullness::Ample && SPENT_BYTES <= owed && owed + EXIT_BYTES <= free_bytes {
             log.write_out();
-            // A failure is latched, and the node ends.
+            // A failure is recorded as a sticky error, and the node exits.
             let _ = state.flush();
         }
         let free = free_bytes.saturating_sub(owed);
         for (maintenance, needs) in [(log_maintenance, log_needs), (state_maintenance, state_needs)] {
             let (before, wanted) =
                 (maintenance.compactions(), compactions(needs, maintenance.compactions(), free));
-            // What was purged may be known to the memory only. A merge would copy all of it, for which there is no room.
+            // A purge may be recorded only in memory. Without a flush the compaction would copy the
+            // purged entries, for which there is no space.
             if wanted == Compactions::Eager && before != wanted {
                 log.write_out();
             }
@@ -240,19 +251,20 @@ impl SpaceMonitor {
         budget.pause()
     }
 
-    /// Gives the reserve another size, if it can have it.
+    /// Resizes the reserve, best effort.
     fn resize_reserve(&mut self, bytes: u64) {
         let Some(reserve) = &mut self.reserve else { return };
         if reserve.bytes() == bytes {
             return;
         }
         if let Err(error) = reserve.resize(bytes) {
-            // Somebody else was quicker, or the file system keeps nothing back. The next look sees how much there is.
+            // Another process took the space first, or the file system cannot preallocate. The next
+            // check measures the result.
             tracing::debug!(%error, bytes, "failed to resize the disk reserve");
         }
     }
 
-    /// Tells everybody what there is, and people when that changes what goes on.
+    /// Publishes the measurement, and logs a change of the fullness.
     fn publish(&self, budget: DiskBudget) -> Space {
         let before = self.data.space().fullness;
         let fullness = budget.fullness(before);

@@ -1,4 +1,5 @@
-//! Names as addresses. A name may stand for several nodes, and for others later, so it is looked up again and again.
+//! Resolves gossip addresses in the background. A DNS name may stand for several nodes, and these
+//! may change, so names are resolved again periodically.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,19 +8,19 @@ use std::time::{Duration, Instant};
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
 
-/// How long the addresses of a name are used before it is looked up again.
+/// Time for which the addresses of a name are cached.
 const AGE_MAX: Duration = Duration::from_secs(10);
-/// The same when there are none: the name may be that of a node that is just being started.
+/// Time until a name without addresses is resolved again. It may belong to a node that is starting.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Names that are looked up at a time; each takes a thread for as long as the system's resolver does.
+/// Maximum number of concurrent lookups. Each blocks a thread in the system resolver.
 const LOOKUPS_MAX: usize = 4;
-/// Names that are remembered. With more of them, those are forgotten that nobody looked up lately.
+/// Number of cached names at which the expired ones are evicted.
 const NAMES_MAX: usize = 2_048;
 
-/// The names of other nodes.
+/// The resolved addresses of other nodes.
 #[derive(Debug)]
 pub(super) struct DnsCache {
-    /// Whether the socket that sends reaches IPv6 addresses.
+    /// Whether the sending socket can reach IPv6 addresses.
     has_ipv6: bool,
     cached: BTreeMap<String, CachedName>,
     lookups: JoinSet<(String, Vec<SocketAddr>)>,
@@ -28,18 +29,18 @@ pub(super) struct DnsCache {
 #[derive(Debug)]
 struct CachedName {
     addresses: Vec<SocketAddr>,
-    /// When it is to be looked up again.
+    /// The time of the next lookup.
     due: Instant,
 }
 
 impl DnsCache {
-    /// No names.
+    /// Creates an empty cache.
     pub(super) fn new(has_ipv6: bool) -> Self {
         Self { has_ipv6, cached: BTreeMap::new(), lookups: JoinSet::new() }
     }
 
-    /// One of the addresses of `host:port`, any of them. Nothing while it is looked up: then what was to be sent is lost, and
-    /// said again in a moment.
+    /// Returns a random address of `host:port`, or `None` until the first lookup succeeds. The
+    /// caller then drops its message, which gossip repeats shortly.
     pub(super) fn address(&mut self, name: &str) -> Option<SocketAddr> {
         if let Ok(address) = name.parse() {
             return Some(address);
@@ -60,7 +61,7 @@ impl DnsCache {
         found.retain(|address| self.has_ipv6 || address.is_ipv4());
         if found.is_empty() {
             tracing::debug!(%name, "gossip host name did not resolve to a usable address");
-            // Where it was before is better than nowhere.
+            // Keep the previous addresses: stale ones are better than none.
             cached.due = Instant::now() + RETRY_PAUSE;
         } else {
             cached.addresses = found;

@@ -1,28 +1,28 @@
-//! Why a message that came is not listened to.
+//! The reasons for dropping a received gossip message.
 
 use holdfast_core::gossip::DecodeError;
 
-/// Why a message is dropped. Nothing is lost by it: what matters is said again.
+/// The reason for dropping a message. Dropping is harmless, because gossip repeats its information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DropReason {
-    /// No key of this node opens it, or only one of the two nodes has keys.
+    /// None of this node's keys decrypts it, or only one of the two nodes has keys.
     WrongKey,
-    /// It came before.
+    /// It was already received.
     Replay,
-    /// It was overtaken long ago, or an earlier process of its sender said it.
+    /// It is outside the replay window, or from an earlier process of the sender.
     TooOld,
     /// It is for another cluster, or this node belongs to none yet.
     OtherCluster,
-    /// It is for another node, and came here all the same.
+    /// It is addressed to another node.
     OtherNode,
-    /// Its sender writes another version of messages.
+    /// It has another format version.
     OtherVersion,
-    /// It does not read.
+    /// It cannot be decoded.
     Malformed,
 }
 
 impl DropReason {
-    /// All of them.
+    /// All reasons.
     pub const ALL: [Self; 7] = [
         Self::WrongKey,
         Self::Replay,
@@ -33,7 +33,7 @@ impl DropReason {
         Self::Malformed,
     ];
 
-    /// Its name, for labels.
+    /// Returns the metric label.
     pub const fn name(self) -> &'static str {
         match self {
             Self::WrongKey => "wrong-key",

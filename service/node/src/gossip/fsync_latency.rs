@@ -1,29 +1,30 @@
-//! How long syncs of the log take lately: most are quick on any disk, and the slowest ones tell how it does.
+//! Tracks the recent fsync latency of the Raft log. It reports the 99th percentile, because most
+//! fsyncs are fast on any disk and only the slowest show its health.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_storage::log_sync::{SYNC_DURATION_US_MAX, SyncStats};
 
-/// After this long the syncs of the period before are forgotten.
+/// Length of a period. The fsyncs of the current and the previous period count.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// How many syncs took how long, since the start.
+/// Fsyncs per latency bucket since the process started.
 type Counts = [u64; SYNC_DURATION_US_MAX.len() + 1];
 
-/// The syncs of this period and the one before.
+/// A sliding window over the fsync histogram of the log.
 pub(super) struct FsyncLatency {
     stats: Arc<SyncStats>,
     period_start: Instant,
-    /// What was counted when this period began.
+    /// The counts at the start of the current period.
     at_period_start: Counts,
-    /// What was counted when the period before it began.
+    /// The counts at the start of the previous period.
     at_previous_period_start: Counts,
     last_p99_us: Option<u64>,
 }
 
 impl FsyncLatency {
-    /// The pace of a log that is just opened.
+    /// Starts tracking a log that was just opened.
     pub(super) fn new(stats: Arc<SyncStats>) -> Self {
         let none = Counts::default();
         Self {
@@ -35,7 +36,8 @@ impl FsyncLatency {
         }
     }
 
-    /// So many microseconds, rounded up, were enough for 99 of 100 syncs. When there were none lately, as it was before.
+    /// Returns the 99th percentile in microseconds, rounded up to a bucket bound. Keeps the
+    /// previous value while the window has no fsyncs.
     pub(super) fn p99_us(&mut self) -> Option<u64> {
         let now = self.stats.durations();
         let mut recent = now;
@@ -51,7 +53,8 @@ impl FsyncLatency {
     }
 }
 
-/// The upper bound of the range that the 99th of 100 falls into. Those beyond all bounds count as the last one.
+/// Returns the upper bound of the bucket with the 99th percentile. The overflow bucket counts as
+/// the highest bound.
 fn p99_us(counts: Counts) -> Option<u64> {
     let all: u64 = counts.iter().sum();
     let mut slower = all;

@@ -1,21 +1,21 @@
-//! What a node has heard of all others, for whoever on it wants to know.
+//! The gossip view that is published to the rest of the node.
 
 use holdfast_api::cluster::NodeId as ApiNodeId;
 use holdfast_api::gossip::{GossipNode, GossipView, NodeRecord, NodeStatus, RaftRole};
 use holdfast_core::LeaderId;
 use holdfast_core::gossip::{Gossip, NodeHealth, Record, Role, Status};
 
-/// What gossip knows at one moment. Hints, all of it: the membership and the log know better.
+/// The gossip view at one moment. It is only a hint: the membership and the log are authoritative.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GossipSnapshot {
-    /// How all nodes do, as the REST API tells it.
+    /// The health of all nodes, as the REST API returns it.
     pub view: GossipView,
-    /// Who leads.
+    /// The leader according to gossip.
     pub leader: Option<LeaderId>,
 }
 
 impl GossipSnapshot {
-    /// What the protocol knows.
+    /// Captures the current view of the protocol.
     pub(super) fn of(gossip: &Gossip, now_ms: u64) -> Self {
         let nodes = gossip.view(now_ms).into_iter().map(node).collect();
         Self { view: GossipView { nodes }, leader: gossip.leader() }
@@ -28,7 +28,7 @@ fn node(health: NodeHealth<'_>) -> GossipNode {
         id: ApiNodeId(node.as_u64()),
         name: record.name.clone(),
         status: self::status(status),
-        // More digits say nothing.
+        // Further digits are noise.
         phi: (phi * 100.0).round() / 100.0,
         dead_by: dead_by as u64,
         alive_by: alive_by as u64,
@@ -37,7 +37,7 @@ fn node(health: NodeHealth<'_>) -> GossipNode {
     }
 }
 
-/// A health as the REST API calls it.
+/// Converts a status to its API type.
 pub(super) const fn status(status: Status) -> NodeStatus {
     match status {
         Status::Alive => NodeStatus::Alive,

@@ -1,4 +1,5 @@
-//! The task that owns the protocol: it keeps its time, tells it what the node knows, and does what it asks for.
+//! The task that drives the gossip protocol: it supplies the time and the node's state, and
+//! executes the protocol's outputs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,25 +22,25 @@ use crate::gossip::sockets::Sockets;
 use crate::gossip::transport::{GossipTransport, ReceivedMessage};
 use crate::metrics::Metrics;
 
-/// What gossip needs of its node.
+/// The dependencies of the gossip task.
 pub struct Parts {
-    /// Its port; without one it hears nobody.
+    /// The gossip port, or `None` if gossip is disabled.
     pub sockets: Option<Sockets>,
-    /// By what messages are sealed.
+    /// The keys that encrypt and authenticate messages.
     pub keys: Option<Secret<Keys>>,
-    /// The consensus, for who belongs to the cluster and how the node does.
+    /// The source of the membership and of this node's Raft status.
     pub raft: Handle,
-    /// The data directory, for the node's identity and its disk.
+    /// The source of the node's identity and free disk space.
     pub data: Arc<DataDir>,
-    /// The way out, to say so.
+    /// The shutdown stage, which the node's record reports.
     pub drain: Drain,
-    /// What is counted.
+    /// The message counters.
     pub metrics: Arc<Metrics>,
     /// The addresses at which the other nodes were last seen; gossip reads them and adds its own.
     pub address_book: watch::Sender<AddressBook>,
 }
 
-/// A node that gossips.
+/// The gossip task of a node.
 pub struct Gossiper {
     gossip: Gossip,
     transport: Option<GossipTransport>,
@@ -53,11 +54,12 @@ pub struct Gossiper {
 }
 
 impl Gossiper {
-    /// A node that is to gossip, and what it hears. Without a port it only knows itself.
+    /// Creates the task and a receiver of its view. Without sockets the view has only this node.
     pub fn new(config: &NodeConfig, parts: Parts) -> (Self, watch::Receiver<Arc<GossipSnapshot>>) {
         let Parts { sockets, keys, raft, data, drain, metrics, address_book } = parts;
         let node = data.identity().node_id;
-        // Higher than that of every process of this node before; if the clock went back, the others say so.
+        // The generation must exceed that of every earlier process of this node. If the clock went
+        // back, the protocol raises it once other nodes report the earlier one.
         let generation = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default().max(1);
         if sockets.is_none() {
             tracing::warn!(
@@ -79,7 +81,7 @@ impl Gossiper {
         )
     }
 
-    /// Gossips for the life of the node.
+    /// Runs for the life of the node.
     pub async fn run(mut self) {
         let mut rounds = tokio::time::interval(Duration::from_millis(ROUND_MS));
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -106,8 +108,8 @@ impl Gossiper {
         let now_ms = self.now_ms();
         self.sync_membership(now_ms);
         let record = self.own.now();
-        // What is new goes out at once. Told before the tick, it would go out a second time in the same moment, and be lost with
-        // the first.
+        // A changed record is sent immediately. Published before the tick, it would be sent twice
+        // at the same moment, and both copies would likely be lost together.
         let mut outputs = self.gossip.tick(now_ms);
         outputs.extend(self.gossip.publish(record));
         self.execute(outputs);
@@ -117,8 +119,8 @@ impl Gossiper {
         }
     }
 
-    /// Takes over who belongs to the cluster. Members are where to begin, also when all that was heard is forgotten; whoever
-    /// was removed is not heard of again.
+    /// Passes the membership to the protocol. Members serve as seeds, so gossip recovers even when
+    /// all records were forgotten. Removed nodes are ignored permanently.
     fn sync_membership(&mut self, now_ms: u64) {
         let is_removed = self.raft.is_removed();
         if is_removed {
@@ -193,7 +195,7 @@ impl Gossiper {
     }
 }
 
-/// The next message from another node; none ever without a line.
+/// Waits for the next message from another node. Never returns without a transport.
 async fn receive(transport: &mut Option<GossipTransport>) -> ReceivedMessage {
     match transport {
         Some(transport) => transport.receive().await,

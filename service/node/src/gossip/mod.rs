@@ -1,25 +1,28 @@
-//! Gossip between nodes: sockets, keys, names and a clock around the protocol, which has none of them
-//! (`holdfast_core::gossip`).
+//! Runs the gossip protocol (`holdfast_core::gossip`), which does no I/O itself. This module adds
+//! sockets, encryption, DNS and a clock.
 //!
 //! ```text
-//!   own_record ─publish─►┐                ┌─► line: seals, sends ──► datagrams, streams
-//!   membership ──seeds──►│    Gossiper    │     ▲ names
-//!   each 200 ms ──tick──►├─ owns Gossip ──┤
-//!   line: opens ─handle─►│                ├─► Hearsay ──► GET /v1/cluster/gossip, metrics, who leads
-//!                        │                └─► Whereabouts ──► whoever wants to reach another node
+//!                          ┌──────────┐
+//!   own record ──publish──►│          ├─► transport ──────► UDP datagrams, TCP streams
+//!   membership ───seeds───►│ Gossiper ├─► GossipSnapshot ─► GET /v1/cluster/gossip, metrics, leader hint
+//!   every 200 ms ──tick───►│          ├─► AddressBook ────► connections to other nodes
+//!   transport ───handle───►│          │
+//!                          └──────────┘
 //! ```
 //!
-//! What is known here is shown to people and to the operator, names the leader to a node that hears none, and says where a node
-//! is whose name leads elsewhere. It never ends a session, frees a lock or changes the membership.
+//! The gossip view is shown to administrators and to the operator. It also gives a leader hint to a
+//! node that has no contact with the leader, and the address of a node whose DNS record is stale.
+//! It never ends a session, releases a lock or changes the membership.
 
 mod gossip_snapshot;
 mod gossiper;
 
-mod fsync_latency;
-mod own_record;
-
 mod dns_cache;
 mod drop_reason;
+mod fsync_latency;
+mod gossip_snapshot;
+mod gossiper;
+mod own_record;
 mod replay_filter;
 mod seal;
 mod sockets;

@@ -1,4 +1,4 @@
-//! What this node tells of itself.
+//! Builds the record that this node publishes about itself.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use holdfast_storage::data_dir::DataDir;
 use crate::config::NodeConfig;
 use crate::gossip::fsync_latency::FsyncLatency;
 
-/// A node as it knows itself.
+/// The sources of this node's record.
 pub(super) struct OwnRecord {
     raft: Handle,
     data: Arc<DataDir>,
@@ -24,7 +24,7 @@ pub(super) struct OwnRecord {
 }
 
 impl OwnRecord {
-    /// The record of a node with this configuration.
+    /// Takes the name and the advertised addresses from `config`.
     pub(super) fn new(config: &NodeConfig, raft: Handle, data: Arc<DataDir>, drain: Drain) -> Self {
         Self {
             syncs: FsyncLatency::new(raft.syncs()),
@@ -38,12 +38,12 @@ impl OwnRecord {
         }
     }
 
-    /// The node as it is at this moment.
+    /// Returns the current record.
     pub(super) fn now(&mut self) -> Record {
         let status = self.raft.status();
         let known_index = status.committed_index.max(status.last_log_index).unwrap_or(0);
         let applied_index = status.applied_index.unwrap_or(0);
-        // The largest number: nobody has looked yet.
+        // `u64::MAX` means that the free space has not been measured yet.
         let disk_free_bytes = Some(self.data.space().free_bytes).filter(|bytes| *bytes != u64::MAX);
         Record {
             name: self.name.clone(),

@@ -1,11 +1,13 @@
-//! Finds out which messages came before, so that whoever records them can play nothing back.
+//! Detects duplicate messages, so that recorded traffic cannot be replayed.
 //!
-//! Of every sender the last numbers are remembered. Numbers begin anew with a process, whose generation beats the one before:
-//! so a restart of the sender needs no agreement, and what its earlier processes said is refused. A message that others
-//! overtook counts for a few seconds only: one that was never delivered here must not make a dead node look alive later.
+//! The filter keeps a window of recent message numbers per sender. Numbers restart with each
+//! process, which has a higher generation than its predecessor. A restart therefore needs no
+//! coordination, and messages of earlier processes are rejected. A reordered message is accepted
+//! only for a few seconds: one that was withheld must not make a dead node look alive later.
 //!
-//! A node that was itself restarted has forgotten all that. Until a sender speaks to it again, messages of that sender's
-//! process can be played back to it, each once; they tell nothing that the others do not know better.
+//! A restarted node has empty windows. Until a sender contacts it again, messages of that sender's
+//! current process can be replayed to it, once each. They carry nothing newer than what the other
+//! nodes already know.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,27 +18,28 @@ use holdfast_core::gossip::limits::NODES_MAX;
 use crate::gossip::DropReason;
 use crate::gossip::seal::SequenceNumber;
 
-/// Numbers of a sender that are told apart. It counts its messages to all nodes together.
+/// Message numbers in a sender's window. A sender uses one sequence for all recipients.
 const WINDOW_SIZE: usize = 1_024;
-/// How long a message that another one overtook may still come.
+/// Time for which a message is still accepted after a later one arrived.
 const REORDER_DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// What came from each node.
+/// The replay windows of all senders.
 #[derive(Debug, Default)]
 pub(super) struct ReplayFilter(BTreeMap<NodeId, ReplayWindow>);
 
-/// What came from one node.
+/// The replay window of one sender.
 #[derive(Debug)]
 struct ReplayWindow {
-    /// The newest that came.
+    /// The highest sequence number received.
     newest: SequenceNumber,
     at: Instant,
-    /// Which of the last numbers came, each in the place of its remainder.
+    /// Whether each number in the window was received, indexed by the number modulo the window
+    /// size.
     received: Box<[bool]>,
 }
 
 impl ReplayFilter {
-    /// Takes note of a message.
+    /// Checks that a message is new, and records it.
     ///
     /// # Errors
     /// [`DropReason::Replay`] or [`DropReason::TooOld`].
@@ -84,7 +87,7 @@ impl ReplayWindow {
             return Err(DropReason::TooOld);
         }
         if self.newest.number < sequence.number {
-            // Those in between have not come, whatever was in their places before.
+            // Clear the slots of the skipped numbers, which still describe older messages.
             let skipped = (sequence.number - self.newest.number).min(numbers);
             for number in sequence.number - skipped + 1..=sequence.number {
                 *self.received(number) = false;
@@ -131,7 +134,7 @@ mod tests {
                 "{number}"
             );
         }
-        // 7 is the oldest that is still told apart.
+        // 7 is the oldest number in the window.
         assert_eq!(replay_filter.check(node(1), sequence(1, 7), now), Err(DropReason::Replay));
         assert_eq!(replay_filter.check(node(1), sequence(1, 6), now), Err(DropReason::TooOld));
         assert_eq!(replay_filter.check(node(1), sequence(1, u64::MAX), now), Ok(()));

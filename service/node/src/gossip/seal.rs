@@ -1,22 +1,23 @@
-//! Seals messages, so that only who has a key of the cluster reads them, and is believed.
+//! Encrypts and authenticates gossip messages with the cluster's gossip keys.
 //!
 //! ```text
 //!  0        1          25            33       41
 //!  ├────────┼──────────┼─────────────┼────────┼─────────┼──────────┤
 //!  │ u8     │ 24 bytes │ u64         │ u64    │         │ 16 bytes │
 //!  │ format │ nonce    │ generation  │ number │ message │ tag      │
-//!  └─ in the clear ────┴─ encrypted by XChaCha20-Poly1305 ─────────┘
+//!  └─ plaintext ───────┴─ encrypted by XChaCha20-Poly1305 ─────────┘
 //! ```
 //!
-//! Integers are little-endian. The message names its sender; the cluster's id is authenticated without being sent, so that
-//! clusters that share a key still do not hear each other. Nonces are random: 24 bytes are enough of them for ever.
+//! Integers are little-endian. The message names its sender. The cluster id is authenticated as
+//! associated data and not sent, so clusters that share a key still reject each other's messages.
+//! Nonces are random; at 24 bytes, collisions are negligible.
 
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use holdfast_core::gossip::limits::SEAL_BYTES_MAX;
 use holdfast_runtime::keys::{Key, Keys};
 
-/// How sealed messages begin. Messages that are not sealed begin with their version, a small number.
+/// The first byte of a sealed message. An unsealed one starts with its version, a small number.
 const FORMAT: u8 = 0x81;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
@@ -24,21 +25,21 @@ const NUMBER_BYTES: usize = 8;
 
 const _: () = assert!(1 + NONCE_BYTES + 2 * NUMBER_BYTES + TAG_BYTES <= SEAL_BYTES_MAX);
 
-/// Which of its sender's messages one is. A message is newer than another one if this is larger.
+/// The position of a message among those of its sender. A newer message compares greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SequenceNumber {
-    /// The process that said it: a later one has a higher generation.
+    /// Identifies the sending process. A later process has a higher generation.
     pub(super) generation: u64,
     /// Counts the messages of that process.
     pub(super) number: u64,
 }
 
-/// Whether these bytes are a sealed message, as far as they tell.
+/// Returns whether the bytes start like a sealed message.
 pub(super) fn is_sealed(bytes: &[u8]) -> bool {
     bytes.first() == Some(&FORMAT)
 }
 
-/// Seals a message by the first key.
+/// Encrypts a message with the first key.
 pub(super) fn seal(keys: &Keys, cluster_id: &str, sequence: SequenceNumber, message: &[u8]) -> Vec<u8> {
     let nonce: [u8; NONCE_BYTES] = rand::random();
     let SequenceNumber { generation, number } = sequence;
@@ -49,7 +50,8 @@ pub(super) fn seal(keys: &Keys, cluster_id: &str, sequence: SequenceNumber, mess
     [&[FORMAT][..], &nonce, &sealed].concat()
 }
 
-/// Opens a message by any of the keys; nothing if none fits, or if a bit of it was changed.
+/// Decrypts a message with any of the keys. Returns `None` if no key fits or the message was
+/// modified.
 pub(super) fn open(keys: &Keys, cluster_id: &str, bytes: &[u8]) -> Option<(SequenceNumber, Vec<u8>)> {
     let (nonce, sealed) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk::<NONCE_BYTES>()?;
     let nonce = XNonce::from(*nonce);

@@ -1,4 +1,4 @@
-//! The port of gossip: UDP for what is short, TCP for what is not.
+//! The gossip port: UDP for messages that fit a packet, TCP for larger ones.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,43 +13,43 @@ use tokio::task::JoinSet;
 
 use crate::config::NodeConfig;
 
-/// Long messages that are received at a time; the next ones wait.
+/// Maximum number of TCP messages received concurrently. Further connections wait.
 const STREAMS_MAX: usize = 8;
-/// How long a long message may take.
+/// Time limit for sending or receiving one TCP message.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after a failed accept, which would fail again at once.
+/// Pause after a failed `accept`, which would otherwise fail again immediately.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Where a node gossips. Nowhere without keys, unless nobody but this machine can hear it.
+/// Returns the gossip listen address. Without keys, gossip runs only on a loopback address.
 pub fn listens_at(config: &NodeConfig) -> Option<SocketAddr> {
     let is_safe = config.gossip_key_file.is_some() || config.gossip_addr.ip().is_loopback();
     is_safe.then_some(config.gossip_addr)
 }
 
-/// The port of gossip, taken and not served yet.
+/// The bound gossip sockets, before they are served.
 #[derive(Debug)]
 pub struct Sockets {
     pub(super) datagrams: UdpSocket,
     pub(super) streams: TcpListener,
-    /// Whether they reach IPv6 addresses.
+    /// Whether the sockets can reach IPv6 addresses.
     pub(super) has_ipv6: bool,
 }
 
 impl Sockets {
-    /// Takes the port, for both protocols or for none. Needs a tokio runtime.
+    /// Binds the port for both UDP and TCP, or for neither. Needs a tokio runtime.
     ///
     /// # Errors
-    /// The port is taken, or the address is not of this machine.
+    /// The port is in use, or the address is not local.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let streams = socket::listen(address)?;
-        // Without SO_REUSEADDR: two processes with one UDP port would each miss what the other one gets.
+        // No SO_REUSEADDR: two processes that share a UDP port would each miss the other's packets.
         let datagrams = std::net::UdpSocket::bind(streams.local_addr()?)?;
         datagrams.set_nonblocking(true)?;
         Ok(Self { datagrams: UdpSocket::from_std(datagrams)?, streams, has_ipv6: address.is_ipv6() })
     }
 }
 
-/// Receives long messages: each is a connection of its own, from its first byte to its end.
+/// Receives TCP messages. Each connection carries exactly one.
 pub(super) async fn receive_streams(listener: TcpListener, arrived: mpsc::Sender<Vec<u8>>) {
     let mut streams = JoinSet::new();
     loop {
@@ -62,7 +62,7 @@ pub(super) async fn receive_streams(listener: TcpListener, arrived: mpsc::Sender
                 let arrived = arrived.clone();
                 streams.spawn(async move {
                     if let Some(message) = read(stream).await {
-                        // Nobody takes it any more when the node ends.
+                        // The receiver is gone when the node shuts down.
                         let _ = arrived.send(message).await;
                     }
                 });
@@ -75,7 +75,7 @@ pub(super) async fn receive_streams(listener: TcpListener, arrived: mpsc::Sender
     }
 }
 
-/// The whole message, unless it is too long or comes too slowly.
+/// Reads a whole message. Returns `None` if it is too large or too slow.
 async fn read(stream: TcpStream) -> Option<Vec<u8>> {
     let bytes_max = STREAM_BYTES_MAX + SEAL_BYTES_MAX;
     let mut message = Vec::new();
@@ -84,7 +84,7 @@ async fn read(stream: TcpStream) -> Option<Vec<u8>> {
     (message.len() <= bytes_max).then_some(message)
 }
 
-/// Sends a long message, or loses it.
+/// Sends a message over TCP, best effort.
 pub(super) async fn send_stream(to: SocketAddr, message: Vec<u8>) {
     let sent = async {
         let mut stream = TcpStream::connect(to).await?;

@@ -1,5 +1,5 @@
-//! The way to other nodes and from them: names become addresses, messages are sealed, opened and counted, and what cannot be
-//! sent is lost without regret.
+//! Sends and receives gossip messages: resolves addresses, encrypts, decrypts and counts. Delivery
+//! is best effort, so a message that cannot be sent is dropped.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -21,33 +21,35 @@ use crate::gossip::seal::{self, SequenceNumber};
 use crate::gossip::sockets::{self, Sockets};
 use crate::metrics::Metrics;
 
-/// Long messages that are sent at a time; others are lost.
+/// Maximum number of TCP messages sent concurrently. Further ones are dropped.
 const OUTGOING_STREAMS_MAX: usize = 8;
-/// Questions to seeds whose answers are waited for. A node asks one a round at most, so each has three seconds or more.
+/// Number of recent queries to seeds whose responses are recognized. A node sends at most one per
+/// round, so each seed has at least three seconds to respond.
 const SEED_QUERIES_MAX: usize = 16;
-/// Pause after a failed read of the socket, which would fail again at once.
+/// Pause after a failed socket read, which would otherwise fail again immediately.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Another node's message, and where it came from if that is where to answer to.
+/// A message from another node, with the address to reply to if it came over UDP.
 pub(super) type ReceivedMessage = (Message, Option<SocketAddr>);
 
-/// A node's line to the others of its cluster.
+/// The gossip transport of one node.
 pub(super) struct GossipTransport {
     node: NodeId,
-    /// None while the node belongs to no cluster: then it says nothing, and nothing is for it.
+    /// `None` until the node belongs to a cluster. Until then it neither sends nor accepts
+    /// messages.
     cluster: Option<ClusterIdentity>,
     keys: Option<Secret<Keys>>,
-    /// The place of the next message.
+    /// The sequence number of the next message.
     next: SequenceNumber,
     replay_filter: ReplayFilter,
     dns_cache: DnsCache,
-    /// Where the last questions to seeds went, the newest first.
+    /// The addresses of the latest queries to seeds, newest first.
     queried_seeds: VecDeque<SocketAddr>,
     datagrams: UdpSocket,
     has_ipv6: bool,
     buffer: Vec<u8>,
     streams: mpsc::Receiver<Vec<u8>>,
-    /// What receives them. It ends with this value.
+    /// The task that feeds `streams`. It is aborted when the transport is dropped.
     _receiving: JoinSet<()>,
     sending: JoinSet<()>,
     metrics: Arc<Metrics>,
@@ -59,7 +61,8 @@ struct ClusterIdentity {
 }
 
 impl GossipTransport {
-    /// The line of a node whose process has this generation; without keys nothing is sealed.
+    /// Creates the transport for the process with this `generation`. Without `keys`, messages are
+    /// neither encrypted nor authenticated.
     pub(super) fn new(
         node: NodeId,
         generation: u64,
@@ -68,7 +71,7 @@ impl GossipTransport {
         metrics: Arc<Metrics>,
     ) -> Self {
         let Sockets { datagrams, streams, has_ipv6 } = sockets;
-        // Whoever sends a long message waits until it is taken.
+        // Backpressure: a TCP message holds its connection slot until it is consumed.
         let (arrived, arriving) = mpsc::channel(1);
         let mut receiving = JoinSet::new();
         receiving.spawn(sockets::receive_streams(streams, arrived));
@@ -82,7 +85,7 @@ impl GossipTransport {
             queried_seeds: VecDeque::new(),
             datagrams,
             has_ipv6,
-            // One byte more than any packet has, to tell one that is too long.
+            // One extra byte, to detect oversized packets.
             buffer: vec![0; PACKET_BYTES_MAX + 1],
             streams: arriving,
             _receiving: receiving,
@@ -91,24 +94,25 @@ impl GossipTransport {
         }
     }
 
-    /// Whether the node still has to be told its cluster.
+    /// Returns whether the cluster id is still unset.
     pub(super) const fn has_no_cluster(&self) -> bool {
         self.cluster.is_none()
     }
 
-    /// Tells the node its cluster.
+    /// Sets the cluster id.
     pub(super) fn set_cluster(&mut self, id: String) {
         self.cluster = Some(ClusterIdentity { tag: ClusterTag::of(&id), id });
     }
 
-    /// Goes on in this generation, if it is a later one: what is said in it is newer than all that the node said before.
+    /// Switches to `generation` if it is higher. Its messages are newer than all earlier ones of
+    /// this node.
     pub(super) fn advance_generation(&mut self, generation: u64) {
         if self.next.generation < generation {
             self.next = SequenceNumber { generation, number: 1 };
         }
     }
 
-    /// Sends a message in one packet, or loses it.
+    /// Sends a message in one UDP packet, best effort.
     pub(super) fn send_datagram(&mut self, to: &Address, message: &Message) {
         let Some((to, bytes)) = self.prepare(to, message) else { return };
         match self.datagrams.try_send_to(&bytes, to) {
@@ -117,7 +121,7 @@ impl GossipTransport {
         }
     }
 
-    /// Sends a message that is too long for a packet, or loses it.
+    /// Sends a message that does not fit a packet over TCP, best effort.
     pub(super) fn send_stream(&mut self, to: &Address, message: &Message) {
         while self.sending.try_join_next().is_some() {}
         if OUTGOING_STREAMS_MAX <= self.sending.len() {
@@ -128,13 +132,13 @@ impl GossipTransport {
         self.metrics.gossip_sent(message.body.kind());
     }
 
-    /// Waits until the system takes another packet.
+    /// Waits until the UDP socket is writable.
     #[cfg(test)]
     pub(super) async fn wait_writable(&self) -> std::io::Result<()> {
         self.datagrams.writable().await
     }
 
-    /// Where a message goes, and its bytes.
+    /// Resolves the destination, and encodes and encrypts the message.
     fn prepare(&mut self, to: &Address, message: &Message) -> Option<(SocketAddr, Vec<u8>)> {
         let ClusterIdentity { id, tag } = self.cluster.as_ref()?;
         let is_for_seed = message.to.is_none() && matches!(to, Address::Name(_));
@@ -143,7 +147,7 @@ impl GossipTransport {
             Address::Name(name) => self.dns_cache.address(name)?,
         };
         let to = match to {
-            // A socket for IPv6 knows IPv4 addresses as mapped ones (RFC 4291, 2.5.5.2).
+            // An IPv6 socket reaches IPv4 hosts through mapped addresses (RFC 4291, 2.5.5.2).
             SocketAddr::V4(v4) if self.has_ipv6 => SocketAddr::from((v4.ip().to_ipv6_mapped(), v4.port())),
             SocketAddr::V4(_) | SocketAddr::V6(_) => to,
         };
@@ -158,7 +162,7 @@ impl GossipTransport {
         Some((to, seal::seal(&keys.current(), id, sequence, &bytes)))
     }
 
-    /// Waits for a message that another node of the cluster really said. What else comes is counted.
+    /// Waits for a valid message from another node of the cluster. Others are counted and dropped.
     pub(super) async fn receive(&mut self) -> ReceivedMessage {
         loop {
             let (bytes, from) = tokio::select! {
@@ -176,8 +180,10 @@ impl GossipTransport {
             let read = if is_too_long { Err(DropReason::Malformed) } else { self.read(&bytes) };
             match read {
                 Ok(mut message) => {
-                    // A seed cannot tell whether a question was passed on, and answers nobody in particular. But this node chose
-                    // that address itself: who speaks from there is there. Else nodes that all moved would never meet.
+                    // A seed cannot tell whether a query was relayed, so its response names no
+                    // recipient. This node chose the seed's address itself, so it can trust that
+                    // the sender is there. Otherwise nodes that all changed their addresses would
+                    // never find each other.
                     if from.is_some_and(|from| self.queried_seeds.contains(&from)) {
                         message.to = Some(self.node);
                     }
@@ -189,7 +195,7 @@ impl GossipTransport {
         }
     }
 
-    /// What is for another node may have been passed on by anybody.
+    /// Rejects a message that is addressed to another node, because anyone could have relayed it.
     fn for_this_node(&self, message: Message) -> Result<Message, DropReason> {
         if message.to.is_none_or(|to| to == self.node) { Ok(message) } else { Err(DropReason::OtherNode) }
     }

@@ -1,4 +1,4 @@
-//! Lines between nodes on one machine: what is taken, and what is counted and dropped.
+//! Tests over loopback of which messages the transport accepts, and which it drops and counts.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::metrics::Metrics;
 const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
 
-/// How long a message may take on a loaded machine.
+/// Time limit for one message, generous for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct GossipEndpoint {
@@ -39,14 +39,14 @@ impl GossipEndpoint {
         Self { node, transport, address, metrics }
     }
 
-    /// Asks whoever hears it whether the node with this id lives.
+    /// Returns an unaddressed probe of the node `subject`.
     fn probe(&self, subject: u64) -> Message {
         let body = Body::Probe { subject: NodeId::new(subject).unwrap(), asker: self.node };
         Message { from: self.node, to: None, body }
     }
 
     async fn send(&mut self, to: SocketAddr, message: &Message) {
-        // The runtime has to learn first that a new socket takes what is sent.
+        // `try_send_to` fails until the runtime has seen that a new socket is writable.
         self.transport.wait_writable().await.unwrap();
         self.transport.send_datagram(&Address::Socket(to), message);
     }
@@ -55,7 +55,7 @@ impl GossipEndpoint {
         tokio::time::timeout(TIMEOUT, self.transport.receive()).await.unwrap()
     }
 
-    /// How many messages were dropped for this reason.
+    /// Returns the number of messages dropped for `reason`.
     fn dropped(&self, reason: &str) -> u64 {
         let series = format!("holdfast_gossip_dropped_total{{reason=\"{reason}\"}} ");
         let text = self.metrics.encode();
@@ -76,7 +76,7 @@ async fn messages_without_a_shared_key_are_dropped_and_counted() {
         assert_eq!(receiver.receive().await, (accepted, Some(sender.address)));
         assert_eq!(receiver.dropped("wrong-key"), dropped);
     }
-    // Without keys a node does not hear those that have some.
+    // A node without keys drops encrypted messages.
     let mut open = GossipEndpoint::new(4, 10, None);
     let mut other = GossipEndpoint::new(5, 10, None);
     let (rejected, accepted) = (sender.probe(2), other.probe(5));
@@ -99,7 +99,7 @@ async fn replayed_messages_are_dropped() {
         eavesdropper.send_to(&packet[..length], receiver.address).await.unwrap();
     }
     sender.send(receiver.address, &second).await;
-    // The ear cannot tell the first copy from the message itself.
+    // The receiver cannot distinguish the first copy from the original.
     assert_eq!(receiver.receive().await.0, first);
     assert_eq!(receiver.receive().await, (second, Some(sender.address)));
     assert_eq!(receiver.dropped("replay"), 2);
@@ -137,7 +137,7 @@ async fn an_unaddressed_message_counts_as_addressed_only_if_it_comes_from_a_quer
     let mut seed = GossipEndpoint::new(2, 10, Some(ONES));
     let mut other = GossipEndpoint::new(3, 10, Some(ONES));
     let query = receiver.probe(1);
-    // To be answered makes nobody a seed.
+    // A message to a socket address is a reply, and does not make its recipient a seed.
     receiver.send(other.address, &query).await;
     receiver.transport.send_datagram(&Address::Name(seed.address.to_string()), &query);
     for (endpoint, to) in [(&mut other, None), (&mut seed, Some(receiver.node))] {
@@ -157,7 +157,7 @@ async fn a_node_whose_clock_went_back_is_accepted_after_it_advances_its_generati
 
     let mut after = GossipEndpoint::new(2, 9, Some(ONES));
     after.send(receiver.address, &message).await;
-    // An earlier one changes nothing.
+    // A lower generation is ignored.
     for generation in [11, 8] {
         after.transport.advance_generation(generation);
         after.send(receiver.address, &message).await;

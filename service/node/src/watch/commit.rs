@@ -1,4 +1,4 @@
-//! One revision with all that it changed, shared by everybody who watches.
+//! A committed revision and its changes, shared by all watchers.
 
 use std::sync::{Arc, OnceLock};
 
@@ -6,10 +6,11 @@ use bytes::Bytes;
 use holdfast_core::Revision;
 use holdfast_core::domain::{Change, Event};
 
-/// What a change costs beside its value: names, and the rows around them.
+/// Estimated size of a change without its value: names and the surrounding structures.
 const CHANGE_BYTES: usize = 256;
 
-/// In which words a change is told: the same change reads differently from its lock's side and from its session's.
+/// The form in which a change is encoded. A claim's change is reported differently to a watcher of
+/// its lock and to a watcher of its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventForm {
     /// As a change of a key, a lock or an election.
@@ -18,7 +19,7 @@ pub enum EventForm {
     OfSession,
 }
 
-/// A change, and its texts once somebody needed them.
+/// A change, with its encodings cached on first use.
 #[derive(Debug)]
 pub struct SharedChange {
     change: Change,
@@ -30,9 +31,10 @@ pub struct SharedChange {
 #[derive(Debug)]
 pub(super) struct CommittedRevision {
     pub(super) revision: Revision,
-    /// Each shared by itself: a slow reader of one keeps no others in memory.
+    /// Each change is shared separately, so a slow reader of one does not keep the others in
+    /// memory.
     pub(super) changes: Vec<Arc<SharedChange>>,
-    /// What it costs to keep it, in bytes.
+    /// Estimated size in memory, in bytes.
     pub(super) bytes: usize,
 }
 
@@ -46,7 +48,8 @@ impl SharedChange {
         &self.change
     }
 
-    /// The text of the change in a form, made once for all who watch. `encode` must be the same function every time.
+    /// Returns the change encoded in `form`, computed once for all watchers. All callers must pass
+    /// the same `encode` function.
     pub fn text(&self, form: EventForm, encode: impl FnOnce(&Change) -> Bytes) -> &Bytes {
         let text = match form {
             EventForm::OfPlace => &self.of_resource,
@@ -55,7 +58,7 @@ impl SharedChange {
         text.get_or_init(|| encode(&self.change))
     }
 
-    /// What it costs to send or to keep it, in bytes.
+    /// Returns the estimated size in memory or on the wire, in bytes.
     pub(super) fn bytes(&self) -> usize {
         CHANGE_BYTES + value_bytes(&self.change)
     }
@@ -63,8 +66,9 @@ impl SharedChange {
 
 impl CommittedRevision {
     fn new(revision: Revision, mut changes: Vec<Change>) -> Self {
-        // The order in which the state gives them: a revision looks the same from wherever it is read. The sort is stable, so
-        // what has no key keeps its order.
+        // Use the order in which the state returns changes, so that a revision is identical whether
+        // it is read from the ring or from the state. The sort is stable: changes without a key
+        // keep their order.
         changes.sort_by(|a, b| config_key(a).cmp(&config_key(b)));
         let changes: Vec<_> = changes.into_iter().map(|change| Arc::new(SharedChange::new(change))).collect();
         let bytes = changes.iter().map(|shared| shared.bytes()).sum();
@@ -72,7 +76,7 @@ impl CommittedRevision {
     }
 }
 
-/// The revisions of events, which come in order.
+/// Groups ordered events by revision.
 pub(super) fn commits(events: Vec<Event>) -> Vec<CommittedRevision> {
     let mut commits = Vec::new();
     let mut current: Option<(Revision, Vec<Change>)> = None;

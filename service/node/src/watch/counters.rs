@@ -1,24 +1,24 @@
-//! What the streams of a node count.
+//! Counters of the watch streams of a node.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A kind of frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameKind {
-    /// What is there when a stream begins.
+    /// A page of the initial state.
     State,
     /// A revision.
     Change,
-    /// How far everything has been delivered.
+    /// The revision up to which all changes were delivered.
     Progress,
-    /// Why a stream ends.
+    /// The error that ends a stream.
     Error,
 }
 
-/// Why a stream ended.
+/// The reason why a stream ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndKind {
-    /// What it was about is over.
+    /// Its session ended or its namespace was deleted.
     Over,
     /// Its reader was too slow.
     SlowReader,
@@ -26,7 +26,7 @@ pub enum EndKind {
     ShuttingDown,
     /// The node is isolated.
     Isolated,
-    /// What it needs is compacted.
+    /// The history that it needs is compacted.
     Compacted,
     /// The state has another history.
     HistoryChanged,
@@ -34,7 +34,7 @@ pub enum EndKind {
     Failed,
 }
 
-/// What the streams of a node count. Counters only grow.
+/// Monotonic counters of the watch streams of a node.
 #[derive(Debug, Default)]
 pub struct WatchCounters {
     frames: [AtomicU64; FrameKind::ALL.len()],
@@ -106,7 +106,7 @@ impl WatchCounters {
         self.ends[kind as usize].load(Ordering::Relaxed)
     }
 
-    /// Reads of the state for streams that were behind.
+    /// Reads of the state for streams that were behind the ring.
     pub fn pages(&self) -> u64 {
         self.pages.load(Ordering::Relaxed)
     }

@@ -1,7 +1,8 @@
-//! The newest revisions in memory, and the bell that wakes whoever waits for the next one.
+//! A ring buffer of the newest revisions, and the notification that wakes the streams waiting for
+//! the next one.
 //!
-//! Pushing costs the same however many watch: it appends to the ring and rings one bell. A task of its own passes that on to
-//! the streams, once for everything that came meanwhile.
+//! The cost of a push does not depend on the number of watchers: it appends to the ring and
+//! notifies one task. That task wakes the streams, once for all pushes since it last ran.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,16 +16,19 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::watch::commit::{CommittedRevision, commits};
 use crate::watch::counters::WatchCounters;
 
-/// Revisions in the ring: some seconds of a busy store, for streams that are a little behind.
+/// Maximum number of revisions in the ring: a few seconds of a busy store, for streams that lag
+/// slightly.
 const RING_COMMITS_MAX: usize = 4_096;
-/// Bytes of what they changed, in all.
+/// Maximum total size of the changes in the ring.
 const RING_BYTES_MAX: usize = 16 << 20;
-/// Revisions that a stream takes from the ring at once: the ring is locked no longer than that takes.
+/// Maximum number of revisions that a stream reads from the ring at once. Bounds the time for which
+/// the ring is locked.
 const READ_BATCH_MAX: usize = 256;
-/// Reads of the state for streams at the same time; the others wait, and so does everything else less.
+/// Maximum number of concurrent state reads for streams. Further streams wait, so that they do not
+/// slow down other requests.
 const READS_MAX: usize = 2;
 
-/// How much a ring keeps.
+/// The capacity of a ring.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RingLimits {
     pub(super) commits_max: usize,
@@ -53,7 +57,7 @@ struct Inner {
     counters: WatchCounters,
 }
 
-/// Invariant: what happened after `base` up to `head` is in `commits`, in order.
+/// Invariant: `commits` has all changes after `base` up to `head`, in order.
 #[derive(Debug)]
 struct Ring {
     limits: RingLimits,
@@ -61,30 +65,31 @@ struct Ring {
     bytes: usize,
     base: Revision,
     head: Revision,
-    /// Counts the replacements of the state: after each of them everybody looks at the state again.
+    /// Number of times the state was replaced. After each replacement every stream must read the
+    /// state again.
     replaced: u64,
 }
 
-/// What a stream takes from the ring.
+/// The result of reading from the ring.
 #[derive(Debug)]
 pub(super) enum RingRead {
     /// The next revisions.
     Commits {
-        /// They.
+        /// The revisions, in order.
         commits: Vec<Arc<CommittedRevision>>,
-        /// Everything up to here is in them or before them.
+        /// The revision up to which the result is complete.
         up_to: Revision,
-        /// Whether nothing newer is known.
+        /// Whether the ring has nothing newer.
         at_head: bool,
     },
-    /// They are not in the ring: the state must be asked.
+    /// The ring cannot serve the cursor, so the stream must read the state.
     Behind {
-        /// The replacements of the state so far.
+        /// Number of state replacements so far.
         replaced: u64,
     },
 }
 
-/// A stream's place among those of the node; given back when it is dropped.
+/// Counts one stream against the node's limit until it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping a permit releases it"]
 pub struct StreamPermit {
@@ -92,7 +97,7 @@ pub struct StreamPermit {
 }
 
 impl Feed {
-    /// The feed of a node whose state is at a revision. Events up to there are taken for known.
+    /// Creates the feed for a state at revision `at`. Events up to that revision are ignored.
     pub fn new(at: Revision) -> Self {
         Self::with_limits(at, RingLimits::default())
     }
@@ -115,14 +120,14 @@ impl Feed {
         self.inner.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds what happened, in order. The state has it already.
+    /// Appends events, in order. The state must already contain them.
     pub fn push(&self, events: Vec<Event>, revision: Revision) {
         let commits = commits(events);
         self.ring().push(commits, revision);
         self.inner.pushed.notify_one();
     }
 
-    /// Forgets everything: the whole state was replaced by one at this revision.
+    /// Clears the ring after the whole state was replaced by one at `revision`.
     pub fn replace(&self, revision: Revision) {
         self.ring().replace(revision);
         self.inner.pushed.notify_one();
@@ -141,24 +146,24 @@ impl Feed {
         self.inner.head.send_replace(head);
     }
 
-    /// A place for one more stream; none when there are as many as there may be.
+    /// Acquires a permit for one more stream. Returns `None` if `streams_max` streams are open.
     pub fn admit(&self, streams_max: usize) -> Option<StreamPermit> {
         let added = |open: usize| (open < streams_max).then_some(open + 1);
         let admitted = self.inner.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added);
         admitted.ok().map(|_| StreamPermit { feed: self.clone() })
     }
 
-    /// Streams that are open.
+    /// Returns the number of open streams.
     pub fn open(&self) -> usize {
         self.inner.open.load(Ordering::Relaxed)
     }
 
-    /// What the streams count.
+    /// Returns the counters shared by all streams.
     pub fn counters(&self) -> &WatchCounters {
         &self.inner.counters
     }
 
-    /// The newest revision that was pushed, and its changes.
+    /// Subscribes to the newest pushed revision.
     pub(super) fn watch_head(&self) -> watch::Receiver<Revision> {
         self.inner.head.subscribe()
     }
@@ -167,12 +172,13 @@ impl Feed {
         Arc::clone(&self.inner.reads)
     }
 
-    /// What happened after a revision. `replaced` is what the last look at the state was told.
+    /// Reads the revisions after `cursor`. `replaced` is the replacement count from before the
+    /// stream's last read of the state.
     pub(super) fn after(&self, cursor: Revision, replaced: u64) -> RingRead {
         self.ring().after(cursor, replaced)
     }
 
-    /// The replacements of the state so far.
+    /// Returns the number of state replacements so far.
     pub(super) fn replaced(&self) -> u64 {
         self.ring().replaced
     }
@@ -181,7 +187,7 @@ impl Feed {
 impl Ring {
     fn push(&mut self, commits: Vec<CommittedRevision>, revision: Revision) {
         for commit in commits {
-            // Behind the state that the ring began with, or that replaced another one.
+            // The initial or replacing state already contains this revision.
             if commit.revision <= self.head {
                 continue;
             }
@@ -249,7 +255,7 @@ mod tests {
         feed.push(events, last);
     }
 
-    /// The revisions after a cursor, none when the cursor is below the ring.
+    /// Returns the revisions after a cursor, or `None` if the cursor is below the ring.
     fn after(feed: &Feed, cursor: u64) -> Option<(Vec<u64>, u64)> {
         match feed.after(Revision::new(cursor), feed.replaced()) {
             RingRead::Commits { commits, up_to, .. } => {

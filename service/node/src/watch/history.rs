@@ -1,4 +1,5 @@
-//! What the state still knows of the past: for streams that are behind the ring, and for those that begin with what is there.
+//! Reads the state for watches: the retained history for streams that are behind the ring, and the
+//! initial listing for streams that start with the current items.
 
 use std::sync::Arc;
 
@@ -9,53 +10,55 @@ use holdfast_raft::{Handle, ReadError};
 use crate::watch::commit::{CommittedRevision, commits};
 use crate::watch::subject::{Prefixes, Subject};
 
-/// Items of one part of a listing. Their values are bounded by the state's own pages.
+/// Maximum number of items in one page of a listing. The state's own page limit bounds the size of
+/// their values.
 const LISTED_MAX: usize = 256;
 
-/// Reads the state for streams. Blocks: not for an async worker.
+/// Reads the state for streams. The methods block, so they must not run on an async worker.
 pub trait HistorySource: Clone + Send + Sync + 'static {
-    /// What happened to a subject after a revision.
+    /// Returns the next page of a subject's changes after a revision.
     fn page(&self, origin: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError>;
 
-    /// The next part of what there is of a subject, when there is one.
+    /// Returns the next page of a subject's current items. Only config subjects have any.
     fn list(&self, origin: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError>;
 }
 
-/// What a stream was opened on.
+/// The subject of a stream, bound to the history and the namespace on which the stream was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchTarget {
-    /// What it is about.
+    /// The watched subject.
     pub subject: Subject,
-    /// The line of history that its revisions belong to.
+    /// The id of the history that the stream's revisions belong to.
     pub history: u64,
-    /// When the namespace was created; zero for a session.
+    /// The create revision of the namespace; zero for a session.
     pub created: Revision,
 }
 
-/// Where a subject stands in the state at one moment.
+/// The range of revisions over which a subject can be watched in the current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchBounds {
     /// The store's revision.
     pub revision: Revision,
-    /// The line of history.
+    /// The history id.
     pub history: u64,
-    /// When its namespace was created; zero for a session, none when there is no such namespace.
+    /// The create revision of the subject's namespace; zero for a session, `None` if the namespace
+    /// does not exist.
     pub created: Option<Revision>,
-    /// The oldest revision that it can be watched from.
+    /// The oldest revision from which the subject can be watched.
     pub oldest: Revision,
 }
 
-/// A part of what happened, whole revisions only.
+/// A page of changes, in whole revisions.
 #[derive(Debug)]
 pub struct HistoryPage {
     pub(super) commits: Vec<Arc<CommittedRevision>>,
-    /// Everything up to here was looked at.
+    /// The revision up to which the history was scanned.
     pub(super) scanned_to: Revision,
-    /// Whether the subject's namespace is gone, so that nothing comes after `scanned_to`.
+    /// Whether the subject's namespace was deleted, so that nothing follows `scanned_to`.
     pub(super) is_gone: bool,
 }
 
-/// Where a listing of config items goes on. All of its parts are read at one revision.
+/// The position in a listing of config items. All pages are read at the same revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing {
     at: Revision,
@@ -63,28 +66,28 @@ pub struct Listing {
     after: Option<ConfigKey>,
 }
 
-/// A part of a listing.
+/// A page of a listing.
 #[derive(Debug)]
 pub struct ListPage {
     pub(super) items: Vec<ConfigEntry>,
     pub(super) next: Option<Listing>,
 }
 
-/// Why the state cannot answer a stream.
+/// The reason why the state cannot serve a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HistoryError {
-    /// A part of it is compacted.
+    /// The requested history is compacted.
     Compacted {
         /// The oldest revision to watch from.
         oldest: Revision,
     },
-    /// The revisions belong to another line of history.
+    /// The revisions belong to another history.
     HistoryChanged,
     /// The namespace is not the one that the stream was opened on.
     Gone,
-    /// The storage cannot answer.
+    /// The storage failed.
     Failed {
-        /// What it said.
+        /// The storage error.
         reason: String,
     },
 }
@@ -104,7 +107,7 @@ fn failed(error: &ReadError) -> HistoryError {
 }
 
 impl WatchBounds {
-    /// Where a subject stands.
+    /// Reads the bounds of a subject.
     pub fn of(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Self, Fault> {
         let meta = view.meta()?;
         let compacted = match subject {
@@ -121,7 +124,7 @@ impl WatchBounds {
 }
 
 impl Listing {
-    /// The first part of a listing at a revision.
+    /// Returns the start of a listing at `revision`.
     pub const fn at(revision: Revision) -> Self {
         Self { at: revision, prefix: 0, after: None }
     }
@@ -131,7 +134,7 @@ impl Listing {
     }
 }
 
-/// What happened to a subject after a revision, up to the end of its namespace.
+/// Reads a page of a subject's changes after a revision, up to the deletion of its namespace.
 pub(super) fn page(
     view: &View<'_, impl Tables>,
     origin: &WatchTarget,
@@ -142,14 +145,16 @@ pub(super) fn page(
     if bounds.history != *history {
         return Ok(Err(HistoryError::HistoryChanged));
     }
-    // The namespace may have been deleted, and even created again, while the stream was behind. What comes after that is not
-    // its own any more; deletes of namespaces are not among the events of the state.
+    // The namespace may have been deleted, and even recreated, while the stream was behind. Later
+    // changes do not belong to the stream. The stored events do not include namespace deletions, so
+    // the end is derived from the create revision.
     let end = match bounds.created {
         Some(present) if present == *created => None,
         Some(present) => Some(present),
         None => Some(bounds.revision),
     };
-    // With a namespace of today nothing older counts; with another one, only what is kept.
+    // If the namespace still exists, its creation also bounds the history. Otherwise only
+    // compaction does.
     let oldest = if end.is_none() { bounds.oldest } else { compacted_after(view, subject)? };
     if after.next() < oldest {
         return Ok(Err(HistoryError::Compacted { oldest }));
@@ -170,7 +175,7 @@ pub(super) fn page(
     Ok(Ok(HistoryPage { commits, scanned_to, is_gone: end.is_some_and(|end| end <= scanned_to) }))
 }
 
-/// The oldest revision that the tables can tell of, whatever became of the namespace.
+/// Returns the oldest retained revision, regardless of the namespace.
 fn compacted_after(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Revision, Fault> {
     let meta = view.meta()?;
     Ok(match subject {
@@ -179,7 +184,7 @@ fn compacted_after(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Re
     })
 }
 
-/// The next part of a listing; one without items while there is more is possible.
+/// Reads the next page of a listing. A page may be empty although more follow.
 pub(super) fn list(
     view: &View<'_, impl Tables>,
     origin: &WatchTarget,

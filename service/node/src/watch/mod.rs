@@ -1,17 +1,18 @@
-//! Watches that never miss: what changes, told to whoever watches, in the order of revisions, whole revisions, each once.
+//! Watches: every change is delivered exactly once, in revision order, and in whole revisions.
 //!
 //! ```text
-//!   Notice ──push──▶ Feed: a ring of the newest revisions ──┐ cursor within the ring
-//!                                                           ├──▶ Stream: a cursor and a bounded queue ──▶ frames
-//!   state  ──page──▶ Past: what the tables still know ──────┘ cursor below it
+//!   Notice ──push──▶ Feed: ring of the newest revisions ──┐ cursor within the ring
+//!                                                         ├──▶ WatchStream: cursor and bounded queue ──▶ frames
+//!   state  ──page──▶ HistorySource: retained history ─────┘ cursor below the ring
 //! ```
 //!
-//! A stream is nothing but a cursor: everything up to it has been looked at. It is pulled by whoever sends its frames, so a
-//! reader that takes nothing costs nothing: no task runs for it and nothing is kept for it. Whatever happens to this node's
-//! state (a restart, a snapshot from the leader, another leader), the cursor is answered from the state as it is then, or the
-//! stream ends with an error; it never skips. The ring only spares the reads.
+//! A stream is essentially a cursor: every revision up to it has been examined. The front end that
+//! sends the frames pulls them, so a reader that stops reading costs nothing: no task runs for it
+//! and nothing accumulates. After a restart, a snapshot from the leader or a leader change, the
+//! cursor is served from the current state, or the stream ends with an error. It never skips a
+//! change. The ring only saves reads of the state.
 //!
-//! Nothing here knows how frames are sent, and the consensus knows nothing of this.
+//! This module does not depend on how frames are sent, and Raft does not depend on this module.
 
 mod commit;
 mod counters;

@@ -1,4 +1,4 @@
-//! What a stream has for its reader and the reader has not taken yet.
+//! The bounded queue of revisions that a stream has not yet delivered to its reader.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use holdfast_core::Revision;
 use crate::watch::commit::{CommittedRevision, SharedChange};
 use crate::watch::subject::Subject;
 
-/// Revisions that wait for a reader.
+/// Maximum number of queued revisions.
 const FRAMES_MAX: usize = 1_024;
-/// Bytes of what they changed. One revision that is larger still fits into an empty queue.
+/// Maximum total size of the queued changes. An empty queue accepts one revision of any size.
 const BYTES_MAX: usize = 1 << 20;
 
-/// How much a queue holds.
+/// The capacity of a queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueueLimits {
     pub(super) frames_max: usize,
@@ -26,7 +26,7 @@ impl Default for QueueLimits {
     }
 }
 
-/// What one revision changed of a stream's subject. Never empty.
+/// The changes of one revision that match a stream's subject. Never empty.
 #[derive(Debug)]
 pub struct Delivery {
     revision: Revision,
@@ -40,7 +40,7 @@ enum Selection {
 }
 
 impl Delivery {
-    /// What a subject has of a revision; none when it has nothing of it.
+    /// Selects the changes of `commit` that match `subject`. Returns `None` if there are none.
     pub(super) fn of(subject: &Subject, commit: &Arc<CommittedRevision>) -> Option<Self> {
         let matches_change = |shared: &&Arc<SharedChange>| subject.matches_change(shared.change());
         let selection = match commit.changes.iter().filter(matches_change).count() {
@@ -70,7 +70,7 @@ impl Delivery {
     }
 }
 
-/// Deliveries in order, bounded.
+/// A bounded FIFO queue of deliveries.
 #[derive(Debug)]
 pub(super) struct DeliveryQueue {
     limits: QueueLimits,
@@ -110,6 +110,6 @@ impl DeliveryQueue {
     }
 }
 
-/// The queue has no room.
+/// The delivery does not fit into the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct QueueFull;

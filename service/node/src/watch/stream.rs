@@ -1,4 +1,4 @@
-//! One stream: a cursor over everything that happens, and a bounded queue of what its reader has not taken.
+//! One watch stream: a cursor over all revisions, and a bounded queue of undelivered changes.
 //!
 //! ```text
 //!   Listing ──▶ CatchingUp ◀──────────── a burst while the reader kept up
@@ -6,10 +6,11 @@
 //!                   └────────▶ Live ──────────┴──▶ SlowReader: the queue, then an error, then nothing
 //! ```
 //!
-//! Catching up is paced by the reader: nothing is read ahead of it, and it may take as long as it likes. At the head a stream
-//! is live: what happens goes into the queue at the next pull, and a reader that lets more pile up there than the queue holds
-//! is told where to resume and let go. That is decided when it comes back for more: until then nothing is kept for it, and the
-//! server drops one that takes nothing at all.
+//! While a stream catches up, the reader sets the speed: nothing is read ahead, and there is no
+//! time limit. At the head the stream becomes live, and each pull moves all new changes into the
+//! queue. If they overflow it, the reader gets a resume position and the stream ends. This is
+//! decided at the reader's next pull. Until then nothing is buffered for it, and the server closes
+//! a connection that reads nothing at all.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +30,11 @@ use crate::watch::subject::FinalChange;
 
 /// The longest time without a frame.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
-/// A reader that left a full queue alone for less than this while it filled was not slow: a burst was fast.
+/// A queue that overflows while its reader was away for less than this indicates a burst of writes,
+/// not a slow reader.
 const READER_AWAY_MIN: Duration = Duration::from_millis(100);
 
-/// What a stream keeps for its reader, and for how long.
+/// The time and size limits of a stream.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StreamLimits {
     pub(super) progress_period: Duration,
@@ -50,35 +52,35 @@ impl Default for StreamLimits {
     }
 }
 
-/// What a stream hands to its reader.
+/// An item that a stream delivers to its reader.
 #[derive(Debug)]
 pub enum WatchFrame {
-    /// A part of what there is.
+    /// A page of the initial state.
     State {
-        /// The revision at which it is.
+        /// The revision of the state.
         revision: Revision,
         /// The items.
         items: Vec<ConfigEntry>,
-        /// Whether another part follows.
+        /// Whether another page follows.
         more: bool,
     },
-    /// What one revision changed.
+    /// The changes of one revision.
     Change(Delivery),
     /// Everything up to this revision has been delivered.
     Progress(Revision),
     /// The stream ends.
     End {
-        /// Why.
+        /// The reason.
         ending: WatchEndReason,
-        /// Where another stream goes on; none when that makes no sense.
+        /// The revision after which a new stream can resume; `None` if it cannot.
         resume: Option<Revision>,
     },
 }
 
-/// Why a stream ends although there may be more.
+/// The reason why a stream ends with an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchEndReason {
-    /// Its reader let too much pile up.
+    /// Its reader fell too far behind.
     SlowReader,
     /// The node shuts down.
     ShuttingDown,
@@ -86,39 +88,41 @@ pub enum WatchEndReason {
     Isolated,
     /// Its namespace was deleted.
     NamespaceGone,
-    /// What comes next is compacted.
+    /// The next revisions are compacted.
     Compacted {
         /// The oldest revision to watch from.
         oldest: Revision,
     },
-    /// The revisions belong to another line of history.
+    /// The revisions belong to another history.
     HistoryChanged,
     /// The state cannot be read.
     Failed {
-        /// What the storage said.
+        /// The storage error.
         reason: String,
     },
 }
 
-/// Where a stream begins.
+/// The starting point of a stream.
 #[derive(Debug)]
 pub struct StreamStart {
-    /// What it is opened on.
+    /// The watched subject.
     pub origin: WatchTarget,
-    /// Everything up to here is known to the reader, or will be by what is told first.
+    /// Changes are delivered after this revision. The reader knows the state up to it, or learns it
+    /// from the first frames.
     pub after: Revision,
-    /// What is told first.
+    /// The first frame to deliver.
     pub first: InitialFrame,
 }
 
-/// What a stream tells first.
+/// The first frame of a stream.
 #[derive(Debug)]
 pub enum InitialFrame {
-    /// Where it begins: a reader that loses its connection before the first change must know that to go on from there.
+    /// A progress frame with the starting revision. A reader that loses its connection before the
+    /// first change needs it to resume.
     Cursor,
-    /// What there is at the revision where it begins.
+    /// The items at the starting revision.
     Listing(Listing),
-    /// Nothing: the reader was told by other means.
+    /// None: the front end has sent the initial state itself.
     Changes,
 }
 
@@ -128,15 +132,15 @@ enum StreamMode {
     Live,
 }
 
-/// What comes when the queue is empty.
+/// The way in which a stream ends once its queue is empty.
 #[derive(Debug)]
 enum PendingEnd {
-    /// The end, without a word: what the stream was about is over.
+    /// A normal end without a frame, because the watched session ended.
     Over,
     Error(WatchEndReason),
 }
 
-/// A stream. Whoever sends its frames pulls them with [`WatchStream::next`].
+/// A watch stream. The front end pulls its frames with [`WatchStream::next`].
 pub struct WatchStream<P> {
     feed: Feed,
     head: watch::Receiver<Revision>,
@@ -144,39 +148,40 @@ pub struct WatchStream<P> {
     drain: Drain,
     origin: WatchTarget,
     listing: Option<Listing>,
-    /// Everything up to here was looked at: it is in the queue or not the subject's.
+    /// Every revision up to here was examined: it is delivered, queued, or not about the subject.
     cursor: Revision,
-    /// The last revision that was handed out, or that a listing gave.
+    /// The last revision that was delivered, as a change or by a listing.
     delivered: Revision,
     queue: DeliveryQueue,
     limits: StreamLimits,
     mode: StreamMode,
     pending_end: Option<PendingEnd>,
-    /// Whether the reader knows where the stream begins.
+    /// Whether the reader knows the starting revision.
     is_start_sent: bool,
     is_done: bool,
-    /// The replacements of the state before the last look at it.
+    /// The feed's replacement count from before the last read of the state.
     replaced: u64,
     last_frame: Instant,
-    /// When the reader was last given something, and for how long it was away since the queue was last empty.
+    /// The time at which the last pull returned. `away` sums the time between pulls since the queue
+    /// was last empty.
     last_handoff: Instant,
     away: Duration,
     _permit: StreamPermit,
 }
 
-/// What a look for more came to.
+/// The result of one fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FetchResult {
-    /// There may be more.
+    /// More revisions may be available.
     More,
-    /// There is nothing more at the moment.
+    /// The stream is at the head.
     AtHead,
-    /// The queue holds no more.
+    /// The queue is full.
     Full,
 }
 
 impl<P: HistorySource> WatchStream<P> {
-    /// A stream from a start.
+    /// Opens a stream at `start`.
     pub fn new(feed: &Feed, permit: StreamPermit, source: P, drain: Drain, start: StreamStart) -> Self {
         Self::with_limits(feed, permit, source, drain, start, StreamLimits::default())
     }
@@ -219,7 +224,7 @@ impl<P: HistorySource> WatchStream<P> {
         }
     }
 
-    /// The next frame; none at the end. A call that is dropped loses nothing.
+    /// Returns the next frame, or `None` at the end. Cancel safe.
     pub async fn next(&mut self) -> Option<WatchFrame> {
         let now = Instant::now();
         self.away += now.duration_since(std::mem::replace(&mut self.last_handoff, now));
@@ -269,7 +274,7 @@ impl<P: HistorySource> WatchStream<P> {
                 self.mode = StreamMode::Live;
                 self.away = Duration::ZERO;
                 tokio::select! {
-                    // A closed channel means that the node ends, and so does the drain.
+                    // The channel closes only when the node stops, which also closes the drain.
                     _ = self.head.changed() => continue,
                     () = self.drain.closing() => continue,
                     () = self.drain.isolated() => {
@@ -285,8 +290,8 @@ impl<P: HistorySource> WatchStream<P> {
         }
     }
 
-    /// Looks for more: all that there is while the stream is live, one part for an empty queue otherwise. Says whether that
-    /// was all.
+    /// Fills the queue: up to the head while the stream is live, and otherwise with one batch if
+    /// the queue is empty. Returns whether the head was reached.
     async fn fill(&mut self) -> bool {
         if self.mode == StreamMode::CatchingUp && !self.queue.is_empty() {
             return false;
@@ -309,9 +314,9 @@ impl<P: HistorySource> WatchStream<P> {
         false
     }
 
-    /// Moves the cursor on by one part, from the ring or from the state.
+    /// Advances the cursor by one batch, from the ring or from the state.
     async fn fetch(&mut self) -> FetchResult {
-        // Seen before the ring is, so that what is pushed after that wakes the stream.
+        // Mark the head as seen before reading the ring, so that any later push wakes the stream.
         self.head.borrow_and_update();
         let replaced = match self.feed.after(self.cursor, self.replaced) {
             RingRead::Commits { commits, up_to, at_head } => {
@@ -327,7 +332,8 @@ impl<P: HistorySource> WatchStream<P> {
                 if self.offer(commits.iter(), scanned_to) == Err(QueueFull) {
                     return FetchResult::Full;
                 }
-                // Only now: the state is asked again for what did not fit.
+                // Updated only once the whole page is queued, so that the rest of a page that did
+                // not fit is read from the state again.
                 self.replaced = replaced;
                 if is_gone && self.pending_end.is_none() {
                     self.end_after_queue(PendingEnd::Error(WatchEndReason::NamespaceGone));
@@ -338,7 +344,7 @@ impl<P: HistorySource> WatchStream<P> {
         FetchResult::More
     }
 
-    /// Queues what is the subject's, and moves the cursor over the rest.
+    /// Queues the changes that match the subject, and advances the cursor past the others.
     fn offer<'a>(
         &mut self,
         commits: impl Iterator<Item = &'a Arc<CommittedRevision>>,
@@ -369,7 +375,7 @@ impl<P: HistorySource> WatchStream<P> {
         self.read(move |source, origin| source.page(origin, after)).await
     }
 
-    /// The next part of the listing; none when it has no items and more follows, or when it is over.
+    /// Reads the next page of the listing. Returns `None` for an empty page that is not the last.
     async fn list(&mut self, listing: Listing) -> Option<WatchFrame> {
         let revision = listing.revision();
         let read = self.read(move |source, origin| source.list(origin, &listing)).await;
@@ -387,7 +393,7 @@ impl<P: HistorySource> WatchStream<P> {
         }
     }
 
-    /// Reads the state beside the async workers, a few streams at a time.
+    /// Reads the state on a blocking thread. Only a few streams do so at a time.
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&P, &WatchTarget) -> Result<T, HistoryError> + Send + 'static,
@@ -403,7 +409,7 @@ impl<P: HistorySource> WatchStream<P> {
         reading.await.unwrap_or_else(|error| Err(HistoryError::Failed { reason: error.to_string() }))
     }
 
-    /// Decides how the stream ends once the queue is empty.
+    /// Sets how the stream ends once the queue is empty.
     fn end_after_queue(&mut self, last: PendingEnd) {
         self.count_end(match &last {
             PendingEnd::Over => EndKind::Over,
@@ -416,12 +422,12 @@ impl<P: HistorySource> WatchStream<P> {
         self.feed.counters().count_end(kind);
     }
 
-    /// The last frame. What is still in the queue is for the next stream.
+    /// Returns the last frame. Queued changes are discarded; the resumed stream delivers them.
     fn end(&mut self, ending: WatchEndReason) -> WatchFrame {
         self.is_done = true;
         self.queue.clear();
         let resume = match &ending {
-            // A reader without all of the state has nothing to resume from.
+            // A reader with an incomplete listing cannot resume.
             _ if self.listing.is_some() => None,
             WatchEndReason::SlowReader
             | WatchEndReason::ShuttingDown

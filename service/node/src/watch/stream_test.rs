@@ -1,4 +1,5 @@
-//! Streams over random histories, rings and readers; and the rules of one stream, one by one.
+//! Tests streams against random histories, ring sizes and readers, and then each rule of a single
+//! stream.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,27 +25,27 @@ use crate::watch::testing::{MemoryStore, ReceivedRevision, expected, received};
 
 /// Entries of a random history.
 const ENTRIES: usize = 400;
-/// Random histories.
+/// Number of random histories.
 const SEEDS: u64 = 60;
-/// Readers at the same time.
+/// Maximum number of concurrent readers.
 const READERS: usize = 8;
 
-/// What the state machine tells the rest, in order, and later than it happens.
+/// A notification from the state machine to the feed. They arrive in order, with a delay.
 enum FeedUpdate {
     Applied(Vec<Event>, Revision),
     Replaced,
 }
 
-/// A reader that goes on from where it was whenever its stream ends.
+/// A reader that resumes from its last position whenever its stream ends.
 struct ModelWatcher {
     subject: Subject,
     stream: WatchStream<MemoryStore>,
-    /// What it must be told from here on is what happened after this revision.
+    /// The reader must receive all changes after this revision.
     since: Revision,
     received: Vec<ReceivedRevision>,
     /// The id of its last event.
     last: Revision,
-    /// What its config keys have, if it began with them.
+    /// The reader's copy of the config items, if it started with a listing.
     items: Option<BTreeMap<ConfigKey, (Revision, Bytes)>>,
     is_listed: bool,
     is_over: bool,
@@ -64,7 +65,8 @@ struct Simulation {
     cases: CaseCounts,
 }
 
-/// What the histories brought about: a test that met nothing shows nothing.
+/// Counts the cases that the histories produced. The test proves nothing about a case that never
+/// occurred.
 #[derive(Debug, Default)]
 struct CaseCounts {
     pages: u64,
@@ -96,7 +98,7 @@ impl Simulation {
         let ring = RingLimits { commits_max: 1 + random.index(12), bytes_max: usize::MAX };
         let (control, drain) = drain();
         let limits = StreamLimits {
-            // A reader that is at the head is told so at once.
+            // A reader at the head gets a progress frame immediately.
             progress_period: Duration::ZERO,
             reader_away_min: if random.percent(50) { Duration::ZERO } else { Duration::MAX },
             queue: QueueLimits { frames_max: 1 + random.index(6), bytes_max: usize::MAX },
@@ -116,7 +118,7 @@ impl Simulation {
     }
 
     async fn run(mut self, seed: u64) -> CaseCounts {
-        // Retentions below which readers fall behind, and others below which they do not.
+        // Some profiles have a retention that readers fall behind, and others do not.
         let profile = Profile::of_seed(seed);
         for (leader, proposal) in history_of(&profile, seed, ENTRIES) {
             let events = self.store.apply(leader, &proposal);
@@ -142,7 +144,7 @@ impl Simulation {
 
     fn record_events(&mut self, events: Vec<Event>) {
         self.all.extend(events.iter().cloned());
-        // The state jumps ahead, as a snapshot makes it: nobody is told the events.
+        // The state jumps ahead without events, as when a snapshot is installed.
         if self.random.percent(2) {
             self.notices.push_back(FeedUpdate::Replaced);
         } else if !events.is_empty() {
@@ -158,7 +160,7 @@ impl Simulation {
             FeedUpdate::Applied(events, revision) => self.feed.push(events, revision),
             FeedUpdate::Replaced => {
                 self.cases.replaced += 1;
-                // Notices of what this state has already come afterwards.
+                // Updates for revisions that this state already contains arrive afterwards.
                 self.feed.replace(self.store.revision());
             }
         }
@@ -205,7 +207,7 @@ impl Simulation {
         }
     }
 
-    /// Opens a stream from a revision that is kept, or from what there is.
+    /// Opens a stream at a retained revision, or with a listing.
     fn open(&mut self) {
         let subject = self.subject();
         let bounds = self.store.bounds(&subject);
@@ -245,11 +247,12 @@ impl Simulation {
         )
     }
 
-    /// Goes on with another stream after the last event, as a client does that lost its connection.
+    /// Resumes on a new stream after the last event, like a client that lost its connection.
     fn resume(&mut self, at: usize) {
         let reader = &self.readers[at];
         let mut received = reader.received.iter().flat_map(|(_, changes)| changes);
-        // Whoever was told that its session ended does not come back: a later session of that id is another one.
+        // A reader does not resume after its session ended: a later session with that id is a
+        // different one.
         let ended = received.any(|change| match (&reader.subject, change) {
             (Subject::Session(session), Change::SessionEnded { id, .. }) => id == session,
             (_, _) => false,
@@ -315,7 +318,7 @@ impl Simulation {
         }
     }
 
-    /// What was told so far is the beginning of what must be told.
+    /// Checks that the received revisions are a prefix of the expected ones.
     fn check_prefix(&self, at: usize) {
         let reader = &self.readers[at];
         let (all, _) = expected(&reader.subject, &self.all, reader.since);
@@ -323,7 +326,7 @@ impl Simulation {
         assert_eq!(Some(reader.received.as_slice()), so_far, "{:?} since {}", reader.subject, reader.since);
     }
 
-    /// Nothing up to a revision is missing.
+    /// Checks that no change up to `revision` is missing.
     fn check_complete(&self, at: usize, revision: Revision) {
         let reader = &self.readers[at];
         let (mut all, _) = expected(&reader.subject, &self.all, reader.since);
@@ -336,7 +339,7 @@ impl Simulation {
         match ending {
             WatchEndReason::SlowReader => {
                 let resume = resume.expect("a slow reader can resume");
-                // Revisions that are not of its subject may lie between.
+                // Revisions of other subjects may lie in between.
                 assert!(reader.last <= resume, "a slow reader resumes after what it has");
                 let subject = reader.subject.clone();
                 self.check_complete(at, resume);
@@ -409,7 +412,7 @@ impl ModelWatcher {
 
 // === the rules of one stream ===
 
-/// A node with one key that is written again and again.
+/// A node for tests that write config keys.
 struct WatchFixture {
     store: MemoryStore,
     feed: Feed,
@@ -448,7 +451,7 @@ impl WatchFixture {
         (self.store.run(Command::PutConfig(put)), self.store.revision())
     }
 
-    /// Writes a key, and the feed is told.
+    /// Writes a key and pushes the events to the feed.
     fn write(&self, key: &str, bytes: usize) -> u64 {
         let (events, revision) = self.put(key, bytes);
         self.feed.push(events, revision);
@@ -467,7 +470,7 @@ impl WatchFixture {
     }
 }
 
-/// The patience of a stream whose reader is slow as soon as the queue is full.
+/// Returns limits under which a reader counts as slow as soon as its queue is full.
 fn without_grace() -> StreamLimits {
     StreamLimits { reader_away_min: Duration::ZERO, ..StreamLimits::default() }
 }
@@ -479,7 +482,7 @@ async fn next_change(stream: &mut WatchStream<MemoryStore>) -> u64 {
     }
 }
 
-/// Lets a stream come to the head, where it waits.
+/// Advances a stream to the head, where it waits.
 fn wait_at_head(stream: &mut WatchStream<MemoryStore>) {
     assert!(stream.next().now_or_never().is_none(), "there is nothing to tell");
 }
@@ -522,7 +525,7 @@ async fn bytes_are_bounded_as_well_but_one_large_change_always_passes() {
 #[tokio::test]
 async fn a_burst_does_not_disconnect_a_reader_that_keeps_up() {
     let node = WatchFixture::new();
-    // The writes of the burst take their time, and the reader is not away for it.
+    // The burst takes time to write, which must not count as time that the reader was away.
     let limits = StreamLimits { reader_away_min: Duration::from_secs(3_600), ..StreamLimits::default() };
     let mut stream = node.watch("", limits);
     wait_at_head(&mut stream);
@@ -553,7 +556,7 @@ async fn a_stream_that_read_the_state_ahead_of_the_ring_delivers_no_duplicates()
     wait_at_head(&mut stream);
     let (early, early_at) = node.put("a", 1);
     let (late, late_at) = node.put("b", 1);
-    // The state has both; the ring is emptied, and told of them only afterwards.
+    // The state has both writes. The ring is cleared, and receives their events only afterwards.
     node.feed.replace(early_at);
     node.feed.publish_head();
     assert_eq!(next_change(&mut stream).await, early_at.as_u64());

@@ -1,18 +1,18 @@
-//! What a stream is about.
+//! The subject of a watch, and the filter that selects its changes.
 
 use holdfast_core::domain::{Change, ClaimRef, LockRef};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 
 use crate::watch::commit::EventForm;
 
-/// What a stream is about.
+/// The keys, lock or session that a stream watches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     /// Config keys of a namespace.
     Config {
         /// The namespace.
         namespace: NamespaceName,
-        /// What the keys begin with.
+        /// The key prefixes.
         prefixes: Prefixes,
     },
     /// A lock or an election.
@@ -21,12 +21,12 @@ pub enum Subject {
     Session(SessionId),
 }
 
-/// Beginnings of config keys, none of which begins with another one.
+/// Sorted config key prefixes, none of which is a prefix of another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Prefixes(Vec<String>);
 
 impl Prefixes {
-    /// What begins with any of these; every key when there is none.
+    /// Sorts the prefixes and drops redundant ones. An empty list matches every key.
     pub fn new(mut texts: Vec<String>) -> Self {
         if texts.is_empty() {
             texts.push(String::new());
@@ -41,25 +41,26 @@ impl Prefixes {
         &self.0
     }
 
-    /// Whether a key begins with one of them.
+    /// Returns whether `key` starts with one of the prefixes.
     pub(crate) fn cover(&self, key: &ConfigKey) -> bool {
-        // Only the last one that is not above the key can be its beginning, since none begins with another one.
+        // No prefix extends another, so only the last one that sorts at or before the key can
+        // match.
         let above = self.0.partition_point(|prefix| prefix.as_str() <= key.as_str());
         above.checked_sub(1).is_some_and(|at| key.as_str().starts_with(&self.0[at]))
     }
 }
 
-/// How a change ends a stream that is about it.
+/// A change that ends the streams of a subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FinalChange {
     /// The namespace was deleted.
     OfNamespace,
-    /// The session is over.
+    /// The session ended.
     OfSession,
 }
 
 impl Subject {
-    /// The namespace that it lies in; none for a session.
+    /// Returns the subject's namespace, or `None` for a session.
     pub fn namespace(&self) -> Option<&NamespaceName> {
         match self {
             Self::Config { namespace, .. } | Self::Lock(LockRef { namespace, .. }) => Some(namespace),
@@ -67,7 +68,7 @@ impl Subject {
         }
     }
 
-    /// The form in which its changes are told.
+    /// Returns the form in which the subject's changes are encoded.
     pub fn form(&self) -> EventForm {
         match self {
             Self::Config { .. } | Self::Lock(_) => EventForm::OfPlace,
@@ -75,7 +76,7 @@ impl Subject {
         }
     }
 
-    /// Whether a change is one of its own.
+    /// Returns whether a change concerns this subject.
     pub(super) fn matches_change(&self, change: &Change) -> bool {
         match self {
             Self::Config { namespace, prefixes } => match change {
@@ -111,7 +112,7 @@ impl Subject {
         }
     }
 
-    /// Whether nothing more can come after a change.
+    /// Returns how `change` ends the subject, if it does.
     pub(super) fn ends_with(&self, change: &Change) -> Option<FinalChange> {
         match (self, change) {
             (Self::Config { namespace, .. } | Self::Lock(LockRef { namespace, .. }), change) => {
@@ -126,7 +127,8 @@ impl Subject {
     }
 }
 
-/// The claim of a lock that a change is about, and its session. A set is told of by the claims of its locks.
+/// Returns the lock claim that a change concerns, and its session. A lock set is reported through
+/// the claims on its locks.
 fn claim_of(change: &Change) -> Option<(&ClaimRef, Option<&SessionId>)> {
     let of = match change {
         Change::ClaimQueued { claim, session, .. }

@@ -1,4 +1,5 @@
-//! A state in memory, and readers that check what they are told against everything that ever happened.
+//! An in-memory store for stream tests, and an oracle that derives the expected deliveries from the
+//! full event history.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -20,7 +21,7 @@ pub(super) struct MemoryStore {
     inner: Arc<Mutex<(Machine, MemoryTables)>>,
 }
 
-/// One revision as a reader sees it.
+/// One revision as a reader receives it.
 pub(super) type ReceivedRevision = (Revision, Vec<Change>);
 
 impl MemoryStore {
@@ -40,7 +41,7 @@ impl MemoryStore {
         self.with(|_, tables| read(&View::new(tables)).unwrap())
     }
 
-    /// Applies one entry: what happened.
+    /// Applies one entry and returns its events.
     pub(super) fn apply(&self, leader: LeaderId, proposal: &Proposal) -> Vec<Event> {
         self.with(|machine, tables| {
             let mut batch = machine.batch(tables);
@@ -51,7 +52,7 @@ impl MemoryStore {
         })
     }
 
-    /// Applies a command of a leader whose clock stands still.
+    /// Applies a command at a fixed log time.
     pub(super) fn run(&self, command: Command) -> Vec<Event> {
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
         self.apply(leader, &Proposal { level: LEVEL, time: LogTime::from_ms(1), replay: None, command })
@@ -76,13 +77,14 @@ impl HistorySource for MemoryStore {
     }
 }
 
-/// A delivery as a reader sees it.
+/// Converts a delivery for comparison with [`expected`].
 pub(super) fn received(delivery: &Delivery) -> ReceivedRevision {
     let changes = delivery.changes().map(|shared| shared.change().clone());
     (delivery.revision(), changes.collect())
 }
 
-/// All that a reader must be told of `all` after a revision, and whether the subject is over with that.
+/// Returns the revisions of `all` that a reader must receive after `after`, and whether the subject
+/// ends with them.
 pub(super) fn expected(subject: &Subject, all: &[Event], after: Revision) -> (Vec<ReceivedRevision>, bool) {
     let mut received: Vec<ReceivedRevision> = Vec::new();
     for commit in commits(all.iter().filter(|event| after < event.revision).cloned().collect()) {
@@ -98,7 +100,7 @@ pub(super) fn expected(subject: &Subject, all: &[Event], after: Revision) -> (Ve
     (received, false)
 }
 
-/// Written from the rules rather than from the filter.
+/// Restates the matching rules independently of [`Subject`]'s filter.
 #[expect(clippy::wildcard_enum_match_arm, reason = "no other change is of a claim")]
 fn is_about(subject: &Subject, change: &Change) -> bool {
     let claim = match change {

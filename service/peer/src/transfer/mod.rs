@@ -1,25 +1,34 @@
-//! Files from one node to another, on a connection of their own.
+//! File transfer between two nodes, on a dedicated connection.
 //!
 //! ```text
-//!   sender                                   receiver
-//!     │ TransferBegin {header, names, sizes}    │
-//!     ├────────────────────────────────────────►│ names and sizes are sane? snapshot_begin names a directory
-//!     │          TransferReady {what is there}  │ and what an earlier transfer left there is measured
-//!     │◄────────────────────────────────────────┤
-//!     │ TransferChunk … TransferFileEnd {crc}   │ write, fsync now and then, compare; for each file that is not
-//!     ├────────────────────────────────────────►│ there in full, from where it ends
-//!     │ TransferFinish                          │ fsync the directory, snapshot_finish
-//!     ├────────────────────────────────────────►│
-//!     │          TransferWorking … TransferAnswer │
-//!     │◄────────────────────────────────────────┤
+//!   sender                                     receiver
+//!     │ TransferBegin {header, names, sizes}      │
+//!     ├──────────────────────────────────────────►│ validate names and sizes; snapshot_begin picks a directory
+//!     │                   TransferReady {offsets} │ measure the files that an earlier transfer left there
+//!     │◄──────────────────────────────────────────┤
+//!     │ TransferChunk … TransferFileEnd {crc}     │ for each incomplete file, from its offset:
+//!     ├──────────────────────────────────────────►│ write, fsync periodically, verify the CRC
+//!     │ TransferFinish                            │
+//!     ├──────────────────────────────────────────►│ fsync the directory; snapshot_finish
+//!     │        TransferWorking … TransferResponse │
+//!     │◄──────────────────────────────────────────┤
 //! ```
 //!
-//! The sender paces itself ([`rate_limiter`]), and TCP slows it down further. Either side may stop at any time by closing; the receiver
-//! says why with `TransferFailed` when it can. What was received then stays, for the next transfer of the same files.
+//! The sender limits its rate ([`rate_limiter`]), and TCP flow control may slow it further. Either
+//! side may abort by closing the connection; the receiver sends the reason in `TransferFailed` if
+//! it can. Received data is kept, so the next transfer of the same files resumes.
 //!
-//! Payloads: begin = header (4 + n), number of files (4), for each its name (2 + n) and size (8); ready = the bytes of each
-//! file that are there (8), in the same order, or nothing when there are none; chunk = bytes; file end = CRC-32C of the bytes
-//! that were sent of the file (4); answer = opaque; failed = text (2 + n); the others are empty.
+//! Payloads, with sizes in bytes:
+//!
+//! | Frame | Payload |
+//! |---|---|
+//! | begin | header (4 + n), number of files (4), and each file's name (2 + n) and size (8) |
+//! | ready | each file's offset (8) in the same order, or empty if all are zero |
+//! | chunk | file data |
+//! | file end | CRC-32C of the file's data sent in this transfer (4) |
+//! | response | opaque |
+//! | failed | text (2 + n) |
+//! | others | empty |
 
 mod rate_limiter;
 mod receive;
@@ -51,8 +60,9 @@ pub struct FileSpec {
     pub bytes: u64,
 }
 
-/// How a transfer failed, seen by the sender. The receiver keeps what it has, and the next transfer of the same files goes on
-/// there. When the connection broke after all files were complete, the installation may have happened.
+/// A transfer failure on the sender. The receiver keeps its data, and the next transfer of the same
+/// files resumes. If the connection broke after all files were complete, they may have been
+/// installed.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
     /// No connection could be made.
@@ -64,28 +74,28 @@ pub enum TransferError {
     /// The caller or the closing pool ended it.
     #[error("snapshot transfer was cancelled")]
     Cancelled,
-    /// A file here cannot be read.
+    /// A local file cannot be read.
     #[error("cannot read file {name:?}: {cause}")]
     ReadFile { name: String, cause: io::Error },
-    /// A file here has fewer bytes than at the beginning.
+    /// A local file is shorter than announced.
     #[error("file {name:?} shrank while it was being sent")]
     FileShrank { name: String },
-    /// A file here is not what it was when its checksum was made.
+    /// A local file does not match its checksum.
     #[error("file {name:?} is damaged on the sending node")]
     SourceDamaged { name: String },
-    /// The receiver would not take these files.
+    /// The list of files is invalid.
     #[error("{0}")]
     InvalidFiles(#[from] InvalidFiles),
-    /// The receiver gave up and says why.
+    /// The receiver aborted the transfer, with this reason.
     #[error("receiver aborted the transfer: {0}")]
     Refused(String),
-    /// The connection broke, or stood still.
+    /// The connection broke or timed out.
     #[error("{0}")]
     Broken(#[from] FrameError),
 }
 
 impl TransferError {
-    /// Whether the files here can no longer be what they should be.
+    /// Returns whether the error shows that the local files are damaged.
     pub fn is_damage_here(&self) -> bool {
         match self {
             Self::FileShrank { .. } | Self::SourceDamaged { .. } => true,
@@ -102,7 +112,7 @@ impl TransferError {
     }
 }
 
-/// Why a list of files is not accepted, here and there.
+/// The reason why either side rejects a list of files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFiles {
     /// Too many files.
@@ -111,10 +121,10 @@ pub enum InvalidFiles {
     /// Too many bytes.
     #[error("transfer exceeds the limit of {TRANSFER_BYTES_MAX} bytes")]
     TooLarge,
-    /// A name that could leave the directory, or that not every file system has.
+    /// A name that could escape the directory, or that is not portable across file systems.
     #[error("invalid file name {name:?} in transfer")]
     BadName { name: String },
-    /// Two files of one name.
+    /// Two files with the same name.
     #[error("duplicate file name {name:?} in transfer")]
     Duplicate { name: String },
     /// The opaque header is too long.
@@ -130,11 +140,11 @@ pub(super) struct TransferManifest {
 }
 
 impl TransferManifest {
-    /// Checks every bound and name. Both sides do: the sender for a clear error, the receiver because it
-    /// trusts nobody.
+    /// Checks all limits and names. The sender does so for a clear error, and the receiver because
+    /// it does not trust its input.
     ///
     /// # Errors
-    /// The first thing wrong.
+    /// The first violation.
     pub(super) fn check(&self) -> Result<(), InvalidFiles> {
         if TRANSFER_HEADER_BYTES_MAX < self.header.len() {
             return Err(InvalidFiles::HeaderTooLarge { bytes: self.header.len() });
@@ -199,7 +209,7 @@ fn is_file_name(name: &str) -> bool {
     (1..=FILE_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(plain) && name != "." && name != ".."
 }
 
-/// The payload of a ready frame: how much of each file is there.
+/// Encodes the payload of a ready frame: the offset at which each file resumes.
 pub(super) fn encode_offsets(offsets: &[u64]) -> Bytes {
     let mut out = BytesMut::new();
     if offsets.iter().any(|bytes| *bytes != 0) {
@@ -208,10 +218,10 @@ pub(super) fn encode_offsets(offsets: &[u64]) -> Bytes {
     out.freeze()
 }
 
-/// Reads a ready frame's payload, for these files.
+/// Decodes the payload of a ready frame for `files`.
 ///
 /// # Errors
-/// [`FrameError::Malformed`], also when more of a file is there than it has.
+/// [`FrameError::Malformed`], also if an offset exceeds the size of its file.
 pub(super) fn decode_offsets(mut payload: Bytes, files: &[FileSpec]) -> Result<Vec<u64>, FrameError> {
     if payload.is_empty() {
         return Ok(vec![0; files.len()]);

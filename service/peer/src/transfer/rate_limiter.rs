@@ -1,7 +1,8 @@
-//! How fast this node sends files: one measure for all of its transfers.
+//! The rate limit shared by all outgoing file transfers of a node.
 //!
-//! Whoever sends takes a turn for each chunk, and the turns follow each other at the node's rate. So several receivers get
-//! equal shares, and time that nobody used is not made up for: the disk and the network see an even stream, never a burst.
+//! A sender reserves a time slot for each chunk, and the slots follow each other at the configured
+//! rate. Concurrent transfers therefore get equal shares. Idle time earns no credit, so the disk
+//! and the network see a steady stream without bursts.
 
 use std::num::NonZeroU64;
 use std::sync::{Mutex, PoisonError};
@@ -9,11 +10,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The turns of all senders of a node.
+/// Schedules the chunks of all senders of a node.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     bytes_per_second: NonZeroU64,
-    /// When the next chunk may go; nothing before the first.
+    /// The start of the next free slot; `None` before the first chunk.
     next: Mutex<Option<Instant>>,
 }
 
@@ -22,12 +23,12 @@ impl RateLimiter {
         Self { bytes_per_second, next: Mutex::default() }
     }
 
-    /// Waits until so many bytes may be read and sent. Who gives up meanwhile has used its turn.
+    /// Waits until `bytes` may be read and sent. A cancelled call still uses its slot.
     pub(super) async fn acquire(&self, bytes: usize) {
         tokio::time::sleep_until(self.reserve(bytes, Instant::now())).await;
     }
 
-    /// When so many bytes may go that somebody wants to send `now`.
+    /// Reserves a slot for `bytes`, not before `now`, and returns its start.
     fn reserve(&self, bytes: usize, now: Instant) -> Instant {
         let nanoseconds = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_second;
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
@@ -48,7 +49,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// A pace of 1,000 bytes a second.
+    /// A limit of 1,000 bytes per second.
     fn rate_limiter() -> RateLimiter {
         RateLimiter::new(NonZeroU64::new(1_000).unwrap())
     }
@@ -66,7 +67,8 @@ mod tests {
     #[test]
     fn several_senders_share_the_rate_in_equal_parts() {
         let (rate_limiter, begin) = (rate_limiter(), Instant::now());
-        // When each of them is ready for its next chunk, and how many it has sent. The third joins later.
+        // For each sender, the time at which it is ready and the number of chunks sent. The third
+        // joins later.
         let mut senders = [(begin, 0_u32), (begin, 0), (begin + 5 * SECOND, 0)];
         loop {
             let (now, sent) = senders.iter_mut().min_by_key(|(ready, _)| *ready).unwrap();

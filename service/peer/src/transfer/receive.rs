@@ -1,4 +1,4 @@
-//! The receiver of files.
+//! The receiving side of a file transfer.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::transfer::{
     FileSpec, InvalidFiles, TransferManifest, decode_file_end, encode_failure, encode_offsets,
 };
 
-/// How a transfer failed, seen by the receiver.
+/// A transfer failure on the receiver.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
     #[error("{0}")]
@@ -43,7 +43,8 @@ pub(crate) enum ReceiveError {
 }
 
 impl ReceiveError {
-    /// Whether what came of the file until then is good: each frame was checked, and only the rest is missing.
+    /// Returns whether the partial file is valid: every frame was verified, and only the rest is
+    /// missing.
     fn keeps_partial_file(&self) -> bool {
         match self {
             Self::Broken(_) | Self::Stopped => true,
@@ -59,7 +60,7 @@ impl ReceiveError {
     }
 }
 
-/// Receives one transfer. When it fails, the sender was told if that was possible.
+/// Receives one transfer. Reports a failure to the sender if possible.
 ///
 /// # Errors
 /// See [`ReceiveError`].
@@ -101,7 +102,7 @@ where
         service.snapshot_abort(&dir).await;
         return Err(error);
     }
-    // Not interrupted by anything: half an installation would be worse than one that nobody waits for.
+    // Never interrupted: a partial installation would be worse than one whose sender has gone.
     let response = with_keepalives(&mut link.writer, service.snapshot_finish(from, &header, &dir)).await;
     link.writer.write(FrameType::TransferResponse, 0, &[], &response).await?;
     link.writer.flush().await?;
@@ -155,8 +156,8 @@ where
     opened.sync_all().await.map_err(ReceiveError::SyncDir)
 }
 
-/// Makes the directory unless it is there, and the empty files; says how much of each file is there. Whether it is the right
-/// content is seen when all have come.
+/// Creates the directory if needed and the empty files, and returns the number of bytes that each
+/// file already has. The service verifies their contents once all files are complete.
 fn resume_offsets(dir: &Path, files: &[FileSpec]) -> io::Result<Vec<u64>> {
     match std::fs::create_dir(dir) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
@@ -177,35 +178,36 @@ fn resume_offsets(dir: &Path, files: &[FileSpec]) -> io::Result<Vec<u64>> {
     files.iter().map(measure).collect()
 }
 
-/// Where the files of a transfer come down.
+/// Writes the files of one transfer to a directory.
 struct FileReceiver<'a, P, R> {
     service: &'a P,
     reader: &'a mut FrameReader<R>,
     dir: &'a Path,
     idle_max: Duration,
     stop: &'a CancellationToken,
-    /// Of all files together.
+    /// Bytes received over all files.
     bytes_done: u64,
 }
 
 impl<P: PeerService, R: AsyncRead + Unpin> FileReceiver<'_, P, R> {
-    /// Only this is interrupted, never a write.
+    /// Reads the next frame. Cancellation interrupts only this read, never a write.
     async fn next(&mut self) -> Result<Frame, ReceiveError> {
         let next = self.stop.run_until_cancelled(next(self.reader, self.idle_max)).await;
         Ok(next.ok_or(ReceiveError::Stopped)??)
     }
 
-    /// Receives a file from its byte `offset` on.
+    /// Receives a file, starting at `offset`.
     async fn receive_file(&mut self, file: &FileSpec, offset: u64) -> Result<(), ReceiveError> {
         let path = self.dir.join(&file.name);
         let failed = |cause| ReceiveError::WriteFile { name: file.name.clone(), cause };
         let mut out = File::options().create(true).append(true).open(&path).await.map_err(failed)?;
         let received = self.append(file, offset, &mut out).await;
-        // Writes go on in the background: the next transfer must not find the file before they have ended.
+        // Writes complete in the background. They must finish before the next transfer measures the
+        // file.
         let written = out.flush().await.map_err(failed);
         let Err(error) = received.and(written) else { return Ok(()) };
         if !error.keeps_partial_file() {
-            // What cannot be removed is found damaged when all have come.
+            // If the removal fails, the final verification detects the damaged file.
             let _ = tokio::fs::remove_file(&path).await;
         }
         Err(error)
@@ -260,7 +262,7 @@ async fn next<R: AsyncRead + Unpin>(
     next.map_err(|_| FrameError::Silent { after: idle_max })?
 }
 
-/// Runs `work` to its end and tells the sender every few seconds that it is still running.
+/// Runs `work` to completion, and sends the sender a keepalive every few seconds.
 async fn with_keepalives<W: AsyncWrite + Unpin, F: Future>(
     writer: &mut FrameWriter<W>,
     work: F,
@@ -281,12 +283,12 @@ async fn send_keepalive<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>) -> R
     writer.flush().await
 }
 
-/// Tells the sender why, as far as it listens, and reads until it has noticed.
+/// Sends the error to the sender, best effort, and keeps reading until the sender closes.
 async fn report_failure<S: AsyncRead + AsyncWrite>(link: &mut FramedStream<S>, error: &ReceiveError) {
     let failure = encode_failure(&error.to_string());
     let sent = link.writer.write(FrameType::TransferFailed, 0, &[], &failure).await;
     if sent.is_ok() && link.writer.finish().await.is_ok() {
-        // Whether it noticed or not, the connection closes.
+        // The connection closes either way.
         let _ = tokio::time::timeout(FAILURE_LINGER, link.reader.drain()).await;
     }
 }

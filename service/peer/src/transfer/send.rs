@@ -1,4 +1,4 @@
-//! The sender of files.
+//! The sending side of a file transfer.
 
 use std::io::SeekFrom;
 use std::path::PathBuf;
@@ -17,25 +17,26 @@ use crate::transfer::{
 /// A file to send. It must not change meanwhile.
 #[derive(Debug, Clone)]
 pub struct SourceFile {
-    /// What is announced of it.
+    /// The name and size announced to the receiver.
     pub spec: FileSpec,
-    /// Where it is here.
+    /// The local path.
     pub path: PathBuf,
     /// CRC-32C of its content.
     pub crc: u32,
 }
 
-/// How a transfer goes.
+/// The options of an outgoing transfer.
 pub(crate) struct SendOptions<'a> {
-    /// How long nothing may move.
+    /// The idle timeout.
     pub(crate) idle_max: Duration,
-    /// How fast the files go; without one as fast as the receiver takes them.
+    /// The rate limit, if any.
     pub rate_limiter: Option<&'a RateLimiter>,
-    /// Called at each sign that the receiver takes them.
+    /// Called whenever the receiver shows progress.
     pub on_progress: &'a (dyn Fn() + Send + Sync),
 }
 
-/// Sends what the receiver lacks of `files` over a fresh link, and waits for its answer.
+/// Sends the parts of `files` that the receiver lacks over a new connection, and waits for its
+/// response.
 ///
 /// # Errors
 /// See [`TransferError`].
@@ -61,15 +62,15 @@ where
             return Err(FrameError::Unexpected { kind: FrameType::TransferResponse.code() }.into());
         }
     };
-    // The receiver may give up while files are on the way: listen meanwhile, without a limit, because it has
-    // nothing to say.
+    // The receiver may abort while files are being sent, so read concurrently. This read has no
+    // timeout, because the receiver is normally silent.
     let written = tokio::select! {
         written = write_files(&mut link.writer, files, &offsets, options) => written,
         message = read_message(&mut link.reader) => return unexpected_while_writing(&message?),
     };
     match written {
         Ok(()) => {}
-        // The receiver's reason, if it is on its way, says more than a broken connection.
+        // Prefer the receiver's reason, if one arrives, to the error of the broken connection.
         Err(TransferError::Broken(error)) => {
             let reason = tokio::time::timeout(FAILURE_LINGER, read_message(&mut link.reader)).await;
             return match reason {
@@ -112,7 +113,7 @@ async fn write_files<W: AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// Sends a file from its byte `offset` on.
+/// Sends a file, starting at `offset`.
 async fn write_file<W: AsyncWrite + Unpin>(
     writer: &mut FrameWriter<W>,
     source: &SourceFile,
@@ -142,7 +143,7 @@ async fn write_file<W: AsyncWrite + Unpin>(
         writer.write(FrameType::TransferChunk, 0, &[], chunk).await?;
         (options.on_progress)();
     }
-    // What was sent before is compared by the receiver, when it has all.
+    // A resumed file is verified by the receiver once it is complete.
     if offset == 0 && crc != source.crc {
         return Err(TransferError::SourceDamaged { name: name.clone() });
     }
@@ -150,14 +151,14 @@ async fn write_file<W: AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// What a receiver says, apart from failures and signs of life.
+/// A message from the receiver, other than a failure or a keepalive.
 enum ReceiverMessage {
-    /// How much of each file it has.
+    /// The encoded resume offsets.
     Ready(Bytes),
     Response(Bytes),
 }
 
-/// Waits for the receiver's word, with `idle_max` between its signs of life.
+/// Waits for the receiver's next message. Each keepalive restarts the idle timeout.
 async fn read_message_with_timeout<R: AsyncRead + Unpin>(
     reader: &mut FrameReader<R>,
     options: &SendOptions<'_>,
@@ -183,7 +184,7 @@ async fn read_message<R: AsyncRead + Unpin>(
     }
 }
 
-/// One frame; nothing for a sign of life.
+/// Reads one frame. Returns `None` for a keepalive.
 async fn read_frame<R: AsyncRead + Unpin>(
     reader: &mut FrameReader<R>,
 ) -> Result<Option<ReceiverMessage>, TransferError> {
