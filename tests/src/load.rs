@@ -34,13 +34,13 @@ const WRITERS: u32 = 5;
 /// So many operations are a load.
 const WORKING_MIN: usize = 50;
 /// Bound on the time until then.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bound on the whole load, should nobody stop it.
-const RUN_LIMIT: Duration = Duration::from_secs(3_600);
+const RUN_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Bound on the time in which the clients end, and read back what they wrote.
-const FINISH_LIMIT: Duration = Duration::from_secs(120);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause between two looks for a file.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const STOP: &str = "stop";
 const HISTORY: &str = "history.jsonl";
@@ -113,9 +113,9 @@ async fn run(args: RunArgs, folder: &Path) -> Result<()> {
     let work = Workload::new(options, vec![args.endpoint]).with_writer_pools(pools);
     let stop = CancellationToken::new();
     let order = async {
-        work.recorder().wait_informative(WORKING_MIN, START_LIMIT).await?;
+        work.recorder().wait_informative(WORKING_MIN, START_TIMEOUT).await?;
         writeln!(std::io::stdout(), "{WORKING}")?;
-        wait_for(&folder.join(STOP), RUN_LIMIT).await?;
+        wait_for(&folder.join(STOP), RUN_TIMEOUT).await?;
         stop.cancel();
         anyhow::Ok(())
     };
@@ -143,9 +143,9 @@ async fn writer_pools(endpoint: &str, timeout: Duration) -> Result<Vec<reqwest::
         ensure!(is_complete, "reached only {:?}", by_member.keys());
         Ok(())
     };
-    let look =
+    let check =
         async || connect().await.map_or_else(|error| Polled::NotYet(format!("{error:#}")), Polled::Ready);
-    poll("a connection to every member", START_LIMIT, look).await?;
+    poll("a connection to every member", START_TIMEOUT, check).await?;
     let connected = by_member.into_values().map(Ok).chain(std::iter::repeat_with(pool));
     Ok(connected.take(usize::try_from(WRITERS)?).collect::<reqwest::Result<_>>()?)
 }
@@ -154,7 +154,7 @@ async fn finish(folder: &Path) -> Result<()> {
     let stop = folder.join(STOP);
     std::fs::write(&stop, b"").with_context(|| format!("create {}", stop.display()))?;
     let history = folder.join(HISTORY);
-    wait_for(&history, FINISH_LIMIT).await?;
+    wait_for(&history, FINISH_TIMEOUT).await?;
     let mut file = File::open(&history).with_context(|| format!("open {}", history.display()))?;
     let mut out = std::io::stdout().lock();
     std::io::copy(&mut file, &mut out).context("print the history")?;
@@ -162,10 +162,10 @@ async fn finish(folder: &Path) -> Result<()> {
 }
 
 async fn wait_for(path: &Path, limit: Duration) -> Result<()> {
-    let look = async || {
+    let check = async || {
         if path.exists() { Polled::Ready(()) } else { Polled::NotYet("it is not there".to_owned()) }
     };
-    poll_every(LOOK_INTERVAL, &path.display().to_string(), limit, look).await
+    poll_every(FILE_POLL_INTERVAL, &path.display().to_string(), limit, check).await
 }
 
 #[cfg(test)]
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_load_is_described_by_its_command_line() {
+    fn the_command_line_is_parsed() {
         let line = ["holdfast-load", "run", "--endpoint", "http://a:7700", "--scope", "roll", "--seed", "7"];
         let options = Options::try_parse_from(line).unwrap();
         assert_eq!(options.folder, Path::new("/load"));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_history_is_printed_by_whoever_asks_for_it() {
+    async fn finish_creates_the_stop_file_and_prints_the_history() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(HISTORY), b"").unwrap();
         finish(folder.path()).await.unwrap();

@@ -22,7 +22,7 @@ const NAMESPACE_URL: &str = "/v1/namespaces/default";
 pub enum CallError {
     /// A 2xx without what the call must be answered with.
     #[error("{call:?} was answered {status}, which is not understood: {body}")]
-    NotUnderstood {
+    InvalidResponse {
         /// The call.
         call: Box<Call>,
         /// The HTTP status.
@@ -32,7 +32,7 @@ pub enum CallError {
     },
     /// A 4xx or 503 that says it was applied, or may have been.
     #[error("{call:?} was refused with {status}, but not as unapplied: {body}")]
-    RefusalMayBeApplied {
+    RejectionMayBeApplied {
         /// The call.
         call: Box<Call>,
         /// The HTTP status.
@@ -50,20 +50,20 @@ pub struct CallClient {
     id: ClientId,
 }
 
-struct Reply {
+struct ParsedResponse {
     status: StatusCode,
     etag: Option<u64>,
     body: String,
 }
 
 enum Transmission {
-    Answered(Reply),
+    Responded(ParsedResponse),
     NotConnected,
     Lost,
 }
 
 #[derive(Deserialize)]
-struct Problem {
+struct ProblemBody {
     code: String,
     applied: String,
 }
@@ -150,40 +150,40 @@ fn conditional(request: RequestBuilder, condition: Condition) -> RequestBuilder 
 }
 
 async fn transmit(request: RequestBuilder) -> Transmission {
-    let answer = match send(request).await {
-        Ok(answer) => answer,
+    let response = match send(request).await {
+        Ok(response) => response,
         Err(error) if error.is_connect() => return Transmission::NotConnected,
         Err(_) => return Transmission::Lost,
     };
-    let etag = answer.headers.get(header::ETAG).and_then(|etag| etag.to_str().ok());
+    let etag = response.headers.get(header::ETAG).and_then(|etag| etag.to_str().ok());
     let etag = etag.and_then(|etag| etag.trim_matches('"').parse().ok());
-    Transmission::Answered(Reply { status: answer.status, etag, body: answer.text() })
+    Transmission::Responded(ParsedResponse { status: response.status, etag, body: response.text() })
 }
 
 fn outcome(call: &Call, sent: Transmission, at_ns: u64) -> Result<Outcome, CallError> {
-    let reply = match sent {
-        Transmission::Answered(reply) => reply,
+    let parsed = match sent {
+        Transmission::Responded(parsed) => parsed,
         Transmission::NotConnected => {
             let refusal = CallRejection::NotServed { problem: "not-connected".to_owned() };
             return Ok(Outcome::Refused { at_ns, refusal });
         }
         Transmission::Lost => return Ok(Outcome::Unknown),
     };
-    if reply.status.is_success() {
-        return match answer(call, &reply) {
+    if parsed.status.is_success() {
+        return match call_result(call, &parsed) {
             Some(answer) => Ok(Outcome::Ok { at_ns, answer }),
-            None => Err(not_understood(call, reply)),
+            None => Err(invalid_response(call, parsed)),
         };
     }
-    if !reply.status.is_client_error() && reply.status != StatusCode::SERVICE_UNAVAILABLE {
+    if !parsed.status.is_client_error() && parsed.status != StatusCode::SERVICE_UNAVAILABLE {
         return Ok(Outcome::Unknown);
     }
-    let Ok(problem) = serde_json::from_str::<Problem>(&reply.body) else {
-        return Err(not_understood(call, reply));
+    let Ok(problem) = serde_json::from_str::<ProblemBody>(&parsed.body) else {
+        return Err(invalid_response(call, parsed));
     };
     if problem.applied != "no" {
-        let Reply { status, body, .. } = reply;
-        return Err(CallError::RefusalMayBeApplied { call: Box::new(call.clone()), status, body });
+        let ParsedResponse { status, body, .. } = parsed;
+        return Err(CallError::RejectionMayBeApplied { call: Box::new(call.clone()), status, body });
     }
     if matches!(call, Call::Read { .. }) && problem.code == "key-not-found" {
         return Ok(Outcome::Ok { at_ns, answer: CallResult::NoItem });
@@ -200,31 +200,31 @@ fn outcome(call: &Call, sent: Transmission, at_ns: u64) -> Result<Outcome, CallE
     Ok(Outcome::Refused { at_ns, refusal })
 }
 
-fn not_understood(call: &Call, reply: Reply) -> CallError {
-    let Reply { status, body, .. } = reply;
-    CallError::NotUnderstood { call: Box::new(call.clone()), status, body }
+fn invalid_response(call: &Call, parsed: ParsedResponse) -> CallError {
+    let ParsedResponse { status, body, .. } = parsed;
+    CallError::InvalidResponse { call: Box::new(call.clone()), status, body }
 }
 
-fn answer(call: &Call, reply: &Reply) -> Option<CallResult> {
+fn call_result(call: &Call, parsed: &ParsedResponse) -> Option<CallResult> {
     match call {
         Call::Read { .. } => {
-            let value = ValueId(reply.body.parse().ok()?);
-            Some(CallResult::Item { value, mod_revision: reply.etag? })
+            let value = ValueId(parsed.body.parse().ok()?);
+            Some(CallResult::Item { value, mod_revision: parsed.etag? })
         }
-        Call::Write { .. } => Some(CallResult::Written { mod_revision: reply.etag? }),
+        Call::Write { .. } => Some(CallResult::Written { mod_revision: parsed.etag? }),
         Call::Delete { .. } => Some(CallResult::Deleted),
         Call::OpenSession { .. } => Some(CallResult::SessionOpen),
         Call::KeepAlive { .. } => Some(CallResult::Renewed),
         Call::EndSession { .. } => Some(CallResult::SessionEnded),
         Call::Acquire { .. } => {
             // 202 would be a claim that still queues, which no call here asks for.
-            let held = matches!(reply.status, StatusCode::CREATED | StatusCode::OK);
-            let body: HeldBody = serde_json::from_str(&reply.body).ok().filter(|_| held)?;
+            let held = matches!(parsed.status, StatusCode::CREATED | StatusCode::OK);
+            let body: HeldBody = serde_json::from_str(&parsed.body).ok().filter(|_| held)?;
             Some(CallResult::Held { token: body.fencing_token })
         }
         Call::Release { .. } => Some(CallResult::Released),
         Call::LookAtLock { .. } => {
-            let body: LockBody = serde_json::from_str(&reply.body).ok()?;
+            let body: LockBody = serde_json::from_str(&parsed.body).ok()?;
             let holders = body
                 .holders
                 .into_iter()
@@ -239,9 +239,9 @@ mod tests {
     use super::*;
     use crate::history::{Guard, Key, SessionName};
 
-    fn reply(status: u16, body: &str) -> Transmission {
+    fn parsed(status: u16, body: &str) -> Transmission {
         let status = StatusCode::from_u16(status).unwrap();
-        Transmission::Answered(Reply { status, etag: Some(7), body: body.to_owned() })
+        Transmission::Responded(ParsedResponse { status, etag: Some(7), body: body.to_owned() })
     }
 
     fn write() -> Call {
@@ -255,18 +255,18 @@ mod tests {
     }
 
     #[test]
-    fn the_status_law_decides_what_is_known() {
+    fn the_status_code_determines_the_outcome() {
         let refused = |refusal| Outcome::Refused { at_ns: 1, refusal };
         let ok = Outcome::Ok { at_ns: 1, answer: CallResult::Written { mod_revision: 7 } };
         let not_served = |problem: &str| refused(CallRejection::NotServed { problem: problem.to_owned() });
         for (sent, expected) in [
-            (reply(200, ""), ok),
-            (reply(412, &problem("revision-mismatch")), refused(CallRejection::RevisionMismatch)),
-            (reply(412, &problem("stale-token")), refused(CallRejection::StaleToken)),
-            (reply(503, &problem("no-leader")), not_served("no-leader")),
-            (reply(429, &problem("overloaded")), not_served("overloaded")),
-            (reply(504, &problem("outcome-unknown")), Outcome::Unknown),
-            (reply(500, ""), Outcome::Unknown),
+            (parsed(200, ""), ok),
+            (parsed(412, &problem("revision-mismatch")), refused(CallRejection::RevisionMismatch)),
+            (parsed(412, &problem("stale-token")), refused(CallRejection::StaleToken)),
+            (parsed(503, &problem("no-leader")), not_served("no-leader")),
+            (parsed(429, &problem("overloaded")), not_served("overloaded")),
+            (parsed(504, &problem("outcome-unknown")), Outcome::Unknown),
+            (parsed(500, ""), Outcome::Unknown),
             (Transmission::Lost, Outcome::Unknown),
             (Transmission::NotConnected, not_served("not-connected")),
         ] {
@@ -275,26 +275,29 @@ mod tests {
     }
 
     #[test]
-    fn an_absent_key_is_an_answer_to_a_read() {
+    fn key_not_found_is_a_successful_read() {
         let read = Call::Read { key: Key::new("k") };
-        let found = outcome(&read, reply(404, &problem("key-not-found")), 1).unwrap();
+        let found = outcome(&read, parsed(404, &problem("key-not-found")), 1).unwrap();
         assert_eq!(found, Outcome::Ok { at_ns: 1, answer: CallResult::NoItem });
     }
 
     #[test]
-    fn answers_outside_the_api_are_errors() {
+    fn responses_that_violate_the_api_are_errors() {
         let maybe = json!({ "code": "revision-mismatch", "applied": "unknown" }).to_string();
         assert!(matches!(
-            outcome(&write(), reply(412, &maybe), 1),
-            Err(CallError::RefusalMayBeApplied { .. })
+            outcome(&write(), parsed(412, &maybe), 1),
+            Err(CallError::RejectionMayBeApplied { .. })
         ));
-        assert!(matches!(outcome(&write(), reply(409, "oops"), 1), Err(CallError::NotUnderstood { .. })));
+        assert!(matches!(outcome(&write(), parsed(409, "oops"), 1), Err(CallError::InvalidResponse { .. })));
         let read = Call::Read { key: Key::new("k") };
-        assert!(matches!(outcome(&read, reply(200, "no number"), 1), Err(CallError::NotUnderstood { .. })));
+        assert!(matches!(
+            outcome(&read, parsed(200, "no number"), 1),
+            Err(CallError::InvalidResponse { .. })
+        ));
         let (lock, claim) = (LockName::new("l"), ClaimName::new("c"));
         let acquire = Call::Acquire { lock, claim, session: SessionName::new("s"), wait_ms: 0 };
-        let queued = reply(202, r#"{"fencing_token":4}"#);
-        assert!(matches!(outcome(&acquire, queued, 1), Err(CallError::NotUnderstood { .. })));
+        let queued = parsed(202, r#"{"fencing_token":4}"#);
+        assert!(matches!(outcome(&acquire, queued, 1), Err(CallError::InvalidResponse { .. })));
     }
 
     #[test]

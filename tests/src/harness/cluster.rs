@@ -19,9 +19,9 @@ use crate::harness::poll::{Polled, poll};
 use crate::harness::scratch::Scratch;
 
 /// Bound on one request of the harness itself.
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bound on forming, joining and recovering; far above what they take on a loaded machine.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Fresh addresses tried when a first start finds one taken.
 const START_ATTEMPTS: usize = 5;
 
@@ -132,7 +132,7 @@ impl Cluster {
     }
 
     async fn empty(scratch: Scratch) -> Result<Self> {
-        let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_LIMIT).build()?;
+        let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build()?;
         Ok(Self { nodes: Vec::new(), http, scratch, _cpu: cpu::some().await })
     }
 
@@ -182,7 +182,7 @@ impl Cluster {
     async fn first_start(&mut self, index: usize) -> Result<()> {
         for _ in 0..START_ATTEMPTS {
             self.nodes[index].start()?;
-            if self.wait_answering(index).await? {
+            if self.wait_responding(index).await? {
                 return Ok(());
             }
             self.nodes[index].pick_other_addresses()?;
@@ -201,10 +201,10 @@ impl Cluster {
     }
 
     /// Waits until the node answers (true) or its process has ended (false).
-    async fn wait_answering(&mut self, index: usize) -> Result<bool> {
+    async fn wait_responding(&mut self, index: usize) -> Result<bool> {
         let (node, http) = (&mut self.nodes[index], &self.http);
         let url = node.api_url();
-        let answering = poll("an answer or an end", SETTLE_LIMIT, async || match node.is_running() {
+        let responding = poll("an answer or an end", SETTLE_TIMEOUT, async || match node.is_running() {
             Ok(false) => Polled::Ready(false),
             Ok(true) => match status_at(http, &url).await {
                 Ok(_) => Polled::Ready(true),
@@ -212,7 +212,7 @@ impl Cluster {
             },
             Err(error) => Polled::NotYet(format!("{error:#}")),
         });
-        answering.await.with_context(|| self.nodes[index].describe())
+        responding.await.with_context(|| self.nodes[index].describe())
     }
 
     /// Makes the first node begin a cluster, and waits until it serves.
@@ -239,7 +239,7 @@ impl Cluster {
         let record = self.status(index).await?.this;
         let SelfRecord { id, name, api, peer, gossip } = &record;
         let what = format!("{name} to be a voter");
-        poll(&what, SETTLE_LIMIT, async || {
+        poll(&what, SETTLE_TIMEOUT, async || {
             let step = async {
                 let leader = self.leader().await?.context("no leader")?;
                 let status = self.status(leader).await?;
@@ -258,9 +258,13 @@ impl Cluster {
                         ("/v1/cluster/members".to_owned(), body)
                     }
                 };
-                let (answer, body) = self.post(leader, &path, &body).await?;
+                let (response, body) = self.post(leader, &path, &body).await?;
                 // 409 not-caught-up and change-in-flight, 412 and 5xx: look again and decide anew.
-                if answer.is_success() { Ok(false) } else { Err(anyhow!("{path} answered {answer}: {body}")) }
+                if response.is_success() {
+                    Ok(false)
+                } else {
+                    Err(anyhow!("{path} answered {response}: {body}"))
+                }
             };
             match step.await {
                 Ok(true) => Polled::Ready(()),
@@ -312,7 +316,7 @@ impl Cluster {
 
     /// Waits for a leader that serves.
     pub async fn wait_leader(&self) -> Result<usize> {
-        let leader = poll("a serving leader", SETTLE_LIMIT, async || match self.leader().await {
+        let leader = poll("a serving leader", SETTLE_TIMEOUT, async || match self.leader().await {
             Ok(Some(index)) => Polled::Ready(index),
             Ok(None) => Polled::NotYet(self.phases().await),
             Err(error) => Polled::NotYet(format!("{error:#}")),
@@ -322,7 +326,7 @@ impl Cluster {
 
     /// Waits until every node serves and sees the same leader.
     pub async fn wait_serving(&self) -> Result<()> {
-        let serving = poll("all nodes to serve", SETTLE_LIMIT, async || {
+        let serving = poll("all nodes to serve", SETTLE_TIMEOUT, async || {
             let mut leaders = Vec::new();
             for index in 0..self.nodes.len() {
                 match self.status(index).await {
@@ -344,7 +348,7 @@ impl Cluster {
 
     /// Waits until this node serves.
     pub async fn wait_node_serving(&self, index: usize) -> Result<()> {
-        let serving = poll("the node to serve", SETTLE_LIMIT, async || match self.status(index).await {
+        let serving = poll("the node to serve", SETTLE_TIMEOUT, async || match self.status(index).await {
             Ok(status) if status.phase == "serving" => Polled::Ready(()),
             Ok(status) => Polled::NotYet(format!("{status:?}")),
             Err(error) => Polled::NotYet(format!("{error:#}")),
@@ -373,8 +377,8 @@ impl Cluster {
 
     async fn post(&self, index: usize, path: &str, body: &Value) -> Result<(StatusCode, String)> {
         let url = format!("{}{path}", self.nodes[index].api_url());
-        let answer = send(self.http.post(&url).json(body)).await.with_context(|| format!("post {url}"))?;
-        Ok((answer.status, answer.text()))
+        let response = send(self.http.post(&url).json(body)).await.with_context(|| format!("post {url}"))?;
+        Ok((response.status, response.text()))
     }
 
     /// The nodes, in the order in which they were started.
@@ -447,7 +451,7 @@ impl Cluster {
 
 async fn status_at(http: &reqwest::Client, api_url: &str) -> Result<ClusterStatus> {
     let url = format!("{api_url}/v1/cluster");
-    let answer = send(http.get(&url)).await.with_context(|| format!("get {url}"))?;
-    let text = || format!("{url} answered {}: {}", answer.status, answer.text());
-    serde_json::from_slice(&answer.body).with_context(text)
+    let response = send(http.get(&url)).await.with_context(|| format!("get {url}"))?;
+    let text = || format!("{url} answered {}: {}", response.status, response.text());
+    serde_json::from_slice(&response.body).with_context(text)
 }

@@ -156,7 +156,7 @@ mod tests {
     use super::SentEvent;
 
     #[test]
-    fn an_event_is_read_from_its_lines_and_settings_are_passed_over() {
+    fn an_event_is_parsed_and_retry_lines_are_skipped() {
         let event = SentEvent::of_lines("id: 1-2\nevent: change\ndata: {\"a\": 1}").unwrap().unwrap();
         assert_eq!(event.id.as_deref(), Some("1-2"));
         assert_eq!((event.kind.as_str(), event.data.as_str()), ("change", "{\"a\": 1}"));

@@ -32,8 +32,8 @@ mod tests {
         std::fs::write(&path, "one\ntwo\nthree\n").unwrap();
         assert_eq!(log_tail(&path, 2), "two\nthree");
         assert_eq!(log_tail(&path, 9), "one\ntwo\nthree");
-        let complaints = "it is gone\n".repeat(2 * PANIC_LINES);
-        std::fs::write(&path, format!("one\nthread 'a' panicked at b.rs:1\n{complaints}last\n")).unwrap();
+        let stderr = "it is gone\n".repeat(2 * PANIC_LINES);
+        std::fs::write(&path, format!("one\nthread 'a' panicked at b.rs:1\n{stderr}last\n")).unwrap();
         let shown = log_tail(&path, 1);
         assert!(shown.starts_with("thread 'a' panicked at b.rs:1\nit is gone\n"), "{shown}");
         assert!(shown.ends_with("\nlast"), "{shown}");
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_log_says_so() {
+    fn a_missing_log_is_reported() {
         assert!(log_tail(Path::new("/nonexistent/node.log"), 5).starts_with("(read /nonexistent/node.log"));
     }
 }

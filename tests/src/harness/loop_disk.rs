@@ -18,12 +18,12 @@ use rustix::io::Errno;
 use crate::harness::scratch::Scratch;
 
 /// What nobody takes within the moment that a node needs to see that its disk is full, and to give way with its reserve.
-const LAST_BYTES: u64 = 4 << 20;
+const HEADROOM_BYTES: u64 = 4 << 20;
 
 /// The disk of the trial whether there can be any.
-const TRIAL_BYTES: u64 = 16 << 20;
+const SELF_TEST_BYTES: u64 = 16 << 20;
 /// A process that was killed closes its files one by one; until then its disk is busy.
-const BUSY_LIMIT: Duration = Duration::from_secs(10);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two tries.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
@@ -37,26 +37,26 @@ pub struct LoopDisk {
 impl LoopDisk {
     /// Whether there can be such disks here. If not, it says so on the standard output, for whoever skips a test.
     pub fn is_possible() -> bool {
-        static OBSTACLE: OnceLock<Option<String>> = OnceLock::new();
-        let obstacle = OBSTACLE.get_or_init(|| Self::try_out().err().map(|error| format!("{error:#}")));
-        if let Some(obstacle) = obstacle {
+        static UNAVAILABLE: OnceLock<Option<String>> = OnceLock::new();
+        let reason = UNAVAILABLE.get_or_init(|| Self::self_test().err().map(|error| format!("{error:#}")));
+        if let Some(reason) = reason {
             // Not through `println!`, which the test runner keeps to itself. Nobody waits for it.
             let _ = writeln!(
                 std::io::stdout(),
-                "skipped, because there can be no disk of a node's own: {obstacle}"
+                "skipped, because there can be no disk of a node's own: {reason}"
             );
         }
-        obstacle.is_none()
+        reason.is_none()
     }
 
-    fn try_out() -> Result<()> {
+    fn self_test() -> Result<()> {
         if !rustix::process::geteuid().is_root() {
             bail!("only root may mount one");
         }
         let scratch = Scratch::new()?;
         let dir = scratch.path().join("trial");
         std::fs::create_dir(&dir)?;
-        let disk = Self::mount_on(&dir, TRIAL_BYTES)?;
+        let disk = Self::mount_on(&dir, SELF_TEST_BYTES)?;
         disk.cut_power()?;
         disk.restore_power()
     }
@@ -82,7 +82,7 @@ impl LoopDisk {
         let begun = Instant::now();
         loop {
             match run(Command::new("umount").arg(&self.dir)) {
-                Err(error) if BUSY_LIMIT <= begun.elapsed() => return Err(error),
+                Err(error) if BUSY_TIMEOUT <= begun.elapsed() => return Err(error),
                 Err(_) => std::thread::sleep(BUSY_PAUSE),
                 Ok(()) => return Ok(()),
             }
@@ -115,7 +115,7 @@ impl LoopDisk {
     /// Takes what is free at this moment but for `spared_bytes` and the last 4 MiB, and says how much. Not more: a node then
     /// gives way with its reserve, and whoever went on writing would take that too.
     pub fn fill(&self, name: &str, spared_bytes: u64) -> Result<u64> {
-        let free = self.free_bytes()?.saturating_sub(spared_bytes + LAST_BYTES);
+        let free = self.free_bytes()?.saturating_sub(spared_bytes + HEADROOM_BYTES);
         match self.take(name, free.max(1)) {
             Err(error) if error.downcast_ref::<Errno>() == Some(&Errno::NOSPC) => Ok(free),
             taken => taken.map(|()| free),
@@ -154,14 +154,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_power_cut_takes_what_was_not_synced_and_nothing_is_left_behind() {
+    fn a_power_cut_loses_unsynced_data_and_drop_cleans_up() {
         if !LoopDisk::is_possible() {
             return;
         }
         let scratch = Scratch::new().unwrap();
         let dir = scratch.path().join("disk");
         std::fs::create_dir(&dir).unwrap();
-        let disk = LoopDisk::mount_on(&dir, TRIAL_BYTES).unwrap();
+        let disk = LoopDisk::mount_on(&dir, SELF_TEST_BYTES).unwrap();
         let mut synced = File::create(dir.join("synced")).unwrap();
         synced.write_all(b"kept").unwrap();
         synced.sync_all().unwrap();
@@ -175,9 +175,9 @@ mod tests {
 
         disk.take("taken", 4 << 20).unwrap();
         assert!(0 < disk.fill("filler", 0).unwrap());
-        assert!(disk.free_bytes().unwrap() <= LAST_BYTES);
+        assert!(disk.free_bytes().unwrap() <= HEADROOM_BYTES);
         disk.remove_file("taken").unwrap();
-        assert!(LAST_BYTES + (3 << 20) < disk.free_bytes().unwrap());
+        assert!(HEADROOM_BYTES + (3 << 20) < disk.free_bytes().unwrap());
         let image = disk.image.clone();
         drop(disk);
         assert!(!image.exists() && std::fs::read_dir(&dir).unwrap().next().is_none());

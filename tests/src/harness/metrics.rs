@@ -41,8 +41,8 @@ impl Metrics {
     /// Scrapes `/metrics` at `ops_url`, such as `http://127.0.0.1:7703`.
     pub async fn scrape(http: &reqwest::Client, ops_url: &str) -> Result<Self> {
         let url = format!("{ops_url}/metrics");
-        let answer = http.get(&url).send().await.with_context(|| format!("get {url}"))?;
-        let text = answer.error_for_status()?.text().await.with_context(|| format!("read {url}"))?;
+        let response = http.get(&url).send().await.with_context(|| format!("get {url}"))?;
+        let text = response.error_for_status()?.text().await.with_context(|| format!("read {url}"))?;
         Ok(Self::parse(&text)?)
     }
 
@@ -152,7 +152,7 @@ holdfast_build_info{text=\"a \\\"b\\\" {c}, \\\\d\\n\"} 1
     }
 
     #[test]
-    fn a_cut_exposition_is_refused() {
+    fn a_truncated_exposition_is_rejected() {
         assert_eq!(Metrics::parse("a 1\n"), Err(MetricsError::CutShort));
         let bad = MetricsError::Line { number: 1, line: "a{b=\"c} 1".to_owned() };
         assert_eq!(Metrics::parse("a{b=\"c} 1\n# EOF\n"), Err(bad));

@@ -163,7 +163,7 @@ impl Nemesis {
             if stop.run_until_cancelled(wait).await.is_none() {
                 break;
             }
-            let hit = carry_out(&fault.action, cluster).await.map_err(|error| cluster.explain(error))?;
+            let hit = inject(&fault.action, cluster).await.map_err(|error| cluster.explain(error))?;
             self.injected.push(hit);
         }
         cluster.wait_serving().await
@@ -195,7 +195,7 @@ impl Nemesis {
     }
 }
 
-async fn carry_out(action: &FaultAction, cluster: &mut Cluster) -> Result<InjectedFault> {
+async fn inject(action: &FaultAction, cluster: &mut Cluster) -> Result<InjectedFault> {
     let leader = cluster.wait_leader().await?;
     let all: Vec<usize> = (0..cluster.nodes().len()).collect();
     let (nodes, leaderless_ms) = match action {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_keeps_to_its_mix() {
+    fn a_schedule_follows_its_weights() {
         let mix = FaultMix { pause_leader: 0, pause_node: 0, kill_all: 0, ..FaultMix::default() };
         let schedule = Schedule::seeded(1, 500, 3, mix);
         let leader_kills = schedule
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn only_harm_to_the_leader_counts_as_such() {
+    fn only_faults_on_the_leader_count_as_leader_faults() {
         let hit =
             |action, hit_leader| InjectedFault { action, nodes: vec![0], hit_leader, leaderless_ms: None };
         let injected = vec![

@@ -44,11 +44,11 @@ const WORKERS: usize = 2;
 
 /// A network namespace, which lasts as long as this value or a process in it.
 #[derive(Debug)]
-struct Namespace {
+struct NetNamespace {
     file: File,
 }
 
-impl Namespace {
+impl NetNamespace {
     /// Makes one, which reaches nothing.
     fn new() -> Result<Self> {
         let mut command = Command::new("unshare");
@@ -57,8 +57,8 @@ impl Namespace {
         let entered = namespace_of(&mut child);
         // The child ends with its input.
         let output = child.wait_with_output().context("wait for unshare")?;
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        let file = entered.with_context(|| format!("make a network namespace: {}", complaint.trim()))?;
+        let message = String::from_utf8_lossy(&output.stderr);
+        let file = entered.with_context(|| format!("make a network namespace: {}", message.trim()))?;
         Ok(Self { file })
     }
 
@@ -81,16 +81,16 @@ impl Namespace {
     }
 
     /// Runs a program in it that reads what it is to do.
-    fn configure(&self, program: &str, args: &[&str], orders: &str) -> Result<()> {
+    fn configure(&self, program: &str, args: &[&str], script: &str) -> Result<()> {
         let mut command = self.command(Path::new(program));
         command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().context("run nsenter, which is part of util-linux")?;
         let mut input = child.stdin.take().context("a program has an input")?;
-        let written = input.write_all(orders.as_bytes());
+        let written = input.write_all(script.as_bytes());
         drop(input);
         let output = child.wait_with_output().with_context(|| format!("wait for {program}"))?;
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{program}: {}: {}\n{orders}", output.status, complaint.trim());
+        let message = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{program}: {}: {}\n{script}", output.status, message.trim());
         written.with_context(|| format!("tell {program} what to do"))
     }
 }
@@ -108,19 +108,19 @@ fn namespace_of(child: &mut Child) -> io::Result<File> {
 /// A host for one node.
 #[derive(Clone, Debug)]
 pub struct Host {
-    namespace: Arc<Namespace>,
+    namespace: Arc<NetNamespace>,
     address: Ipv4Addr,
 }
 
 impl Host {
     fn new(number: u8) -> Result<Self> {
-        Ok(Self { namespace: Arc::new(Namespace::new()?), address: Ipv4Addr::new(10, 77, 0, number) })
+        Ok(Self { namespace: Arc::new(NetNamespace::new()?), address: Ipv4Addr::new(10, 77, 0, number) })
     }
 
     /// Gives the host its address, once it is connected.
-    fn begin(&self) -> Result<()> {
-        let orders = format!("link set lo up\naddress add {}/24 dev eth0\nlink set eth0 up\n", self.address);
-        self.namespace.configure("ip", &["-batch", "-"], &orders)
+    fn assign_address(&self) -> Result<()> {
+        let script = format!("link set lo up\naddress add {}/24 dev eth0\nlink set eth0 up\n", self.address);
+        self.namespace.configure("ip", &["-batch", "-"], &script)
     }
 
     /// Where a node on this host listens.
@@ -138,7 +138,7 @@ impl Host {
 /// The hosts, and what connects them.
 #[derive(Debug)]
 pub struct Network {
-    switch: Namespace,
+    switch: NetNamespace,
     test: Host,
     hosts: Vec<Host>,
 }
@@ -146,19 +146,17 @@ pub struct Network {
 impl Network {
     /// Whether there can be such networks here. If not, it says so on the standard output, for whoever skips a test.
     pub fn is_possible() -> bool {
-        static OBSTACLE: OnceLock<Option<String>> = OnceLock::new();
-        let obstacle = OBSTACLE.get_or_init(|| Self::try_out().err().map(|error| format!("{error:#}")));
-        if let Some(obstacle) = obstacle {
+        static UNAVAILABLE: OnceLock<Option<String>> = OnceLock::new();
+        let reason = UNAVAILABLE.get_or_init(|| Self::self_test().err().map(|error| format!("{error:#}")));
+        if let Some(reason) = reason {
             // Not through `println!`, which the test runner keeps to itself. Nobody waits for it.
-            let _ = writeln!(
-                io::stdout(),
-                "skipped, because there can be no network of a test's own: {obstacle}"
-            );
+            let _ =
+                writeln!(io::stdout(), "skipped, because there can be no network of a test's own: {reason}");
         }
-        obstacle.is_none()
+        reason.is_none()
     }
 
-    fn try_out() -> Result<()> {
+    fn self_test() -> Result<()> {
         if !rustix::process::geteuid().is_root() {
             bail!("only root may make one");
         }
@@ -170,7 +168,7 @@ impl Network {
         let numbers = (1..TEST_HOST).take(nodes);
         let hosts = numbers.map(Host::new).collect::<Result<Vec<_>>>()?;
         ensure!(hosts.len() == nodes, "a network has no room for {nodes} nodes");
-        let network = Self { switch: Namespace::new()?, test: Host::new(TEST_HOST)?, hosts };
+        let network = Self { switch: NetNamespace::new()?, test: Host::new(TEST_HOST)?, hosts };
         let mut wiring = "link add switch type bridge\nlink set switch up\n".to_owned();
         for (port, host) in network.all().enumerate() {
             let path = host.namespace.path();
@@ -178,7 +176,7 @@ impl Network {
             wiring += &format!("link set port{port} master switch up\n");
         }
         network.switch.configure("ip", &["-batch", "-"], &wiring)?;
-        network.all().try_for_each(Host::begin)?;
+        network.all().try_for_each(Host::assign_address)?;
         network.switch.configure("nft", &["-f", "-"], FILTER)?;
         Ok(network)
     }
@@ -203,11 +201,11 @@ impl Network {
                 }
             }
         }
-        let mut orders = "flush set bridge holdfast cut\n".to_owned();
+        let mut script = "flush set bridge holdfast cut\n".to_owned();
         if !directions.is_empty() {
-            orders += &format!("add element bridge holdfast cut {{ {} }}\n", directions.join(", "));
+            script += &format!("add element bridge holdfast cut {{ {} }}\n", directions.join(", "));
         }
-        self.switch.configure("nft", &["-f", "-"], &orders)
+        self.switch.configure("nft", &["-f", "-"], &script)
     }
 
     /// Makes all directions whole.
@@ -218,14 +216,14 @@ impl Network {
     /// Plays a scenario on the test's own host, with a runtime of its own: it reaches this network and nothing else.
     pub fn run(self, scenario: impl AsyncFnOnce(Self) -> Result<()> + Send + 'static) -> Result<()> {
         let name = std::thread::current().name().unwrap_or_default().to_owned();
-        let player = std::thread::Builder::new().name(name).spawn(move || -> Result<()> {
+        let thread_handle = std::thread::Builder::new().name(name).spawn(move || -> Result<()> {
             self.test.namespace.enter()?;
             // Its threads begin where this one is.
             let mut runtime = tokio::runtime::Builder::new_multi_thread();
             let runtime = runtime.worker_threads(WORKERS).enable_all().build().context("make a runtime")?;
             runtime.block_on(scenario(self))
         })?;
-        player.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        thread_handle.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
@@ -264,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_is_lost_in_its_direction_alone() {
+    fn a_partition_drops_packets_in_one_direction_only() {
         if !Network::is_possible() {
             return;
         }
@@ -282,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scenario_reaches_every_host_whatever_is_cut_between_them() {
+    fn a_scenario_reaches_every_host_despite_partitions() {
         if !Network::is_possible() {
             return;
         }

@@ -19,7 +19,7 @@ use crate::harness::ports::PortReservation;
 /// Lines of a node's log that an error shows.
 const LOG_LINES_SHOWN: usize = 40;
 /// The service promises to end within 25 s of SIGTERM; beyond this it is stuck.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// What a node keeps back of a disk that it shares with all others; a test of full disks says another size.
 const DISK_RESERVE: [&str; 2] = ["--disk-reserve-bytes", "1048576"];
 
@@ -196,7 +196,7 @@ impl Node {
     /// Asks the process to end (SIGTERM) and waits for its exit status.
     pub async fn stop(&mut self) -> Result<ExitStatus> {
         self.terminate()?;
-        self.wait_exit(STOP_LIMIT).await
+        self.wait_exit(STOP_TIMEOUT).await
     }
 
     /// Asks the process to end (SIGTERM), to be watched while it does.

@@ -17,8 +17,8 @@ pub enum Polled<T> {
 }
 
 /// Looks until the condition holds or `limit` has passed. The error names the condition and the last look.
-pub async fn poll<T>(what: &str, limit: Duration, look: impl AsyncFnMut() -> Polled<T>) -> Result<T> {
-    poll_every(POLL_INTERVAL, what, limit, look).await
+pub async fn poll<T>(what: &str, limit: Duration, check: impl AsyncFnMut() -> Polled<T>) -> Result<T> {
+    poll_every(POLL_INTERVAL, what, limit, check).await
 }
 
 /// The same with another pause between two looks, for looks that cost something.
@@ -26,11 +26,11 @@ pub async fn poll_every<T>(
     pause: Duration,
     what: &str,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> Polled<T>,
+    mut check: impl AsyncFnMut() -> Polled<T>,
 ) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
-        match look().await {
+        match check().await {
             Polled::Ready(value) => return Ok(value),
             Polled::NotYet(seen) if deadline <= Instant::now() => {
                 bail!("waited {limit:?} for {what}; last seen: {seen}")
@@ -46,16 +46,16 @@ mod tests {
 
     #[tokio::test]
     async fn polling_ends_when_the_condition_holds() {
-        let mut looks = 0;
+        let mut checks = 0;
         let value = poll("three looks", Duration::from_secs(10), async || {
-            looks += 1;
-            if looks == 3 { Polled::Ready(looks) } else { Polled::NotYet(format!("look {looks}")) }
+            checks += 1;
+            if checks == 3 { Polled::Ready(checks) } else { Polled::NotYet(format!("look {checks}")) }
         });
         assert_eq!(value.await.unwrap(), 3);
     }
 
     #[tokio::test]
-    async fn a_passed_deadline_tells_what_was_seen_last() {
+    async fn a_timeout_reports_the_last_state() {
         let never =
             poll::<()>("a leader", Duration::ZERO, async || Polled::NotYet("phase electing".to_owned()));
         let message = never.await.unwrap_err().to_string();

@@ -23,7 +23,7 @@ const EPHEMERAL_MIN_USUAL: u16 = 32_768;
 const ATTEMPTS_MAX: usize = 1_000;
 
 /// How long a released port may stay taken: a child becomes another program within milliseconds.
-const RELEASE_LIMIT: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Ports that this process has handed out, so that two clusters of one test run never share one.
 static HANDED_OUT: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
@@ -84,7 +84,7 @@ fn wait_free(address: SocketAddr) -> io::Result<()> {
     loop {
         match (TcpListener::bind(address), UdpSocket::bind(address)) {
             (Ok(_), Ok(_)) => return Ok(()),
-            (Err(error), _) | (_, Err(error)) if RELEASE_LIMIT < begun.elapsed() => return Err(error),
+            (Err(error), _) | (_, Err(error)) if RELEASE_TIMEOUT < begun.elapsed() => return Err(error),
             (Err(_), _) | (_, Err(_)) => std::thread::sleep(Duration::from_millis(1)),
         }
     }

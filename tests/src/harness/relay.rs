@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::harness::poll::{Polled, poll};
 
 /// Bound on taking an address that a relay had a moment ago.
-const LISTEN_LIMIT: Duration = Duration::from_secs(10);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Passes on what comes to one address to another one, until it is dropped: then nobody listens there, and all that was open
 /// breaks.
@@ -29,7 +29,7 @@ impl Relay {
     /// Begins to pass on.
     pub async fn start(from: SocketAddr, to: SocketAddr) -> Result<Self> {
         let what = format!("{from} to be free");
-        let listener = poll(&what, LISTEN_LIMIT, async || match TcpListener::bind(from).await {
+        let listener = poll(&what, LISTEN_TIMEOUT, async || match TcpListener::bind(from).await {
             Ok(listener) => Polled::Ready(listener),
             Err(error) => Polled::NotYet(error.to_string()),
         });

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_no_disk() {
+    fn in_memory_file_systems_are_rejected() {
         // Linux always has a tmpfs mounted here, unless /dev is not set up at all.
         let Ok(stat) = rustix::fs::statfs("/dev/shm") else { return };
         if stat.f_type == 0x0102_1994 {

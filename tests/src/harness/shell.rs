@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::harness::binary::Binary;
 
 /// The environment that decides about the output, left to the test.
-const LEFT_OUT: [&str; 8] = [
+const REMOVED_ENV: [&str; 8] = [
     "HOLDFAST_TIMEOUT",
     "HOLDFAST_ENDPOINT",
     "HOLDFAST_NAMESPACE",
@@ -63,7 +63,7 @@ impl Shell {
 
     fn prepare(&self, program: &OsStr) -> Command {
         let mut command = Command::new(program);
-        for name in LEFT_OUT {
+        for name in REMOVED_ENV {
             command.env_remove(name);
         }
         command.envs(self.environment.iter().map(|(name, value)| (name, value))).stdin(Stdio::null());
@@ -78,8 +78,8 @@ impl Shell {
     /// What a command prints that succeeds.
     pub fn text(&self, args: &[&str]) -> Result<String> {
         let output = self.run(args)?;
-        let (text, complaint) = texts(&output);
-        ensure!(output.status.success(), "holdfast {args:?}: {}: {text}{complaint}", output.status);
+        let (text, message) = texts(&output);
+        ensure!(output.status.success(), "holdfast {args:?}: {}: {text}{message}", output.status);
         Ok(text)
     }
 
@@ -98,14 +98,14 @@ impl Shell {
     /// What a command says that fails with this exit code; it prints nothing else.
     pub fn refusal(&self, code: i32, args: &[&str]) -> Result<String> {
         let output = self.run(args)?;
-        let (text, complaint) = texts(&output);
+        let (text, message) = texts(&output);
         ensure!(
             output.status.code() == Some(code),
-            "holdfast {args:?}: {}, not {code}: {text}{complaint}",
+            "holdfast {args:?}: {}, not {code}: {text}{message}",
             output.status
         );
         ensure!(text.is_empty(), "holdfast {args:?} failed and printed {text}");
-        Ok(complaint)
+        Ok(message)
     }
 
     /// Runs a command on a terminal of its own (util-linux `script`) to its end.
@@ -125,8 +125,8 @@ impl Shell {
         let input = child.stdin.take();
         let output = child.wait_with_output().with_context(|| format!("run holdfast {args:?}"))?;
         drop(input);
-        let (text, complaint) = texts(&output);
-        ensure!(complaint.is_empty(), "script: {complaint}");
+        let (text, message) = texts(&output);
+        ensure!(message.is_empty(), "script: {message}");
         Ok(TerminalOutput { text: text.replace("\r\n", "\n"), code: output.status.code() })
     }
 

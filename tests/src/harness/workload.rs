@@ -26,7 +26,7 @@ use crate::history::{
 /// Requests for one claim after an unknown outcome, before the client gives the claim up.
 const REPLAYS_MAX: u32 = 20;
 /// Pause after a node that does not serve; a down node would otherwise fill the history with refusals.
-const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+const REJECTED_PAUSE: Duration = Duration::from_millis(20);
 /// One write of a writer in so many has a key of its own, to be read back in the end. The others change one key.
 const WRITES_PER_NEW_KEY: u32 = 5;
 
@@ -180,7 +180,7 @@ impl Workload {
 }
 
 /// What a client knows after asking for a lock.
-enum Acquired {
+enum AcquireOutcome {
     Held(u64),
     Nothing,
     Unknown,
@@ -323,13 +323,13 @@ impl WorkloadClient {
         }
         let claim = ClaimName::new(self.fresh_name("claim"));
         let is_clean = match self.acquire(&lock, &claim, session).await? {
-            Acquired::Held(token) => {
+            AcquireOutcome::Held(token) => {
                 self.use_lock(&lock, token).await?;
                 // Now and then a hold is given back only by its session's end.
                 !self.rng.random_bool(0.05) && self.release(&lock, &claim).await?
             }
-            Acquired::Nothing => true,
-            Acquired::Unknown => self.release(&lock, &claim).await?,
+            AcquireOutcome::Nothing => true,
+            AcquireOutcome::Unknown => self.release(&lock, &claim).await?,
         };
         if !is_clean {
             self.send(Call::EndSession { session: session.clone() }).await?;
@@ -343,7 +343,7 @@ impl WorkloadClient {
         lock: &LockName,
         claim: &ClaimName,
         session: &SessionName,
-    ) -> Result<Acquired> {
+    ) -> Result<AcquireOutcome> {
         let tries = self.rng.random_bool(0.5);
         let wait_ms = if tries { 0 } else { self.rng.random_range(1..=self.options.wait_ms_max.max(1)) };
         let call =
@@ -351,15 +351,19 @@ impl WorkloadClient {
         let mut is_open = false;
         for _ in 0..REPLAYS_MAX {
             match self.send(call.clone()).await? {
-                Outcome::Ok { answer: CallResult::Held { token }, .. } => return Ok(Acquired::Held(token)),
+                Outcome::Ok { answer: CallResult::Held { token }, .. } => {
+                    return Ok(AcquireOutcome::Held(token));
+                }
                 Outcome::Refused { refusal: CallRejection::NotServed { .. }, .. } if is_open => {}
                 // An earlier request may still be on its way, and a refusal of this one does not stop it.
-                Outcome::Ok { .. } | Outcome::Refused { .. } if is_open => return Ok(Acquired::Unknown),
-                Outcome::Ok { .. } | Outcome::Refused { .. } => return Ok(Acquired::Nothing),
+                Outcome::Ok { .. } | Outcome::Refused { .. } if is_open => {
+                    return Ok(AcquireOutcome::Unknown);
+                }
+                Outcome::Ok { .. } | Outcome::Refused { .. } => return Ok(AcquireOutcome::Nothing),
                 Outcome::Unknown => is_open = true,
             }
         }
-        Ok(Acquired::Unknown)
+        Ok(AcquireOutcome::Unknown)
     }
 
     /// Releases until it is answered, and says whether it was.
@@ -395,7 +399,7 @@ impl WorkloadClient {
         let endpoint = self.endpoints.choose(&mut self.rng).context("a workload needs an endpoint")?;
         let outcome = self.calls.send(endpoint, call).await?;
         if matches!(&outcome, Outcome::Refused { refusal: CallRejection::NotServed { .. }, .. }) {
-            tokio::time::sleep(REFUSED_PAUSE).await;
+            tokio::time::sleep(REJECTED_PAUSE).await;
         }
         Ok(outcome)
     }

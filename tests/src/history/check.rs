@@ -80,16 +80,16 @@ impl Report {
 
     /// The report as text, with the operations that it names.
     pub fn explain<'r>(&'r self, operations: &'r [Operation]) -> impl fmt::Display + 'r {
-        Explained { report: self, operations }
+        ReportDisplay { report: self, operations }
     }
 }
 
-struct Explained<'r> {
+struct ReportDisplay<'r> {
     report: &'r Report,
     operations: &'r [Operation],
 }
 
-impl fmt::Display for Explained<'_> {
+impl fmt::Display for ReportDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for violation in &self.report.violations {
             writeln!(f, "{:?}: {}", violation.rule, violation.why)?;

@@ -72,7 +72,7 @@ fn a_recording_is_read_back_as_it_was_written() {
 }
 
 #[test]
-fn a_spent_budget_is_neither_clean_nor_a_violation() {
+fn an_exhausted_budget_is_neither_clean_nor_a_violation() {
     for (name, recording) in recordings("good") {
         let report = check(&recording, Budget { steps_max: 1, ..Budget::default() });
         assert!(!report.is_clean(), "{name}");
@@ -82,7 +82,7 @@ fn a_spent_budget_is_neither_clean_nor_a_violation() {
 }
 
 #[test]
-fn a_damaged_recording_is_refused_with_its_line() {
+fn a_damaged_recording_is_rejected_with_its_line_number() {
     let header = r#"{"line":"header","about":"x"}"#;
     let call = r#""client":1,"invoked_ns":5,"call":{"call":"read","key":"k"}"#;
     let backwards = format!(
@@ -98,7 +98,7 @@ fn a_damaged_recording_is_refused_with_its_line() {
     let error = read(format!("{header}\n{backwards}"));
     assert!(matches!(error, RecordingError::EndsBeforeItBegins { number: 2 }), "{error}");
     let error = read(format!("{header}\n{crossed}"));
-    assert!(matches!(error, RecordingError::AnswerToAnotherCall { number: 2 }), "{error}");
+    assert!(matches!(error, RecordingError::ResultMismatch { number: 2 }), "{error}");
 }
 
 #[test]

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::holds::{Hold, Sessions, holds};
+use crate::history::holds::{KnownHold, SessionLifetimes, holds};
 use crate::history::{
     Call, CallRejection, CallResult, EndCause, Grant, Guard, History, Ledger, LockName, Outcome, Rule,
     Violation,
@@ -14,8 +14,8 @@ use crate::history::{
 
 /// Checks L1–L8 and L10.
 pub fn check_contract(history: &History, ledger: &Ledger) -> Vec<Violation> {
-    let sessions = Sessions::of(history);
-    let evidence = Evidence { history, ledger, holds: holds(history, &sessions), sessions };
+    let sessions = SessionLifetimes::of(history);
+    let evidence = ContractChecker { history, ledger, holds: holds(history, &sessions), sessions };
     let mut violations = Vec::new();
     evidence.one_holder_at_a_time(&mut violations);
     evidence.tokens_increase(&mut violations);
@@ -24,25 +24,25 @@ pub fn check_contract(history: &History, ledger: &Ledger) -> Vec<Violation> {
     evidence.expiry_before_regrant(&mut violations);
     evidence.first_come_first_served(&mut violations);
     evidence.releases_end_their_own_claim(&mut violations);
-    evidence.replays_repeat_the_answer(&mut violations);
+    evidence.replays_repeat_the_result(&mut violations);
     evidence.guarded_writes_hold_the_lock(&mut violations);
     evidence.no_hold_is_lost_early(&mut violations);
     violations
 }
 
-struct Evidence<'h> {
+struct ContractChecker<'h> {
     history: &'h History,
     ledger: &'h Ledger,
     /// In order of tokens.
-    holds: Vec<Hold>,
-    sessions: Sessions,
+    holds: Vec<KnownHold>,
+    sessions: SessionLifetimes,
 }
 
 fn violation(rule: Rule, operations: Vec<usize>, why: String) -> Violation {
     Violation { rule, operations, why }
 }
 
-impl<'h> Evidence<'h> {
+impl<'h> ContractChecker<'h> {
     /// The ledger's grants of each lock, by token.
     fn grants_by_lock(&self) -> BTreeMap<&'h LockName, Vec<&'h Grant>> {
         let mut by_lock: BTreeMap<&LockName, Vec<&Grant>> = BTreeMap::new();
@@ -98,14 +98,17 @@ impl<'h> Evidence<'h> {
                 ));
             }
         }
-        let mut told: Vec<&Hold> = self.holds.iter().collect();
-        told.sort_by_key(|hold| hold.told_ns);
-        let mut asked: Vec<&Hold> = self.holds.iter().filter(|hold| self.is_first_request(hold)).collect();
-        asked.sort_by_key(|hold| hold.asked_ns);
-        let mut told = told.into_iter().peekable();
-        let mut highest: Option<&Hold> = None;
-        for hold in asked {
-            while let Some(earlier) = told.next_if(|earlier| earlier.told_ns < hold.asked_ns) {
+        let mut acknowledged: Vec<&KnownHold> = self.holds.iter().collect();
+        acknowledged.sort_by_key(|hold| hold.acknowledged_ns);
+        let mut requested: Vec<&KnownHold> =
+            self.holds.iter().filter(|hold| self.is_first_request(hold)).collect();
+        requested.sort_by_key(|hold| hold.requested_ns);
+        let mut acknowledged = acknowledged.into_iter().peekable();
+        let mut highest: Option<&KnownHold> = None;
+        for hold in requested {
+            while let Some(earlier) =
+                acknowledged.next_if(|earlier| earlier.acknowledged_ns < hold.requested_ns)
+            {
                 highest = highest.filter(|highest| earlier.token < highest.token).or(Some(earlier));
             }
             if let Some(highest) = highest.filter(|highest| hold.token < highest.token) {
@@ -119,10 +122,10 @@ impl<'h> Evidence<'h> {
     }
 
     /// Whether no earlier request could have made the grant that this answer told of.
-    fn is_first_request(&self, hold: &Hold) -> bool {
+    fn is_first_request(&self, hold: &KnownHold) -> bool {
         !self.history.operations.iter().enumerate().any(|(index, op)| {
             index != hold.operation
-                && op.invoked_ns <= hold.asked_ns
+                && op.invoked_ns <= hold.requested_ns
                 && matches!(&op.call, Call::Acquire { lock, claim, .. } if *lock == hold.lock && *claim == hold.claim)
         })
     }
@@ -256,7 +259,7 @@ impl<'h> Evidence<'h> {
     }
 
     /// L8: a claim has one token for ever, and none once it is over.
-    fn replays_repeat_the_answer(&self, violations: &mut Vec<Violation>) {
+    fn replays_repeat_the_result(&self, violations: &mut Vec<Violation>) {
         let mut granted = BTreeMap::new();
         for grant in &self.ledger.grants {
             if let Some(first) = granted.insert((&grant.lock, &grant.claim), grant.token) {
@@ -267,14 +270,14 @@ impl<'h> Evidence<'h> {
                 ));
             }
         }
-        let mut first_answers: BTreeMap<_, (usize, u64)> = BTreeMap::new();
+        let mut first_results: BTreeMap<_, (usize, u64)> = BTreeMap::new();
         for (index, op) in self.history.operations.iter().enumerate() {
             let (Call::Acquire { lock, claim, .. }, Some(CallResult::Held { token })) =
                 (&op.call, op.answer())
             else {
                 continue;
             };
-            let (first, first_token) = *first_answers.entry((lock, claim)).or_insert((index, *token));
+            let (first, first_token) = *first_results.entry((lock, claim)).or_insert((index, *token));
             if first_token != *token {
                 violations.push(violation(
                     Rule::L8,
@@ -342,7 +345,7 @@ impl<'h> Evidence<'h> {
         Some((Some(over), format!("token {token} was given back before the write was sent")))
     }
 
-    fn deletion_of(&self, hold: &Hold) -> Option<usize> {
+    fn deletion_of(&self, hold: &KnownHold) -> Option<usize> {
         self.sessions.session(&hold.session)?.deleted_ns.map(|(_, index)| index)
     }
 
@@ -354,7 +357,7 @@ impl<'h> Evidence<'h> {
             let foreign_release = self.history.operations.iter().position(|op| {
                 matches!(&op.call, Call::Release { lock, claim } if *lock == hold.lock && *claim != hold.claim)
                     && op.may_have_happened()
-                    && hold.asked_ns <= op.invoked_ns
+                    && hold.requested_ns <= op.invoked_ns
                     && op.invoked_ns <= seen_ns
             });
             let confirmation = self.sign_of_holding_since(hold, seen_ns).filter(|_| is_grant);
@@ -377,14 +380,14 @@ impl<'h> Evidence<'h> {
 
     /// The first answer that shows the lock without `hold` within its certain time: the operation, when it was
     /// complete, and whether it was the grant of another claim.
-    fn first_sign_of_loss(&self, hold: &Hold) -> Option<(usize, u64, bool)> {
+    fn first_sign_of_loss(&self, hold: &KnownHold) -> Option<(usize, u64, bool)> {
         let later_grants = self
             .holds
             .iter()
             // With tokens that went back, the other may have been first; that is L2's to report.
-            .filter(|other| hold.asked_ns <= other.told_ns)
+            .filter(|other| hold.requested_ns <= other.acknowledged_ns)
             .filter(|other| other.lock == hold.lock && hold.token < other.token)
-            .map(|other| (other.operation, other.told_ns, true));
+            .map(|other| (other.operation, other.acknowledged_ns, true));
         let others = self.history.operations.iter().enumerate().filter_map(|(index, op)| {
             let at_ns = op.completed_ns()?;
             let shows_loss = match (&op.call, op.answer(), op.refusal()) {
@@ -396,7 +399,7 @@ impl<'h> Evidence<'h> {
                 }
                 _ => false,
             };
-            (shows_loss && hold.told_ns < op.invoked_ns).then_some((index, at_ns, false))
+            (shows_loss && hold.acknowledged_ns < op.invoked_ns).then_some((index, at_ns, false))
         });
         later_grants
             .chain(others)
@@ -405,7 +408,7 @@ impl<'h> Evidence<'h> {
     }
 
     /// An answer to a request sent after `since_ns` that treats `hold` as the holder.
-    fn sign_of_holding_since(&self, hold: &Hold, since_ns: u64) -> Option<usize> {
+    fn sign_of_holding_since(&self, hold: &KnownHold, since_ns: u64) -> Option<usize> {
         self.history.operations.iter().position(|op| {
             since_ns < op.invoked_ns
                 && match (&op.call, op.answer()) {

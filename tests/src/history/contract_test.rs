@@ -47,7 +47,7 @@ fn a_deleted_session_may_be_over_before_its_ttl() {
 }
 
 #[test]
-fn a_renewal_counts_only_when_it_was_answered() {
+fn a_renewal_counts_only_when_acknowledged() {
     let at = |outcome: Outcome| {
         let expired = Outcome::Refused { at_ns: 150 * MS, refusal: CallRejection::SessionExpired };
         let operations = vec![

@@ -11,7 +11,7 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// What is known of one session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Session {
+pub(super) struct SessionLifetime {
     ttl_ms: Option<u64>,
     /// The last moment from which a full TTL certainly runs.
     last_renewal_sent_ns: u64,
@@ -24,7 +24,7 @@ pub(super) struct Session {
     pub(super) deleted_ns: Option<(u64, usize)>,
 }
 
-impl Session {
+impl SessionLifetime {
     /// The earliest moment at which the session may have expired. Without a TTL nothing can be said.
     pub(super) fn earliest_expiry_ns(&self) -> u64 {
         match self.ttl_ms {
@@ -41,14 +41,14 @@ impl Session {
 }
 
 /// All sessions of a history.
-pub(super) struct Sessions {
-    sessions: BTreeMap<SessionName, Session>,
+pub(super) struct SessionLifetimes {
+    sessions: BTreeMap<SessionName, SessionLifetime>,
 }
 
-impl Sessions {
+impl SessionLifetimes {
     /// Collects what the operations tell.
     pub(super) fn of(history: &History) -> Self {
-        let mut sessions: BTreeMap<SessionName, Session> = BTreeMap::new();
+        let mut sessions: BTreeMap<SessionName, SessionLifetime> = BTreeMap::new();
         for (index, op) in history.operations.iter().enumerate() {
             match &op.call {
                 Call::OpenSession { session, ttl_ms } => {
@@ -97,12 +97,12 @@ impl Sessions {
     }
 
     /// All sessions, by name.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&SessionName, &Session)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&SessionName, &SessionLifetime)> {
         self.sessions.iter()
     }
 
     /// What is known of `session`.
-    pub(super) fn session(&self, session: &SessionName) -> Option<&Session> {
+    pub(super) fn session(&self, session: &SessionName) -> Option<&SessionLifetime> {
         self.sessions.get(session)
     }
 
@@ -137,7 +137,7 @@ fn session_of(call: &Call) -> Option<&SessionName> {
 
 /// A claim that a client was told it holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Hold {
+pub(super) struct KnownHold {
     pub(super) lock: LockName,
     pub(super) claim: ClaimName,
     pub(super) session: SessionName,
@@ -145,9 +145,9 @@ pub(super) struct Hold {
     /// The operation whose answer told it first.
     pub(super) operation: usize,
     /// When that operation was sent; the grant is not older unless the call was a replay.
-    pub(super) asked_ns: u64,
+    pub(super) requested_ns: u64,
     /// When the answer was complete.
-    pub(super) told_ns: u64,
+    pub(super) acknowledged_ns: u64,
     /// Calls that may have released this claim.
     pub(super) releases: Vec<usize>,
     /// The earliest moment at which the claim may have ended by right.
@@ -155,8 +155,8 @@ pub(super) struct Hold {
 }
 
 /// The first answer for each held claim, in order of tokens.
-pub(super) fn holds(history: &History, sessions: &Sessions) -> Vec<Hold> {
-    let mut holds: BTreeMap<(&LockName, &ClaimName), Hold> = BTreeMap::new();
+pub(super) fn holds(history: &History, sessions: &SessionLifetimes) -> Vec<KnownHold> {
+    let mut holds: BTreeMap<(&LockName, &ClaimName), KnownHold> = BTreeMap::new();
     for (index, op) in history.operations.iter().enumerate() {
         let (
             Call::Acquire { lock, claim, session, .. },
@@ -165,20 +165,20 @@ pub(super) fn holds(history: &History, sessions: &Sessions) -> Vec<Hold> {
         else {
             continue;
         };
-        let session_end_ns = sessions.session(session).map_or(0, Session::earliest_end_ns);
-        let hold = Hold {
+        let session_end_ns = sessions.session(session).map_or(0, SessionLifetime::earliest_end_ns);
+        let hold = KnownHold {
             lock: lock.clone(),
             claim: claim.clone(),
             session: session.clone(),
             token: *token,
             operation: index,
-            asked_ns: op.invoked_ns,
-            told_ns: *at_ns,
+            requested_ns: op.invoked_ns,
+            acknowledged_ns: *at_ns,
             releases: Vec::new(),
             earliest_end_ns: session_end_ns,
         };
         let first = holds.entry((lock, claim)).or_insert_with(|| hold.clone());
-        if hold.told_ns < first.told_ns {
+        if hold.acknowledged_ns < first.acknowledged_ns {
             *first = hold;
         }
     }
@@ -191,7 +191,7 @@ pub(super) fn holds(history: &History, sessions: &Sessions) -> Vec<Hold> {
             hold.earliest_end_ns = hold.earliest_end_ns.min(op.invoked_ns);
         }
     }
-    let mut holds: Vec<Hold> = holds.into_values().collect();
+    let mut holds: Vec<KnownHold> = holds.into_values().collect();
     holds.sort_by_key(|hold| hold.token);
     holds
 }

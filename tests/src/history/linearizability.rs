@@ -3,7 +3,7 @@
 //! Linearizability is local (Herlihy and Wing, 1990): a history is linearizable when each object's part of it
 //! is, so keys and locks are searched one at a time.
 
-use crate::history::search::{Budget, Found, Model, Step, search};
+use crate::history::search::{Budget, Model, SearchResult, SearchStep, search};
 use crate::history::{History, Key, LockName, mutex, register};
 
 /// What a search found out about one object.
@@ -61,13 +61,13 @@ pub fn check_lock(history: &History, lock: &LockName, budget: Budget) -> Verdict
 fn check_object<M: Model>(
     history: &History,
     budget: Budget,
-    steps: impl Fn(&History) -> (M, Vec<Step<M::Event>>),
+    steps: impl Fn(&History) -> (M, Vec<SearchStep<M::Event>>),
 ) -> Verdict {
     let (model, all) = steps(history);
     match search(&model, all, budget) {
-        Found::Order => Verdict::Linearizable,
-        Found::Exhausted(steps) => Verdict::BudgetExhausted { steps },
-        Found::NoOrder { stuck } => minimal_violation(history, budget, &steps, stuck),
+        SearchResult::Order => Verdict::Linearizable,
+        SearchResult::Exhausted(steps) => Verdict::BudgetExhausted { steps },
+        SearchResult::NoOrder { stuck } => minimal_violation(history, budget, &steps, stuck),
     }
 }
 
@@ -76,7 +76,7 @@ fn check_object<M: Model>(
 fn minimal_violation<M: Model>(
     history: &History,
     budget: Budget,
-    steps: &impl Fn(&History) -> (M, Vec<Step<M::Event>>),
+    steps: &impl Fn(&History) -> (M, Vec<SearchStep<M::Event>>),
     stuck: Vec<usize>,
 ) -> Verdict {
     let mut completions: Vec<(u64, usize)> = steps(history)
@@ -95,12 +95,12 @@ fn minimal_violation<M: Model>(
         let (prefix, original) = prefix(history, completions[middle].0);
         let (model, all) = steps(&prefix);
         match search(&model, all, budget) {
-            Found::Order => sound = middle + 1,
-            Found::NoOrder { stuck } => {
+            SearchResult::Order => sound = middle + 1,
+            SearchResult::NoOrder { stuck } => {
                 broken = middle;
                 window = stuck.into_iter().map(|index| original[index]).collect();
             }
-            Found::Exhausted(_) => {
+            SearchResult::Exhausted(_) => {
                 exact = false;
                 break;
             }

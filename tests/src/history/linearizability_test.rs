@@ -20,7 +20,7 @@ use crate::history::{
 };
 
 /// A revision that no answer mentions.
-const UNTOLD: u64 = 1_000;
+const UNREPORTED: u64 = 1_000;
 const MS: u64 = 1_000_000;
 
 fn operation(invoked_ns: u64, call: Call, outcome: Outcome) -> Operation {
@@ -73,13 +73,13 @@ fn naive_key(revisions: &BTreeSet<u64>, key: &NaiveKey, op: &Operation) -> Vec<N
     let Some(value) = value else { return vec![NaiveKey { item: None, last: key.last }] };
     let possible: Vec<u64> = match op.answer() {
         Some(CallResult::Written { mod_revision }) => vec![*mod_revision],
-        _ => revisions.iter().copied().chain([UNTOLD]).collect(),
+        _ => revisions.iter().copied().chain([UNREPORTED]).collect(),
     };
     possible
         .into_iter()
         .filter(|revision| key.last < *revision)
         .map(|revision| {
-            let last = if revision == UNTOLD { key.last } else { revision };
+            let last = if revision == UNREPORTED { key.last } else { revision };
             NaiveKey { item: Some((value, revision)), last }
         })
         .collect()
@@ -160,14 +160,14 @@ fn random_key_history(rng: &mut StdRng) -> Vec<Operation> {
         ops.push(operation(invoked_ns, call, outcome));
     }
     if rng.random_bool(0.5) {
-        bend_key_answer(rng, &mut ops);
+        corrupt_key_result(rng, &mut ops);
     }
     ops
 }
 
-fn bend_key_answer(rng: &mut StdRng, ops: &mut [Operation]) {
-    let bent = rng.random_range(0..ops.len());
-    let op = &mut ops[bent];
+fn corrupt_key_result(rng: &mut StdRng, ops: &mut [Operation]) {
+    let corrupted = rng.random_range(0..ops.len());
+    let op = &mut ops[corrupted];
     let Some(at_ns) = op.completed_ns() else { return };
     let revision = rng.random_range(1..=3);
     op.outcome = match &op.call {
@@ -226,27 +226,27 @@ fn naive_lock(tokens: &BTreeSet<u64>, lock: &NaiveLock, op: &Operation) -> Vec<N
             (Some(_), _) if holds(claim) => vec![],
             (Some(_), _) => without(claim),
             (None, answer) => {
-                let told = match answer {
+                let reported = match answer {
                     Some(CallResult::Held { token }) => Some(*token),
                     _ => None,
                 };
                 if let Some((own, _, token)) = &lock.holder {
-                    return only_if(own == claim && told.is_none_or(|told| told == *token));
+                    return only_if(own == claim && reported.is_none_or(|reported| reported == *token));
                 }
                 if lock.over.contains(&format!("claim {claim}"))
                     || lock.over.contains(&format!("session {session}"))
                 {
                     return vec![];
                 }
-                let possible =
-                    told.map_or(tokens.iter().copied().chain([UNTOLD]).collect(), |told| vec![told]);
+                let possible = reported
+                    .map_or(tokens.iter().copied().chain([UNREPORTED]).collect(), |reported| vec![reported]);
                 possible
                     .into_iter()
                     .filter(|token| lock.last < *token)
                     .map(|token| {
                         let mut next = lock.clone();
                         next.holder = Some((claim.clone(), session.clone(), token));
-                        next.last = if token == UNTOLD { lock.last } else { token };
+                        next.last = if token == UNREPORTED { lock.last } else { token };
                         next
                     })
                     .collect()
@@ -333,14 +333,14 @@ fn random_lock_history(rng: &mut StdRng) -> Vec<Operation> {
         ops.push(operation(invoked_ns, call, outcome));
     }
     if rng.random_bool(0.5) {
-        bend_lock_answer(rng, &mut ops);
+        corrupt_lock_result(rng, &mut ops);
     }
     ops
 }
 
-fn bend_lock_answer(rng: &mut StdRng, ops: &mut [Operation]) {
-    let bent = rng.random_range(0..ops.len());
-    let op = &mut ops[bent];
+fn corrupt_lock_result(rng: &mut StdRng, ops: &mut [Operation]) {
+    let corrupted = rng.random_range(0..ops.len());
+    let op = &mut ops[corrupted];
     let Some(at_ns) = op.completed_ns() else { return };
     let token = rng.random_range(1..=3);
     let claim = ClaimName::new(format!("c{}", rng.random_range(0..4)));
@@ -452,7 +452,7 @@ fn one_lost_write_among_thousands_is_found() {
 }
 
 #[test]
-fn a_spent_budget_is_reported_with_its_steps() {
+fn an_exhausted_budget_is_reported_with_its_steps() {
     let history = busy_history(&mut StdRng::seed_from_u64(13), 3_000);
     let few = Budget { steps_max: 100, ..Budget::default() };
     assert_eq!(check_key(&history, &Key::new("k"), few), Verdict::BudgetExhausted { steps: 101 });
@@ -464,7 +464,7 @@ fn a_spent_budget_is_reported_with_its_steps() {
 #[test]
 fn a_lock_may_move_on_only_when_the_ttl_has_passed() {
     let lock = LockName::new("l");
-    let at = |second_told_ns: u64| {
+    let at = |second_granted_ns: u64| {
         let open = |session: &str| {
             let call = Call::OpenSession { session: SessionName::new(session), ttl_ms: 100 };
             operation(0, call, Outcome::Ok { at_ns: MS, answer: CallResult::SessionOpen })
@@ -481,7 +481,7 @@ fn a_lock_may_move_on_only_when_the_ttl_has_passed() {
             open("s2"),
             acquire("a", "s1", 2 * MS, 3 * MS, 1),
             operation(40 * MS, renewal, renewed),
-            acquire("b", "s2", 60 * MS, second_told_ns, 2),
+            acquire("b", "s2", 60 * MS, second_granted_ns, 2),
         ];
         check_lock(&History { operations }, &lock, Budget::default())
     };

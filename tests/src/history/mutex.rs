@@ -5,15 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::holds::Sessions;
-use crate::history::search::{Model, Step};
+use crate::history::holds::SessionLifetimes;
+use crate::history::search::{Model, SearchStep};
 use crate::history::{
     Call, CallRejection, CallResult, ClaimName, HeldClaim, History, LockName, Operation, SessionName,
 };
 
 /// What one operation did to the lock, or saw of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum LockEvent {
+pub(super) enum MutexEvent {
     /// The claim holds the lock; the token is `None` when no answer told it.
     Granted { claim: ClaimName, session: SessionName, token: Option<u64> },
     /// A try found another holder.
@@ -35,7 +35,7 @@ pub(super) enum LockEvent {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Holder {
+struct ModelHolder {
     claim: ClaimName,
     session: SessionName,
     token: Option<u64>,
@@ -43,14 +43,14 @@ struct Holder {
 
 /// The holder and what can never hold again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct LockState {
-    holder: Option<Holder>,
+pub(super) struct MutexState {
+    holder: Option<ModelHolder>,
     token_floor: u64,
     claims_over: BTreeSet<ClaimName>,
     sessions_over: BTreeSet<SessionName>,
 }
 
-impl LockState {
+impl MutexState {
     /// The same state after learning that the holder's token is `token`; `None` if it cannot be.
     fn with_token(&self, token: u64) -> Option<Self> {
         let holder = self.holder.as_ref()?;
@@ -59,7 +59,7 @@ impl LockState {
             None if token <= self.token_floor => None,
             None => {
                 let mut next = self.clone();
-                next.holder = Some(Holder { token: Some(token), ..holder.clone() });
+                next.holder = Some(ModelHolder { token: Some(token), ..holder.clone() });
                 next.token_floor = token;
                 Some(next)
             }
@@ -82,7 +82,7 @@ impl LockState {
             return None;
         }
         let mut next = self.clone();
-        next.holder = Some(Holder { claim: claim.clone(), session: session.clone(), token });
+        next.holder = Some(ModelHolder { claim: claim.clone(), session: session.clone(), token });
         next.token_floor = token.unwrap_or(self.token_floor);
         Some(next)
     }
@@ -93,13 +93,13 @@ impl LockState {
 }
 
 /// The lock. Claims are remembered when they end only if a request for them may come after that.
-pub(super) struct Mutex {
+pub(super) struct MutexModel {
     claims_that_may_return: BTreeSet<ClaimName>,
     sessions_of_claims: BTreeSet<SessionName>,
 }
 
-impl Mutex {
-    fn claim_over(&self, state: &LockState, claim: &ClaimName) -> LockState {
+impl MutexModel {
+    fn claim_over(&self, state: &MutexState, claim: &ClaimName) -> MutexState {
         let mut next = state.clone();
         if next.is_held_by(claim) {
             next.holder = None;
@@ -111,23 +111,25 @@ impl Mutex {
     }
 }
 
-impl Model for Mutex {
-    type State = LockState;
-    type Event = LockEvent;
+impl Model for MutexModel {
+    type State = MutexState;
+    type Event = MutexEvent;
 
-    fn initial(&self) -> LockState {
-        LockState::default()
+    fn initial(&self) -> MutexState {
+        MutexState::default()
     }
 
-    fn apply(&self, state: &LockState, event: &LockEvent) -> Option<LockState> {
+    fn apply(&self, state: &MutexState, event: &MutexEvent) -> Option<MutexState> {
         match event {
-            LockEvent::Granted { claim, session, token } => state.granted(claim, session, *token),
-            LockEvent::Busy { claim } => {
+            MutexEvent::Granted { claim, session, token } => state.granted(claim, session, *token),
+            MutexEvent::Busy { claim } => {
                 (state.holder.is_some() && !state.is_held_by(claim)).then(|| state.clone())
             }
-            LockEvent::Over { claim } => Some(self.claim_over(state, claim)),
-            LockEvent::WasOver { claim } => (!state.is_held_by(claim)).then(|| self.claim_over(state, claim)),
-            LockEvent::SessionOver { session } => {
+            MutexEvent::Over { claim } => Some(self.claim_over(state, claim)),
+            MutexEvent::WasOver { claim } => {
+                (!state.is_held_by(claim)).then(|| self.claim_over(state, claim))
+            }
+            MutexEvent::SessionOver { session } => {
                 let mut next = state.clone();
                 next.holder = next.holder.filter(|holder| holder.session != *session);
                 if self.sessions_of_claims.contains(session) {
@@ -135,42 +137,42 @@ impl Model for Mutex {
                 }
                 Some(next)
             }
-            LockEvent::Saw(None) => state.holder.is_none().then(|| state.clone()),
-            LockEvent::Saw(Some(held)) if state.is_held_by(&held.claim) => state.with_token(held.token),
-            LockEvent::Saw(Some(_)) | LockEvent::SawSeveral => None,
-            LockEvent::TokenIsCurrent { token } => state.with_token(*token),
-            LockEvent::TokenIsStale { token } => {
+            MutexEvent::Saw(None) => state.holder.is_none().then(|| state.clone()),
+            MutexEvent::Saw(Some(held)) if state.is_held_by(&held.claim) => state.with_token(held.token),
+            MutexEvent::Saw(Some(_)) | MutexEvent::SawSeveral => None,
+            MutexEvent::TokenIsCurrent { token } => state.with_token(*token),
+            MutexEvent::TokenIsStale { token } => {
                 let is_current = state.holder.as_ref().is_some_and(|holder| holder.token == Some(*token));
                 (!is_current).then(|| state.clone())
             }
         }
     }
 
-    fn only_observes(&self, event: &LockEvent) -> bool {
+    fn only_observes(&self, event: &MutexEvent) -> bool {
         match event {
-            LockEvent::Busy { .. }
-            | LockEvent::Saw(_)
-            | LockEvent::SawSeveral
-            | LockEvent::TokenIsCurrent { .. }
-            | LockEvent::TokenIsStale { .. } => true,
-            LockEvent::Granted { .. }
-            | LockEvent::Over { .. }
-            | LockEvent::WasOver { .. }
-            | LockEvent::SessionOver { .. } => false,
+            MutexEvent::Busy { .. }
+            | MutexEvent::Saw(_)
+            | MutexEvent::SawSeveral
+            | MutexEvent::TokenIsCurrent { .. }
+            | MutexEvent::TokenIsStale { .. } => true,
+            MutexEvent::Granted { .. }
+            | MutexEvent::Over { .. }
+            | MutexEvent::WasOver { .. }
+            | MutexEvent::SessionOver { .. } => false,
         }
     }
 }
 
 /// The specification and the steps of `lock`.
-pub(super) fn steps(history: &History, lock: &LockName) -> (Mutex, Vec<Step<LockEvent>>) {
+pub(super) fn steps(history: &History, lock: &LockName) -> (MutexModel, Vec<SearchStep<MutexEvent>>) {
     let mut sessions_of_claims = BTreeSet::new();
-    let mut last_asked_ns: BTreeMap<&ClaimName, u64> = BTreeMap::new();
+    let mut last_requested_ns: BTreeMap<&ClaimName, u64> = BTreeMap::new();
     let mut first_over_ns: BTreeMap<&ClaimName, u64> = BTreeMap::new();
     for op in history.operations.iter().filter(|op| op.call.lock() == Some(lock)) {
         if let Call::Acquire { claim, session, .. } = &op.call {
             sessions_of_claims.insert(session.clone());
-            let asked_ns = last_asked_ns.entry(claim).or_default();
-            *asked_ns = op.completed_ns().unwrap_or(u64::MAX).max(*asked_ns);
+            let requested_ns = last_requested_ns.entry(claim).or_default();
+            *requested_ns = op.completed_ns().unwrap_or(u64::MAX).max(*requested_ns);
         }
         if let Call::Release { claim, .. } | Call::Acquire { claim, .. } = &op.call
             && (matches!(op.call, Call::Release { .. }) || op.refusal().is_some())
@@ -180,9 +182,10 @@ pub(super) fn steps(history: &History, lock: &LockName) -> (Mutex, Vec<Step<Lock
         }
     }
     // A claim may also be released before its own request arrives; then it is over before it was ever seen.
-    let may_return =
-        |claim: &&ClaimName| first_over_ns.get(claim).is_some_and(|over_ns| *over_ns <= last_asked_ns[claim]);
-    let claims_that_may_return = last_asked_ns.keys().copied().filter(may_return).cloned().collect();
+    let may_return = |claim: &&ClaimName| {
+        first_over_ns.get(claim).is_some_and(|over_ns| *over_ns <= last_requested_ns[claim])
+    };
+    let claims_that_may_return = last_requested_ns.keys().copied().filter(may_return).cloned().collect();
     let mut steps: Vec<_> = history
         .operations
         .iter()
@@ -191,37 +194,44 @@ pub(super) fn steps(history: &History, lock: &LockName) -> (Mutex, Vec<Step<Lock
             let event = event(op, lock, &sessions_of_claims)?;
             let (invoked_ns, completed_ns) = (op.invoked_ns, op.completed_ns());
             let rank = token_of(&event);
-            Some(Step { operation: Some(index), invoked_ns, completed_ns, event, twins: None, rank })
+            Some(SearchStep {
+                operation: Some(index),
+                invoked_ns,
+                completed_ns,
+                event,
+                equivalence: None,
+                rank,
+            })
         })
         .collect();
-    let sessions = Sessions::of(history);
+    let sessions = SessionLifetimes::of(history);
     steps.extend(sessions_of_claims.iter().map(|session| {
         let (invoked_ns, completed_ns) = sessions.expiry_window_ns(session);
-        let event = LockEvent::SessionOver { session: session.clone() };
-        Step { operation: None, invoked_ns, completed_ns, event, twins: None, rank: None }
+        let event = MutexEvent::SessionOver { session: session.clone() };
+        SearchStep { operation: None, invoked_ns, completed_ns, event, equivalence: None, rank: None }
     }));
-    (Mutex { claims_that_may_return, sessions_of_claims }, steps)
+    (MutexModel { claims_that_may_return, sessions_of_claims }, steps)
 }
 
 /// The token that the event shows as the holder's; it never decreases.
-fn token_of(event: &LockEvent) -> Option<u64> {
+fn token_of(event: &MutexEvent) -> Option<u64> {
     match event {
-        LockEvent::Granted { token, .. } => *token,
-        LockEvent::Saw(held) => held.as_ref().map(|held| held.token),
-        LockEvent::TokenIsCurrent { token } => Some(*token),
-        LockEvent::Busy { .. }
-        | LockEvent::Over { .. }
-        | LockEvent::WasOver { .. }
-        | LockEvent::SessionOver { .. }
-        | LockEvent::SawSeveral
-        | LockEvent::TokenIsStale { .. } => None,
+        MutexEvent::Granted { token, .. } => *token,
+        MutexEvent::Saw(held) => held.as_ref().map(|held| held.token),
+        MutexEvent::TokenIsCurrent { token } => Some(*token),
+        MutexEvent::Busy { .. }
+        | MutexEvent::Over { .. }
+        | MutexEvent::WasOver { .. }
+        | MutexEvent::SessionOver { .. }
+        | MutexEvent::SawSeveral
+        | MutexEvent::TokenIsStale { .. } => None,
     }
 }
 
-fn event(op: &Operation, lock: &LockName, sessions: &BTreeSet<SessionName>) -> Option<LockEvent> {
+fn event(op: &Operation, lock: &LockName, sessions: &BTreeSet<SessionName>) -> Option<MutexEvent> {
     if let Call::EndSession { session } = &op.call {
         let ends = op.may_have_happened() && sessions.contains(session);
-        return ends.then(|| LockEvent::SessionOver { session: session.clone() });
+        return ends.then(|| MutexEvent::SessionOver { session: session.clone() });
     }
     if op.call.lock() != Some(lock) {
         return None;
@@ -233,13 +243,13 @@ fn event(op: &Operation, lock: &LockName, sessions: &BTreeSet<SessionName>) -> O
                     Some(CallResult::Held { token }) => Some(*token),
                     Some(_) | None => None,
                 };
-                Some(LockEvent::Granted { claim: claim.clone(), session: session.clone(), token })
+                Some(MutexEvent::Granted { claim: claim.clone(), session: session.clone(), token })
             }
-            (Some(CallRejection::LockHeld), _) => Some(LockEvent::Busy { claim: claim.clone() }),
+            (Some(CallRejection::LockHeld), _) => Some(MutexEvent::Busy { claim: claim.clone() }),
             (
                 Some(CallRejection::WaitTimeout | CallRejection::ClaimEnded | CallRejection::SessionExpired),
                 _,
-            ) => Some(LockEvent::WasOver { claim: claim.clone() }),
+            ) => Some(MutexEvent::WasOver { claim: claim.clone() }),
             (
                 Some(
                     CallRejection::RevisionMismatch
@@ -250,13 +260,13 @@ fn event(op: &Operation, lock: &LockName, sessions: &BTreeSet<SessionName>) -> O
             ) => None,
         },
         Call::Release { claim, .. } => {
-            op.may_have_happened().then(|| LockEvent::Over { claim: claim.clone() })
+            op.may_have_happened().then(|| MutexEvent::Over { claim: claim.clone() })
         }
         Call::LookAtLock { .. } => match op.answer()? {
             CallResult::Lock { holders } => match holders.as_slice() {
-                [] => Some(LockEvent::Saw(None)),
-                [held] => Some(LockEvent::Saw(Some(held.clone()))),
-                [_, _, ..] => Some(LockEvent::SawSeveral),
+                [] => Some(MutexEvent::Saw(None)),
+                [held] => Some(MutexEvent::Saw(Some(held.clone()))),
+                [_, _, ..] => Some(MutexEvent::SawSeveral),
             },
             CallResult::Item { .. }
             | CallResult::NoItem
@@ -271,8 +281,8 @@ fn event(op: &Operation, lock: &LockName, sessions: &BTreeSet<SessionName>) -> O
         Call::Write { guard, .. } => {
             let token = guard.as_ref()?.token;
             match (op.answer(), op.refusal()) {
-                (Some(_), _) => Some(LockEvent::TokenIsCurrent { token }),
-                (None, Some(CallRejection::StaleToken)) => Some(LockEvent::TokenIsStale { token }),
+                (Some(_), _) => Some(MutexEvent::TokenIsCurrent { token }),
+                (None, Some(CallRejection::StaleToken)) => Some(MutexEvent::TokenIsStale { token }),
                 (None, _) => None,
             }
         }

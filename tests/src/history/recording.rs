@@ -58,7 +58,7 @@ pub enum RecordingError {
     },
     /// An answer is not one to its call.
     #[error("line {number}: the answer is of another kind than the call")]
-    AnswerToAnotherCall {
+    ResultMismatch {
         /// The line's number, from 1.
         number: usize,
     },
@@ -66,7 +66,7 @@ pub enum RecordingError {
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "snake_case")]
-enum Line {
+enum RecordingLine {
     Header(Header),
     Operation(Operation),
     Grant(Grant),
@@ -87,25 +87,25 @@ impl Recording {
             }
             let line =
                 serde_json::from_str(&line).map_err(|source| RecordingError::Line { number, source })?;
-            let is_header = matches!(line, Line::Header(_));
+            let is_header = matches!(line, RecordingLine::Header(_));
             if is_header == seen_header {
                 return Err(RecordingError::MisplacedHeader { number });
             }
             seen_header = true;
             match line {
-                Line::Header(header) => recording.header = header,
-                Line::Operation(operation) => {
+                RecordingLine::Header(header) => recording.header = header,
+                RecordingLine::Operation(operation) => {
                     if operation.completed_ns().is_some_and(|at_ns| at_ns < operation.invoked_ns) {
                         return Err(RecordingError::EndsBeforeItBegins { number });
                     }
                     if !operation.result_matches_call() {
-                        return Err(RecordingError::AnswerToAnotherCall { number });
+                        return Err(RecordingError::ResultMismatch { number });
                     }
                     recording.history.operations.push(operation);
                 }
-                Line::Grant(grant) => recording.ledger.grants.push(grant),
-                Line::Wait(wait) => recording.ledger.waits.push(wait),
-                Line::SessionEnd(end) => recording.ledger.session_ends.push(end),
+                RecordingLine::Grant(grant) => recording.ledger.grants.push(grant),
+                RecordingLine::Wait(wait) => recording.ledger.waits.push(wait),
+                RecordingLine::SessionEnd(end) => recording.ledger.session_ends.push(end),
             }
         }
         if seen_header { Ok(recording) } else { Err(RecordingError::MisplacedHeader { number: 1 }) }
@@ -113,11 +113,11 @@ impl Recording {
 
     /// Writes the recording as JSON lines that [`Recording::read`] reads back.
     pub fn write(&self, mut output: impl Write) -> io::Result<()> {
-        let header = std::iter::once(Line::Header(self.header.clone()));
-        let operations = self.history.operations.iter().cloned().map(Line::Operation);
-        let grants = self.ledger.grants.iter().cloned().map(Line::Grant);
-        let waits = self.ledger.waits.iter().cloned().map(Line::Wait);
-        let ends = self.ledger.session_ends.iter().cloned().map(Line::SessionEnd);
+        let header = std::iter::once(RecordingLine::Header(self.header.clone()));
+        let operations = self.history.operations.iter().cloned().map(RecordingLine::Operation);
+        let grants = self.ledger.grants.iter().cloned().map(RecordingLine::Grant);
+        let waits = self.ledger.waits.iter().cloned().map(RecordingLine::Wait);
+        let ends = self.ledger.session_ends.iter().cloned().map(RecordingLine::SessionEnd);
         for line in header.chain(operations).chain(grants).chain(waits).chain(ends) {
             serde_json::to_writer(&mut output, &line)?;
             output.write_all(b"\n")?;

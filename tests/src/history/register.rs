@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::search::{Model, Step, Twins};
+use crate::history::search::{EquivalenceClass, Model, SearchStep};
 use crate::history::{Call, CallRejection, CallResult, Condition, History, Key, Operation, Outcome, ValueId};
 
 /// What one operation did to the key, or saw of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum KeyEvent {
+pub(super) enum RegisterEvent {
     /// A read's answer.
     Saw(Option<(ValueId, u64)>),
     /// A write; the value is `None` when nobody ever read it, the revision when no answer told it.
@@ -20,39 +20,39 @@ pub(super) enum KeyEvent {
 
 /// The revision of the present item.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Revision {
+enum ItemRevision {
     Known(u64),
     /// No answer told it; an answer ruled these out.
-    Untold {
+    Unreported {
         not: Vec<u64>,
     },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Item {
+struct RegisterItem {
     value: Option<ValueId>,
-    revision: Revision,
+    revision: ItemRevision,
 }
 
 /// The key's item and the highest revision that is known to be over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct KeyState {
-    item: Option<Item>,
+pub(super) struct RegisterState {
+    item: Option<RegisterItem>,
     revision_floor: u64,
 }
 
 /// Invariant: `revision_floor` is at least the revision of the item, when that is known.
-impl KeyState {
+impl RegisterState {
     /// The same state after learning that the item has `revision`; `None` if it cannot have it.
     fn with_revision(&self, revision: u64) -> Option<Self> {
         let item = self.item.as_ref()?;
         match &item.revision {
-            Revision::Known(known) => (*known == revision).then(|| self.clone()),
-            Revision::Untold { not } => {
+            ItemRevision::Known(known) => (*known == revision).then(|| self.clone()),
+            ItemRevision::Unreported { not } => {
                 if revision <= self.revision_floor || not.contains(&revision) {
                     return None;
                 }
-                let item = Item { value: item.value, revision: Revision::Known(revision) };
+                let item = RegisterItem { value: item.value, revision: ItemRevision::Known(revision) };
                 Some(Self { item: Some(item), revision_floor: revision })
             }
         }
@@ -62,13 +62,13 @@ impl KeyState {
     fn without_revision(&self, revision: u64) -> Option<Self> {
         let Some(item) = &self.item else { return Some(self.clone()) };
         match &item.revision {
-            Revision::Known(known) => (*known != revision).then(|| self.clone()),
-            Revision::Untold { not } => {
+            ItemRevision::Known(known) => (*known != revision).then(|| self.clone()),
+            ItemRevision::Unreported { not } => {
                 let mut not = not.clone();
                 if let Err(place) = not.binary_search(&revision) {
                     not.insert(place, revision);
                 }
-                let item = Item { value: item.value, revision: Revision::Untold { not } };
+                let item = RegisterItem { value: item.value, revision: ItemRevision::Unreported { not } };
                 Some(Self { item: Some(item), revision_floor: self.revision_floor })
             }
         }
@@ -95,62 +95,62 @@ impl KeyState {
 pub(super) struct Register;
 
 impl Model for Register {
-    type State = KeyState;
-    type Event = KeyEvent;
+    type State = RegisterState;
+    type Event = RegisterEvent;
 
-    fn initial(&self) -> KeyState {
-        KeyState::default()
+    fn initial(&self) -> RegisterState {
+        RegisterState::default()
     }
 
-    fn apply(&self, state: &KeyState, event: &KeyEvent) -> Option<KeyState> {
+    fn apply(&self, state: &RegisterState, event: &RegisterEvent) -> Option<RegisterState> {
         match event {
-            KeyEvent::Saw(None) => state.item.is_none().then(|| state.clone()),
-            KeyEvent::Saw(Some((value, revision))) => {
+            RegisterEvent::Saw(None) => state.item.is_none().then(|| state.clone()),
+            RegisterEvent::Saw(Some((value, revision))) => {
                 let item = state.item.as_ref()?;
                 if item.value == Some(*value) { state.with_revision(*revision) } else { None }
             }
-            KeyEvent::Put { value, condition, revision } => {
+            RegisterEvent::Put { value, condition, revision } => {
                 let state = state.meets(*condition)?;
                 let (revision, revision_floor) = match revision {
                     Some(revision) if *revision <= state.revision_floor => return None,
-                    Some(revision) => (Revision::Known(*revision), *revision),
-                    None => (Revision::Untold { not: Vec::new() }, state.revision_floor),
+                    Some(revision) => (ItemRevision::Known(*revision), *revision),
+                    None => (ItemRevision::Unreported { not: Vec::new() }, state.revision_floor),
                 };
-                Some(KeyState { item: Some(Item { value: *value, revision }), revision_floor })
+                Some(RegisterState { item: Some(RegisterItem { value: *value, revision }), revision_floor })
             }
-            KeyEvent::Removed { condition } => {
+            RegisterEvent::Removed { condition } => {
                 // A conditional delete of an absent key is a mismatch, so it cannot have succeeded.
                 let state = state.meets(*condition)?;
-                Some(KeyState { item: None, revision_floor: state.revision_floor })
+                Some(RegisterState { item: None, revision_floor: state.revision_floor })
             }
-            KeyEvent::Mismatch { condition } => state.fails(*condition),
+            RegisterEvent::Mismatch { condition } => state.fails(*condition),
         }
     }
 
-    fn only_observes(&self, event: &KeyEvent) -> bool {
+    fn only_observes(&self, event: &RegisterEvent) -> bool {
         match event {
-            KeyEvent::Saw(_) | KeyEvent::Mismatch { .. } => true,
-            KeyEvent::Put { .. } | KeyEvent::Removed { .. } => false,
+            RegisterEvent::Saw(_) | RegisterEvent::Mismatch { .. } => true,
+            RegisterEvent::Put { .. } | RegisterEvent::Removed { .. } => false,
         }
     }
 }
 
-struct Sighting {
+struct FirstRead {
     first_completed_ns: u64,
     revision: u64,
 }
 
 /// The steps of `key`. A write of unknown outcome whose value was read is definite: it took effect before the
 /// first read that saw it was answered.
-pub(super) fn steps(history: &History, key: &Key) -> Vec<Step<KeyEvent>> {
+pub(super) fn steps(history: &History, key: &Key) -> Vec<SearchStep<RegisterEvent>> {
     let on_key = || history.operations.iter().enumerate().filter(|(_, op)| op.call.key() == Some(key));
-    let mut seen: BTreeMap<ValueId, Sighting> = BTreeMap::new();
+    let mut seen: BTreeMap<ValueId, FirstRead> = BTreeMap::new();
     for (_, op) in on_key() {
         if let Outcome::Ok { at_ns, answer: CallResult::Item { value, mod_revision } } = &op.outcome {
-            let sighting = Sighting { first_completed_ns: *at_ns, revision: *mod_revision };
-            let earliest = seen.entry(*value).or_insert(sighting);
+            let first_read = FirstRead { first_completed_ns: *at_ns, revision: *mod_revision };
+            let earliest = seen.entry(*value).or_insert(first_read);
             if *at_ns < earliest.first_completed_ns {
-                *earliest = Sighting { first_completed_ns: *at_ns, revision: *mod_revision };
+                *earliest = FirstRead { first_completed_ns: *at_ns, revision: *mod_revision };
             }
         }
     }
@@ -174,39 +174,40 @@ fn condition(call: &Call) -> Condition {
 fn step(
     index: usize,
     op: &Operation,
-    seen: &BTreeMap<ValueId, Sighting>,
+    seen: &BTreeMap<ValueId, FirstRead>,
     has_conditions: bool,
-) -> Option<Step<KeyEvent>> {
+) -> Option<SearchStep<RegisterEvent>> {
     let mut completed_ns = op.completed_ns();
-    let mut twins = None;
+    let mut equivalence = None;
     if let Some(refusal) = op.refusal() {
         if *refusal != CallRejection::RevisionMismatch {
             return None;
         }
-        let event = KeyEvent::Mismatch { condition: condition(&op.call) };
-        return Some(Step {
+        let event = RegisterEvent::Mismatch { condition: condition(&op.call) };
+        return Some(SearchStep {
             operation: Some(index),
             invoked_ns: op.invoked_ns,
             completed_ns,
             event,
-            twins,
+            equivalence,
             rank: None,
         });
     }
     let event = match (&op.call, op.answer()) {
         (Call::Read { .. }, Some(CallResult::Item { value, mod_revision })) => {
-            KeyEvent::Saw(Some((*value, *mod_revision)))
+            RegisterEvent::Saw(Some((*value, *mod_revision)))
         }
-        (Call::Read { .. }, Some(_)) => KeyEvent::Saw(None),
+        (Call::Read { .. }, Some(_)) => RegisterEvent::Saw(None),
         (Call::Read { .. }, None) => return None,
         (Call::Write { value, condition, .. }, answer) => {
-            let sighting = seen.get(value);
+            let first_read = seen.get(value);
             let revision = match answer {
                 Some(CallResult::Written { mod_revision }) => Some(*mod_revision),
                 Some(_) => None,
                 None => {
-                    completed_ns = sighting.map(|sighting| sighting.first_completed_ns.max(op.invoked_ns));
-                    sighting.map(|sighting| sighting.revision)
+                    completed_ns =
+                        first_read.map(|first_read| first_read.first_completed_ns.max(op.invoked_ns));
+                    first_read.map(|first_read| first_read.revision)
                 }
             };
             if completed_ns.is_none() && !has_conditions {
@@ -214,15 +215,15 @@ fn step(
                 return None;
             }
             if completed_ns.is_none() && *condition == Condition::Always {
-                twins = Some(Twins::UnreadWrites);
+                equivalence = Some(EquivalenceClass::UnreadWrites);
             }
-            KeyEvent::Put { value: sighting.map(|_| *value), condition: *condition, revision }
+            RegisterEvent::Put { value: first_read.map(|_| *value), condition: *condition, revision }
         }
         (Call::Delete { condition, .. }, _) => {
             if completed_ns.is_none() && *condition == Condition::Always {
-                twins = Some(Twins::Deletes);
+                equivalence = Some(EquivalenceClass::Deletes);
             }
-            KeyEvent::Removed { condition: *condition }
+            RegisterEvent::Removed { condition: *condition }
         }
         (
             Call::OpenSession { .. }
@@ -236,9 +237,16 @@ fn step(
     };
     // The revision of the present item never decreases, so what is written and seen is ordered by it.
     let rank = match &event {
-        KeyEvent::Saw(seen) => seen.map(|(_, revision)| revision),
-        KeyEvent::Put { revision, .. } => *revision,
-        KeyEvent::Removed { .. } | KeyEvent::Mismatch { .. } => None,
+        RegisterEvent::Saw(seen) => seen.map(|(_, revision)| revision),
+        RegisterEvent::Put { revision, .. } => *revision,
+        RegisterEvent::Removed { .. } | RegisterEvent::Mismatch { .. } => None,
     };
-    Some(Step { operation: Some(index), invoked_ns: op.invoked_ns, completed_ns, event, twins, rank })
+    Some(SearchStep {
+        operation: Some(index),
+        invoked_ns: op.invoked_ns,
+        completed_ns,
+        event,
+        equivalence,
+        rank,
+    })
 }

@@ -51,7 +51,7 @@ pub(super) trait Model {
 
 /// A class of open steps with equal effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Twins {
+pub(super) enum EquivalenceClass {
     /// Writes that nobody read.
     UnreadWrites,
     /// Unconditional deletes.
@@ -60,7 +60,7 @@ pub(super) enum Twins {
 
 /// One operation as the search sees it.
 #[derive(Clone, Debug)]
-pub(super) struct Step<E> {
+pub(super) struct SearchStep<E> {
     /// Its index in the history; `None` for what no client asked for, such as an expiry.
     pub(super) operation: Option<usize>,
     pub(super) invoked_ns: u64,
@@ -68,7 +68,7 @@ pub(super) struct Step<E> {
     pub(super) completed_ns: Option<u64>,
     pub(super) event: E,
     /// Open steps of one class have equal effects, so only the first of them that is left needs to be tried.
-    pub(super) twins: Option<Twins>,
+    pub(super) equivalence: Option<EquivalenceClass>,
     /// What must not decrease along any order that the model accepts, such as the revision that is written or
     /// seen. It spares the search orders that the model would refuse, only much later.
     pub(super) rank: Option<u64>,
@@ -76,7 +76,7 @@ pub(super) struct Step<E> {
 
 /// How a search ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum SearchResult {
     /// There is a linearization.
     Order,
     /// There is none.
@@ -138,21 +138,21 @@ struct Configuration<S> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pick {
+enum StepChoice {
     Definite(usize),
     Open(usize),
 }
 
-struct Frame<S> {
+struct SearchFrame<S> {
     configuration: Configuration<S>,
     /// How this configuration was reached; `None` for the first.
-    reached_by: Option<Pick>,
-    choices: Vec<Pick>,
+    reached_by: Option<StepChoice>,
+    choices: Vec<StepChoice>,
     tried: usize,
 }
 
 /// Looks for a linearization of `steps`.
-pub(super) fn search<M: Model>(model: &M, steps: Vec<Step<M::Event>>, budget: Budget) -> Found {
+pub(super) fn search<M: Model>(model: &M, steps: Vec<SearchStep<M::Event>>, budget: Budget) -> SearchResult {
     let (mut definite, mut open): (Vec<_>, Vec<_>) =
         steps.into_iter().partition(|step| step.completed_ns.is_some());
     definite.sort_by_key(|step| (step.invoked_ns, step.completed_ns));
@@ -165,17 +165,17 @@ pub(super) fn search<M: Model>(model: &M, steps: Vec<Step<M::Event>>, budget: Bu
 
 struct Search<'m, M: Model> {
     model: &'m M,
-    definite: Vec<Step<M::Event>>,
-    open: Vec<Step<M::Event>>,
+    definite: Vec<SearchStep<M::Event>>,
+    open: Vec<SearchStep<M::Event>>,
     /// The ranked definite steps: rank and index.
     by_rank: Vec<(u64, usize)>,
     visited: HashSet<Configuration<M::State>>,
 }
 
 impl<M: Model> Search<'_, M> {
-    fn run(mut self, budget: Budget) -> Found {
+    fn run(mut self, budget: Budget) -> SearchResult {
         if self.definite.is_empty() {
-            return Found::Order;
+            return SearchResult::Order;
         }
         let deadline = Instant::now() + budget.time_max;
         let first = Configuration {
@@ -200,34 +200,38 @@ impl<M: Model> Search<'_, M> {
             top.tried += 1;
             steps += 1;
             if steps > budget.steps_max || (steps % STEPS_PER_CLOCK_READ == 0 && deadline < Instant::now()) {
-                return Found::Exhausted(steps);
+                return SearchResult::Exhausted(steps);
             }
             let Some(next) = self.follow(&stack[stack.len() - 1].configuration, pick) else { continue };
             if next.definite.first_absent() == self.definite.len() {
-                return Found::Order;
+                return SearchResult::Order;
             }
             if self.visited.insert(next.clone()) {
                 stack.push(self.frame(next, Some(pick)));
             }
         }
-        Found::NoOrder { stuck }
+        SearchResult::NoOrder { stuck }
     }
 
-    fn frame(&self, configuration: Configuration<M::State>, reached_by: Option<Pick>) -> Frame<M::State> {
+    fn frame(
+        &self,
+        configuration: Configuration<M::State>,
+        reached_by: Option<StepChoice>,
+    ) -> SearchFrame<M::State> {
         let choices = self.choices(&configuration);
-        Frame { configuration, reached_by, choices, tried: 0 }
+        SearchFrame { configuration, reached_by, choices, tried: 0 }
     }
 
-    fn follow(&self, from: &Configuration<M::State>, pick: Pick) -> Option<Configuration<M::State>> {
+    fn follow(&self, from: &Configuration<M::State>, pick: StepChoice) -> Option<Configuration<M::State>> {
         let state = self.model.apply(&from.state, &self.step(pick).event)?;
-        if matches!(pick, Pick::Open(_)) && state == from.state {
+        if matches!(pick, StepChoice::Open(_)) && state == from.state {
             // "Never" explains as much.
             return None;
         }
         let mut next = Configuration { state, ..from.clone() };
         match pick {
-            Pick::Definite(index) => next.definite.insert(index),
-            Pick::Open(index) => next.open.insert(index),
+            StepChoice::Definite(index) => next.definite.insert(index),
+            StepChoice::Open(index) => next.open.insert(index),
         }
         let picked =
             self.by_rank[next.ranked..].iter().take_while(|(_, index)| next.definite.contains(*index));
@@ -235,19 +239,19 @@ impl<M: Model> Search<'_, M> {
         Some(next)
     }
 
-    fn step(&self, pick: Pick) -> &Step<M::Event> {
+    fn step(&self, pick: StepChoice) -> &SearchStep<M::Event> {
         match pick {
-            Pick::Definite(index) => &self.definite[index],
-            Pick::Open(index) => &self.open[index],
+            StepChoice::Definite(index) => &self.definite[index],
+            StepChoice::Open(index) => &self.open[index],
         }
     }
 
     /// The steps that are worth trying next.
-    fn choices(&self, at: &Configuration<M::State>) -> Vec<Pick> {
+    fn choices(&self, at: &Configuration<M::State>) -> Vec<StepChoice> {
         let mut candidates = self.candidates(at);
-        let agrees = |pick: &&Pick| {
+        let agrees = |pick: &&StepChoice| {
             let event = &self.step(**pick).event;
-            matches!(pick, Pick::Definite(_))
+            matches!(pick, StepChoice::Definite(_))
                 && self.model.only_observes(event)
                 && self.model.apply(&at.state, event).is_some_and(|state| state == at.state)
         };
@@ -262,7 +266,7 @@ impl<M: Model> Search<'_, M> {
 
     /// The steps that may come next: those invoked no later than the earliest completion still to come. Definite
     /// ones first, by completion, because that order is right most often.
-    fn candidates(&self, at: &Configuration<M::State>) -> Vec<Pick> {
+    fn candidates(&self, at: &Configuration<M::State>) -> Vec<StepChoice> {
         let mut first_completion_ns = u64::MAX;
         let mut definite = Vec::new();
         for index in at.definite.first_absent()..self.definite.len() {
@@ -278,23 +282,24 @@ impl<M: Model> Search<'_, M> {
         }
         definite.retain(|(_, index)| self.definite[*index].invoked_ns <= first_completion_ns);
         definite.sort_unstable();
-        let mut picks: Vec<Pick> = definite.into_iter().map(|(_, index)| Pick::Definite(index)).collect();
+        let mut picks: Vec<StepChoice> =
+            definite.into_iter().map(|(_, index)| StepChoice::Definite(index)).collect();
         let mut classes = Vec::new();
         for index in at.open.first_absent()..self.open.len() {
             let step = &self.open[index];
             if step.invoked_ns > first_completion_ns {
                 break;
             }
-            if at.open.contains(index) || step.twins.is_some_and(|class| classes.contains(&class)) {
+            if at.open.contains(index) || step.equivalence.is_some_and(|class| classes.contains(&class)) {
                 continue;
             }
-            classes.extend(step.twins);
-            picks.push(Pick::Open(index));
+            classes.extend(step.equivalence);
+            picks.push(StepChoice::Open(index));
         }
         picks
     }
 
-    fn operations_at(&self, stack: &[Frame<M::State>]) -> Vec<usize> {
+    fn operations_at(&self, stack: &[SearchFrame<M::State>]) -> Vec<usize> {
         let before = stack.len().saturating_sub(SHOWN_BEFORE_STUCK);
         let picked = stack[before..].iter().filter_map(|frame| frame.reached_by);
         let blocked = stack.last().into_iter().flat_map(|frame| self.candidates(&frame.configuration));

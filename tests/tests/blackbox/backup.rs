@@ -1,9 +1,9 @@
 //! Backups: taken under load, checked, and restored into clusters that repeat nothing.
 //!
-//! [`writers`] keep a cluster busy and remember what was acknowledged; [`begun`] is a cluster that begins with a backup.
+//! [`writers`] keep a cluster busy and remember what was acknowledged; [`restored`] is a cluster that begins with a backup.
 
-mod begun;
+mod errors;
 mod interruptions;
-mod lineage;
-mod refusals;
+mod restore;
+mod restored;
 mod writers;

@@ -5,6 +5,6 @@ mod config;
 mod elections;
 mod failures;
 mod gossip_sim;
-mod groups;
 mod health;
 mod manual;
+mod resources;

@@ -22,7 +22,7 @@ mod durable;
 mod guard;
 mod queue;
 mod replays;
+mod runner;
 mod sessions;
-mod trial;
 mod unavailable;
 mod waiting;

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 const SEED_DEFAULT: u64 = 20_260_101;
 /// Bound on the time after the last strike until there are enough operations.
-const OPERATIONS_LIMIT: Duration = Duration::from_secs(90);
+const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(90);
 
 const KILLS: FaultMix = FaultMix {
     kill_leader: 5,
@@ -34,7 +34,7 @@ fn operations_min() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lock_contract() -> Result<()> {
+async fn histories_under_kills_and_pauses_are_linearizable_and_keep_the_lock_contract() -> Result<()> {
     let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start(3).await?;
@@ -46,7 +46,7 @@ async fn clients_of_a_cluster_that_is_killed_and_paused_see_one_order_and_the_lo
         seed: Some(seed),
     };
     let recording = Recording { header, history, ledger: Ledger::default() };
-    let verdict = judge(&recording, &nemesis);
+    let verdict = check_history(&recording, &nemesis);
     verdict.map_err(|error| match save_recording(&recording) {
         Ok(path) => {
             cluster.explain(error).context(format!("seed {seed}; recording kept as {}", path.display()))
@@ -76,12 +76,12 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     let (clients, faults) = (CancellationToken::new(), CancellationToken::new());
     let leader = cluster.wait_leader().await?;
     let first_term = cluster.status(leader).await?.term.context("a leader has a term")?;
-    let harm = async {
-        let harm = async {
+    let injecting = async {
+        let injecting = async {
             nemesis.run(&schedule, cluster, &faults).await?;
-            workload.recorder().wait_informative(operations_min(), OPERATIONS_LIMIT).await
+            workload.recorder().wait_informative(operations_min(), OPERATIONS_TIMEOUT).await
         };
-        let ended = harm.await;
+        let ended = injecting.await;
         clients.cancel();
         ended
     };
@@ -91,7 +91,7 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
         faults.cancel();
         ended
     };
-    let (history, ended) = tokio::join!(work, harm);
+    let (history, ended) = tokio::join!(work, injecting);
     let history = history?;
     ended?;
     let leader = cluster.wait_leader().await?;
@@ -101,10 +101,10 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     Ok((history, nemesis))
 }
 
-fn judge(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
+fn check_history(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
     let history = &recording.history;
     let (kills, pauses) = (nemesis.leader_kills(), nemesis.leader_pauses());
-    let counts = Counts::of(history);
+    let counts = CountsByKind::of(history);
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
@@ -116,14 +116,14 @@ fn judge(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
     ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&history.operations));
     let informative = history.operations.iter().filter(|operation| operation.is_informative()).count();
     ensure!(operations_min() <= informative, "{informative} operations");
-    let hits_min = soak::amount(1, 3);
-    ensure!(hits_min <= kills && hits_min <= pauses, "{kills} kills and {pauses} pauses");
+    let faults_min = soak::amount(1, 3);
+    ensure!(faults_min <= kills && faults_min <= pauses, "{kills} kills and {pauses} pauses");
     counts.are_enough()
 }
 
 /// Operations that tell something, by kind.
 #[derive(Clone, Copy, Debug, Default)]
-struct Counts {
+struct CountsByKind {
     reads: usize,
     writes: usize,
     swaps: usize,
@@ -134,11 +134,11 @@ struct Counts {
     tries_refused: usize,
     releases: usize,
     renewals: usize,
-    looks: usize,
+    lock_reads: usize,
     unknown: usize,
 }
 
-impl Counts {
+impl CountsByKind {
     fn of(history: &History) -> Self {
         let mut counts = Self::default();
         for operation in &history.operations {
@@ -165,7 +165,7 @@ impl Counts {
                 CallResult::Held { .. } => counts.grants += 1,
                 CallResult::Released => counts.releases += 1,
                 CallResult::Renewed => counts.renewals += 1,
-                CallResult::Lock { .. } => counts.looks += 1,
+                CallResult::Lock { .. } => counts.lock_reads += 1,
                 CallResult::SessionOpen | CallResult::SessionEnded => {}
             }
         }
@@ -194,7 +194,7 @@ impl Counts {
             ("refused tries", self.tries_refused, 100),
             ("releases", self.releases, 100),
             ("renewals", self.renewals, 200),
-            ("looks at locks", self.looks, 20),
+            ("looks at locks", self.lock_reads, 20),
             ("unknown outcomes", self.unknown, 1),
         ] {
             let min = usize::div_ceil(min * operations_min(), 10_000);

@@ -1,6 +1,6 @@
 //! `holdfast lock run` and `holdfast elect run`: a command runs while the lock is held, and never longer.
 //!
-//! [`program`] calls it as a user does. [`trials`] measures the promise that it is for: the command is dead before the
+//! [`program`] calls it as a user does. [`lease_loss`] measures the promise that it is for: the command is dead before the
 //! service grants the lock to the next one, whatever happens to the process, the cluster or the network.
 
 mod command;
@@ -8,10 +8,10 @@ mod descendants;
 mod election;
 mod exit_codes;
 mod grants;
+mod lease_loss;
+mod process_watch;
 mod program;
 mod proxy;
 mod queue;
 mod signals;
 mod terminal;
-mod trials;
-mod watched;

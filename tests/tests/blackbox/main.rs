@@ -2,26 +2,26 @@
 //!
 //! Every scenario fails itself when it was vacuous: too few kills, writes or grants prove nothing.
 
-mod agreement;
+mod auth;
 mod backup;
-mod banner;
 mod browsers;
 mod cli;
+mod consistency_check;
 mod consumers;
 mod contract;
 mod disks;
 mod durability;
 mod endurance;
+mod getting_started;
 mod gossip;
 mod history;
-mod keys;
-mod life;
 mod lock_run;
+mod membership;
 mod openapi;
 mod overload;
 mod partitions;
 mod recipes;
-mod refusals;
+mod rejections;
 mod released;
 mod rest;
 mod watch;

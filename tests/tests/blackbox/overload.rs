@@ -1,7 +1,7 @@
 //! More than a node can take: it refuses early, says so, and keeps what it promised.
 
 mod connections;
-mod crowd;
+mod flood;
 mod sessions;
 mod shedding;
 mod starvation;

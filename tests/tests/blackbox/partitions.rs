@@ -13,5 +13,5 @@ mod holder;
 mod one_address;
 mod one_way;
 mod partial;
-mod pulse;
-mod scene;
+mod probe;
+mod scenario;

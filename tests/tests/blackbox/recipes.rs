@@ -49,15 +49,15 @@ fn run(command: &mut Command, input: &str) -> Result<Output> {
 fn sqlite(statements: &[(&str, Option<u64>)]) -> Result<(Vec<Value>, Value)> {
     let input = serde_json::to_string(statements)?;
     let output = run(Command::new("python3").args(["-c", SQLITE]), &input)?;
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{complaint}");
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{message}");
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
 #[test]
-fn a_row_takes_the_newest_token_and_no_older_one() -> Result<()> {
+fn a_row_accepts_the_newest_token_and_rejects_older_ones() -> Result<()> {
     let (setup, write, upsert) = (block("sql row-setup")?, block("sql row-write")?, block("sql row-upsert")?);
-    let (said, rows) = sqlite(&[
+    let (results, rows) = sqlite(&[
         (&setup, None),
         (&write, Some(40)),
         (&upsert, Some(40)),
@@ -67,25 +67,25 @@ fn a_row_takes_the_newest_token_and_no_older_one() -> Result<()> {
         (&upsert, Some(41)),
     ])?;
     assert_eq!(
-        said[1..],
+        results[1..],
         [0, 1, 1, 1, 0, 0],
         "no row yet, then the newest token each time, then an older one"
     );
     assert_eq!(rows, json!([[120, 42]]));
-    let (said, rows) = sqlite(&[(&setup, None), (&upsert, Some(42)), (&upsert, Some(43))])?;
-    assert_eq!((&said[1..], rows), (&[json!(1), json!(1)][..], json!([[100, 43]])));
+    let (results, rows) = sqlite(&[(&setup, None), (&upsert, Some(42)), (&upsert, Some(43))])?;
+    assert_eq!((&results[1..], rows), (&[json!(1), json!(1)][..], json!([[100, 43]])));
     Ok(())
 }
 
 #[test]
-fn a_mark_stops_the_transaction_of_an_older_token() -> Result<()> {
+fn a_high_water_mark_aborts_the_transaction_of_an_older_token() -> Result<()> {
     let (setup, raise) = (block("sql mark-setup-sqlite")?, block("sql mark-raise")?);
     // A driver's `execute` takes one statement at a time.
     let (table, trigger) = setup.split_once(";\n").context("a table and a trigger")?;
     let report = block("sql row-setup")?;
     let work = |total: u64| format!("INSERT INTO report (id, total, fence) VALUES ({total}, {total}, 0)");
     let (first, second) = (work(1), work(2));
-    let (said, rows) = sqlite(&[
+    let (results, rows) = sqlite(&[
         (&report, None),
         (table, None),
         (trigger, None),
@@ -101,16 +101,16 @@ fn a_mark_stops_the_transaction_of_an_older_token() -> Result<()> {
         (&second, None),
         ("COMMIT", None),
     ])?;
-    assert_eq!(said[8], "the fencing token is stale");
+    assert_eq!(results[8], "the fencing token is stale");
     let others: Vec<&Value> =
-        said.iter().enumerate().filter(|(at, _)| *at != 8).map(|(_, said)| said).collect();
-    assert!(others.iter().all(|said| said.is_number()), "{others:?}");
+        results.iter().enumerate().filter(|(at, _)| *at != 8).map(|(_, results)| results).collect();
+    assert!(others.iter().all(|results| results.is_number()), "{others:?}");
     assert_eq!(rows, json!([[1, 0], [2, 0]]));
     Ok(())
 }
 
 #[test]
-fn a_file_takes_the_newest_token_and_no_older_one() -> Result<()> {
+fn a_file_accepts_the_newest_token_and_rejects_older_ones() -> Result<()> {
     let scratch = Scratch::new()?;
     let file = scratch.path().join("report");
     let code = block("sh file-write")?;
@@ -136,7 +136,7 @@ fn a_file_takes_the_newest_token_and_no_older_one() -> Result<()> {
 }
 
 #[test]
-fn every_shell_recipe_is_one_that_a_shell_reads() -> Result<()> {
+fn every_shell_recipe_has_valid_syntax() -> Result<()> {
     for info in ["sh s3-put", "sh file-write", "sh guard"] {
         let output = run(Command::new("sh").arg("-n"), &block(info)?)?;
         assert!(output.status.success(), "{info}: {}", String::from_utf8_lossy(&output.stderr));
@@ -145,7 +145,7 @@ fn every_shell_recipe_is_one_that_a_shell_reads() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_guarded_write_takes_the_holders_token_and_none_once_it_released() -> Result<()> {
+async fn a_guarded_write_accepts_the_holders_token_until_release() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let node = cluster.nodes()[0].api_url();
     let code = block("sh guard")?.replace("http://127.0.0.1:7700", node.trim_end_matches('/'));
@@ -156,10 +156,10 @@ async fn a_guarded_write_takes_the_holders_token_and_none_once_it_released() -> 
     let script = format!("{code}{write}\n{release}\n{write}\n");
     let output =
         tokio::task::spawn_blocking(move || run(Command::new("sh").args(["-ec", &script]), "")).await??;
-    let said = String::from_utf8(output.stdout)?;
-    let lines: Vec<&str> = said.lines().collect();
-    let [created, written, refused] = lines[..] else { anyhow::bail!("{said}") };
+    let results = String::from_utf8(output.stdout)?;
+    let lines: Vec<&str> = results.lines().collect();
+    let [created, written, rejected] = lines[..] else { anyhow::bail!("{results}") };
     assert_eq!((created, written), ("201", "200"));
-    assert!(refused.contains("\"code\":\"stale-token\"") && refused.ends_with("412"), "{refused}");
+    assert!(rejected.contains("\"code\":\"stale-token\"") && rejected.ends_with("412"), "{rejected}");
     Ok(())
 }

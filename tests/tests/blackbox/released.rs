@@ -18,11 +18,11 @@ use serde_json::{Map, Value, json};
 const UNSTABLE: [&str; 7] =
     ["held_ms", "waiting_ms", "remaining_ms", "delay_remaining_ms", "age_ms", "title", "detail"];
 /// Bound on a comparison of the state hashes, which members make every two seconds.
-const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
+const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request, and the response that the release gave.
 #[derive(Debug, Deserialize)]
-struct Exchange {
+struct RecordedExchange {
     method: String,
     path: String,
     headers: std::collections::BTreeMap<String, String>,
@@ -36,7 +36,7 @@ fn fixture(name: &str) -> Result<PathBuf> {
     Ok(in_checkout("tests/fixtures/7091c85").join(name).canonicalize()?)
 }
 
-fn exchanges() -> Result<Vec<Exchange>> {
+fn exchanges() -> Result<Vec<RecordedExchange>> {
     let lines = std::fs::read_to_string(fixture("exchanges.ndjson")?)?;
     lines.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
 }
@@ -60,8 +60,8 @@ fn comparable(actual: &Value, expected: &Value, ignored: &[&str]) -> Value {
     }
 }
 
-async fn repeat(cluster: &Cluster, node: usize, exchange: &Exchange, ignored: &[&str]) -> Result<()> {
-    let Exchange { method, path, headers, body, status, etag, response } = exchange;
+async fn repeat(cluster: &Cluster, node: usize, exchange: &RecordedExchange, ignored: &[&str]) -> Result<()> {
+    let RecordedExchange { method, path, headers, body, status, etag, response } = exchange;
     let url = format!("{}{path}", cluster.nodes()[node].api_url());
     let mut request = cluster.http().request(Method::from_bytes(method.as_bytes())?, url).body(body.clone());
     for (name, value) in headers {
@@ -116,7 +116,7 @@ async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> R
         ensure!(holder["session"] == json!(format!("{part}-two")), "{holder}");
         ensure!(Some(revision) < holder["fencing_token"].as_u64(), "{holder} after revision {revision}");
     }
-    poll("all members to have the same state hash", AGREEMENT_LIMIT, async || {
+    poll("all members to have the same state hash", CONSISTENCY_TIMEOUT, async || {
         let status = shell.json(&["cluster", "status"]).unwrap_or_default();
         let members = status["members"].as_array().into_iter().flatten();
         let agreed = members.filter(|member| member["state_hash_ok"] == true).count();
@@ -125,7 +125,7 @@ async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> R
     .await
 }
 
-fn last_revision(exchanges: &[Exchange]) -> Result<u64> {
+fn last_revision(exchanges: &[RecordedExchange]) -> Result<u64> {
     exchanges[0].response["revision"].as_u64().context("a list has a revision")
 }
 

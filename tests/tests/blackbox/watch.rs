@@ -1,9 +1,9 @@
 //! Streams of events: what they tell, where they begin and end, and that they never miss anything.
 
-mod demonstration;
-mod endings;
+mod fixture;
 mod frames;
-mod node;
 mod slow_reader;
 mod starting;
+mod stress;
 mod subjects;
+mod termination;

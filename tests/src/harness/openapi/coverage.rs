@@ -15,11 +15,11 @@ use crate::harness::openapi::operations::document;
 /// Names the directory of the run's ledger. Without it nothing is written, so that a part of the tests can be run alone.
 const DIRECTORY_ENV: &str = "HOLDFAST_LEDGER";
 /// What an answer begins with in the ledger that the description does not have.
-const COMPLAINT: &str = "! ";
+const VIOLATION_PREFIX: &str = "! ";
 
 /// An answer as the ledger has it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Observation {
+pub(super) struct CoveredResponse {
     /// The method and the path of the route.
     pub(super) route: String,
     /// The status.
@@ -28,7 +28,7 @@ pub(super) struct Observation {
     pub(super) code: String,
 }
 
-impl fmt::Display for Observation {
+impl fmt::Display for CoveredResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { route, status, code } = self;
         let blank = if code.is_empty() { "" } else { " " };
@@ -52,24 +52,24 @@ static LOG: LazyLock<Mutex<CoverageLog>> = LazyLock::new(|| {
 });
 
 /// Notes an answer.
-pub(super) fn note(seen: &Observation) {
+pub(super) fn record(seen: &CoveredResponse) {
     write(seen.to_string());
 }
 
 /// Notes an answer that the description does not have: also when nobody looks after the task that got it.
-pub(super) fn complain(complaint: &str) {
-    write(format!("{COMPLAINT}{complaint}"));
+pub(super) fn record_violation(violation: &str) {
+    write(format!("{VIOLATION_PREFIX}{violation}"));
 }
 
 fn write(line: String) {
-    let mut book = LOG.lock().unwrap_or_else(PoisonError::into_inner);
-    if book.lines.contains(&line) {
+    let mut log = LOG.lock().unwrap_or_else(PoisonError::into_inner);
+    if log.lines.contains(&line) {
         return;
     }
-    if let Some(file) = &mut book.file {
+    if let Some(file) = &mut log.file {
         file.write_all(format!("{line}\n").as_bytes()).expect("the ledger takes a line");
     }
-    book.lines.insert(line);
+    log.lines.insert(line);
 }
 
 /// Reads the ledger of a run: how many answers the description has, and what is wrong.
@@ -80,7 +80,7 @@ pub fn report(directory: &Path) -> Result<(usize, Vec<String>)> {
     }
     let expected = expected();
     let never = expected.difference(&seen).map(|line| format!("never seen: {line}"));
-    let wrong = seen.iter().filter_map(|line| line.strip_prefix(COMPLAINT));
+    let wrong = seen.iter().filter_map(|line| line.strip_prefix(VIOLATION_PREFIX));
     Ok((expected.len(), never.chain(wrong.map(|line| format!("not described: {line}"))).collect()))
 }
 
@@ -91,7 +91,7 @@ fn expected() -> BTreeSet<String> {
         for (status, response) in &operation.responses {
             let plain = response.codes.is_empty().then(String::new);
             for code in response.codes.iter().cloned().chain(plain) {
-                lines.insert(Observation { route: operation.name(), status: *status, code }.to_string());
+                lines.insert(CoveredResponse { route: operation.name(), status: *status, code }.to_string());
             }
         }
     }
@@ -103,7 +103,7 @@ mod tests {
     use super::{expected, report};
 
     #[test]
-    fn what_was_never_seen_and_what_is_not_described_are_both_told() {
+    fn uncovered_and_undocumented_responses_are_both_reported() {
         let directory = tempfile::tempdir().unwrap();
         let mut lines: Vec<String> = expected().into_iter().collect();
         let missing = lines.pop().unwrap();

@@ -52,12 +52,12 @@ pub struct ResponseSpec {
 
 /// The description, read once.
 pub fn document() -> &'static OpenApiDocument {
-    static DESCRIPTION: LazyLock<OpenApiDocument> = LazyLock::new(|| {
+    static DOCUMENT: LazyLock<OpenApiDocument> = LazyLock::new(|| {
         let text = std::fs::read_to_string(in_checkout(PATH)).expect("the description is there");
         let document: Value = serde_json::from_str(&text).expect("the description is JSON");
         OpenApiDocument::of(document)
     });
-    &DESCRIPTION
+    &DOCUMENT
 }
 
 impl OpenApiDocument {
@@ -84,7 +84,7 @@ impl OpenApiDocument {
 
     /// The routes of a path, whatever their method. The path is as it was sent, without its query.
     pub fn at<'a>(&'a self, path: &'a str) -> impl Iterator<Item = &'a ApiOperation> {
-        self.operations.iter().filter(move |operation| is_of(path, &operation.path))
+        self.operations.iter().filter(move |operation| matches_template(path, &operation.path))
     }
 }
 
@@ -143,7 +143,7 @@ pub(super) fn texts(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-fn is_of(path: &str, template: &str) -> bool {
+fn matches_template(path: &str, template: &str) -> bool {
     let (mut segments, mut rest) = (template.split('/'), path);
     loop {
         let Some(segment) = segments.next() else { return false };
@@ -164,29 +164,34 @@ fn is_of(path: &str, template: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{document, is_of};
+    use super::{document, matches_template};
 
     #[test]
-    fn a_path_is_told_by_its_segments_and_a_key_takes_the_rest() {
+    fn a_path_matches_by_segment_and_a_key_matches_the_rest() {
         let config = "/v1/namespaces/{namespace}/config/{key}";
         for path in
             ["/v1/namespaces/a/config/b", "/v1/namespaces/a/config/b/c//d", "/v1/namespaces/a/config/%2F"]
         {
-            assert!(is_of(path, config), "{path}");
+            assert!(matches_template(path, config), "{path}");
         }
         for path in
             ["/v1/namespaces/a/config", "/v1/namespaces/a/config/", "/v1/namespaces//config/b", "/", ""]
         {
-            assert!(!is_of(path, config), "{path}");
+            assert!(!matches_template(path, config), "{path}");
         }
         assert!(
-            is_of("/errors/", "/errors/") && !is_of("/errors/", "/errors") && !is_of("/errors", "/errors/")
+            matches_template("/errors/", "/errors/")
+                && !matches_template("/errors/", "/errors")
+                && !matches_template("/errors", "/errors/")
         );
-        assert!(!is_of("/errors/", "/errors/{code}") && !is_of("/errors/a/b", "/errors/{code}"));
+        assert!(
+            !matches_template("/errors/", "/errors/{code}")
+                && !matches_template("/errors/a/b", "/errors/{code}")
+        );
     }
 
     #[test]
-    fn every_route_has_answers_and_at_most_one_is_meant_by_a_request() {
+    fn every_route_has_a_success_response_and_matches_unambiguously() {
         let spec = document();
         assert!(40 <= spec.operations.len());
         for operation in &spec.operations {

@@ -27,7 +27,7 @@ impl Schemas {
     }
 
     /// What is wrong with a value by a schema.
-    pub(super) fn complaint(&self, schema: usize, value: &Value) -> Option<String> {
+    pub(super) fn violation(&self, schema: usize, value: &Value) -> Option<String> {
         let pointer = format!("#/$defs/s{schema}");
         let validator = self.compiled.get(&pointer).unwrap_or_else(|| panic!("{pointer} does not compile"));
         let error = validator.iter_errors(value).next()?;

@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::harness::openapi::coverage::{self, Observation};
+use crate::harness::openapi::coverage::{self, CoveredResponse};
 use crate::harness::openapi::operations::{ApiOperation, OpenApiDocument, ResponseSpec, document};
 
 /// Headers that belong to the connection, to caches and to browsers, not to the API.
-const NOT_OF_THE_API: [&str; 12] = [
+const GENERIC_HEADERS: [&str; 12] = [
     "allow",
     "cache-control",
     "connection",
@@ -48,14 +48,14 @@ pub fn validate_response(exchange: &Exchange<'_>) {
         return;
     }
     match check(document(), exchange) {
-        Ok(Some(seen)) => coverage::note(&seen),
+        Ok(Some(seen)) => coverage::record(&seen),
         Ok(None) => {}
-        Err(complaint) => {
+        Err(violation) => {
             let body = exchange.body.map(String::from_utf8_lossy).unwrap_or_default();
             let body: String = body.chars().take(600).collect();
             let Exchange { method, target, status, headers, .. } = exchange;
-            coverage::complain(&format!("{method} {target} answered {status}: {complaint}"));
-            panic!("{method} {target} answered {status}: {complaint}\n{headers:?}\n{body}");
+            coverage::record_violation(&format!("{method} {target} answered {status}: {violation}"));
+            panic!("{method} {target} answered {status}: {violation}\n{headers:?}\n{body}");
         }
     }
 }
@@ -74,8 +74,8 @@ pub fn validate_event(target: &str, kind: &str, data: &str) {
         stream.events.get(kind).unwrap_or_else(|| panic!("{target} has no events of the kind {kind}"));
     let data: Value =
         serde_json::from_str(data).unwrap_or_else(|error| panic!("{target}: {error} in {data}"));
-    if let Some(complaint) = spec.schemas.complaint(*schema, &data) {
-        panic!("{target} sent a {kind}: {complaint}\n{data}");
+    if let Some(violation) = spec.schemas.violation(*schema, &data) {
+        panic!("{target} sent a {kind}: {violation}\n{data}");
     }
 }
 
@@ -92,7 +92,7 @@ impl Exchange<'_> {
 }
 
 /// What was seen, when it is of a route, or what is wrong with it.
-fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<Observation>, String> {
+fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<CoveredResponse>, String> {
     // `GET` answers `HEAD`, without its body.
     let is_head = exchange.method == "HEAD";
     let method = if is_head { "GET" } else { exchange.method };
@@ -143,17 +143,17 @@ fn check_headers(
 ) -> Result<(), String> {
     for (name, value) in exchange.headers {
         let name = name.to_ascii_lowercase();
-        if NOT_OF_THE_API.contains(&name.as_str()) {
+        if GENERIC_HEADERS.contains(&name.as_str()) {
             continue;
         }
         let schema =
             response.headers.get(&name).ok_or_else(|| format!("its header {name} is not described"))?;
         // A header is text; what its schema wants may be the number in it.
         let readings = [Some(Value::from(value.as_str())), value.parse::<u64>().ok().map(Value::from)];
-        let complaints: Vec<Option<String>> =
-            readings.iter().flatten().map(|value| spec.schemas.complaint(*schema, value)).collect();
-        if let Some(complaint) = complaints.into_iter().reduce(Option::and).flatten() {
-            return Err(format!("its header {name}: {complaint}"));
+        let violations: Vec<Option<String>> =
+            readings.iter().flatten().map(|value| spec.schemas.violation(*schema, value)).collect();
+        if let Some(violation) = violations.into_iter().reduce(Option::and).flatten() {
+            return Err(format!("its header {name}: {violation}"));
         }
     }
     Ok(())
@@ -164,9 +164,12 @@ fn check_body(
     exchange: &Exchange<'_>,
     operation: &ApiOperation,
     response: &ResponseSpec,
-) -> Result<Observation, String> {
-    let seen =
-        |code: &str| Observation { route: operation.name(), status: exchange.status, code: code.to_owned() };
+) -> Result<CoveredResponse, String> {
+    let seen = |code: &str| CoveredResponse {
+        route: operation.name(),
+        status: exchange.status,
+        code: code.to_owned(),
+    };
     let Some((media_type, schema)) = &response.content else {
         return match exchange.body {
             None | Some([]) => Ok(seen("")),
@@ -174,19 +177,19 @@ fn check_body(
         };
     };
     let found = exchange.header("content-type").unwrap_or_default();
-    if !is_a(found, media_type) {
+    if !matches_range(found, media_type) {
         return Err(format!("its media type is {found:?}, not {media_type}"));
     }
     let Some(schema) = schema else { return Ok(seen("")) };
     let body = exchange.json()?;
-    if let Some(complaint) = spec.schemas.complaint(*schema, &body) {
-        return Err(complaint);
+    if let Some(violation) = spec.schemas.violation(*schema, &body) {
+        return Err(violation);
     }
     Ok(seen(if response.codes.is_empty() { "" } else { body["code"].as_str().unwrap_or_default() }))
 }
 
 /// Whether a media type is in a range such as `text/*`.
-fn is_a(media_type: &str, range: &str) -> bool {
+fn matches_range(media_type: &str, range: &str) -> bool {
     let essence = media_type.split(';').next().unwrap_or_default().trim();
     match range.strip_suffix('*') {
         Some("*/") => !essence.is_empty(),
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_the_description_has_is_noted_by_route_status_and_code() {
+    fn a_documented_response_is_recorded_by_route_status_and_code() {
         let json = "application/json";
         let seen = verdict("GET", "/v1/namespaces/a?consistency=stale", 200, json, BODY);
         assert_eq!(seen.as_deref(), Ok("GET /v1/namespaces/{namespace} 200"));
@@ -233,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_a_complaint() {
+    fn undocumented_responses_fail_validation() {
         let json = "application/json";
         let problem = |code: &str| {
             format!(

@@ -14,13 +14,13 @@ use holdfast_tests::harness::{Cluster, Polled, Scratch, Shell, poll};
 const VALUES: usize = 32;
 /// When a restore is killed, in milliseconds after its start.
 const KILLED_AFTER_MS: [u64; 7] = [1, 10, 30, 60, 120, 240, 480];
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Exit codes: refused, and without an answer.
-const REFUSED: i32 = 1;
+const FAILED: i32 = 1;
 const UNAVAILABLE: i32 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_half_done_is_taken_for_whole() -> Result<()> {
+async fn interrupted_backups_and_restores_never_appear_complete() -> Result<()> {
     let scratch = Scratch::new()?;
     let mut cluster = Cluster::start(1).await?;
     let client = Client::new(cluster.endpoints())?;
@@ -53,7 +53,7 @@ async fn killed_backup(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> R
     let file = file.to_str().context("a path in UTF-8")?;
     cluster.node_mut(0).pause()?;
     let mut backup = shell.command(&["backup", file]).stderr(Stdio::null()).spawn()?;
-    let begun = poll("the backup to begin", LIMIT, async || {
+    let begun = poll("the backup to begin", TIMEOUT, async || {
         if partial.exists() { Polled::Ready(()) } else { Polled::NotYet("no file".to_owned()) }
     });
     let begun = begun.await;
@@ -101,7 +101,7 @@ fn killed_reader(shell: &Shell) -> Result<()> {
     let mut backup = shell.command(&["backup", "-"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     drop(backup.stdout.take());
     let ended = backup.wait()?;
-    ensure!(ended.code() == Some(REFUSED), "{ended}");
+    ensure!(ended.code() == Some(FAILED), "{ended}");
     Ok(())
 }
 
@@ -118,8 +118,7 @@ fn killed_node(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> Result<()
     ensure!(ended.code() == Some(UNAVAILABLE), "{ended}");
     let file = folder.join("broken");
     std::fs::write(&file, &bytes)?;
-    let complaint =
-        shell.refusal(REFUSED, &["backup", "verify", file.to_str().context("a path in UTF-8")?])?;
-    ensure!(complaint.contains("backup is truncated after "), "{complaint}");
+    let message = shell.refusal(FAILED, &["backup", "verify", file.to_str().context("a path in UTF-8")?])?;
+    ensure!(message.contains("backup is truncated after "), "{message}");
     Ok(())
 }

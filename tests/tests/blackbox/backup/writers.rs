@@ -15,24 +15,24 @@ pub(super) const NAMESPACE: &str = "default";
 const WRITERS: usize = 4;
 /// Keys of each; it writes them again and again.
 const KEYS: usize = 25;
-const PROGRESS_LIMIT: Duration = Duration::from_secs(60);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An acknowledged write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Write {
+pub(super) struct AckedPut {
     pub(super) key: String,
     pub(super) value: String,
     pub(super) revision: u64,
 }
 
 /// Writers at work. Dropping them ends their tasks.
-pub(super) struct Writers {
-    acknowledged: Arc<Mutex<Vec<Write>>>,
+pub(super) struct BackupWriters {
+    acknowledged: Arc<Mutex<Vec<AckedPut>>>,
     tasks: JoinSet<Result<()>>,
     stop: CancellationToken,
 }
 
-impl Writers {
+impl BackupWriters {
     /// Starts them.
     pub(super) fn start(endpoints: &[String]) -> Result<Self> {
         let (acknowledged, mut tasks, stop) = (Arc::default(), JoinSet::new(), CancellationToken::new());
@@ -46,15 +46,15 @@ impl Writers {
     }
 
     /// What was acknowledged by now.
-    pub(super) fn acknowledged(&self) -> Vec<Write> {
+    pub(super) fn acknowledged(&self) -> Vec<AckedPut> {
         self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Waits until so many writes more are acknowledged.
-    pub(super) async fn go_on(&mut self, more: usize) -> Result<()> {
+    pub(super) async fn advance(&mut self, more: usize) -> Result<()> {
         let goal = self.acknowledged().len() + more;
         let (acknowledged, tasks) = (&self.acknowledged, &mut self.tasks);
-        poll("more writes", PROGRESS_LIMIT, async || {
+        poll("more writes", PROGRESS_TIMEOUT, async || {
             if let Some(ended) = tasks.try_join_next() {
                 return Polled::Ready(Err(anyhow!("a writer ended: {ended:?}")));
             }
@@ -65,7 +65,7 @@ impl Writers {
     }
 
     /// Ends them, each with its last write answered.
-    pub(super) async fn finish(mut self) -> Result<Vec<Write>> {
+    pub(super) async fn finish(mut self) -> Result<Vec<AckedPut>> {
         self.stop.cancel();
         while let Some(ended) = self.tasks.join_next().await {
             ended??;
@@ -77,7 +77,7 @@ impl Writers {
 async fn write(
     client: Client,
     writer: usize,
-    acknowledged: Arc<Mutex<Vec<Write>>>,
+    acknowledged: Arc<Mutex<Vec<AckedPut>>>,
     stop: CancellationToken,
 ) -> Result<()> {
     for number in 0_usize.. {
@@ -87,7 +87,7 @@ async fn write(
         let (key, value) = (format!("load/{writer}-{}", number % KEYS), number.to_string());
         let written =
             client.put_config(NAMESPACE, &key, value.clone(), "text/plain", &WriteOptions::default()).await?;
-        let write = Write { key, value, revision: written.value.mod_revision };
+        let write = AckedPut { key, value, revision: written.value.mod_revision };
         acknowledged.lock().unwrap_or_else(PoisonError::into_inner).push(write);
     }
     Ok(())

@@ -16,7 +16,7 @@ const LOCK_DELAY_MS: u64 = 60_000;
 /// How far each time must move.
 const ADVANCE_MS: u64 = 100;
 /// Shorter than the period of the entries that an idle leader appends.
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The paths below the namespace that report a time, and the place of the time in the response.
 const TIMES: [(&str, &str); 7] = [
@@ -80,7 +80,7 @@ async fn times_advance_on_every_node_of_an_idle_cluster() -> Result<()> {
         let has_advanced = |now| {
             if pointer.contains("remaining") { now + ADVANCE_MS <= start } else { start + ADVANCE_MS <= now }
         };
-        poll(&format!("{pointer} of {url} to move from {start}"), LIMIT, async || {
+        poll(&format!("{pointer} of {url} to move from {start}"), TIMEOUT, async || {
             match time(&cluster, &url, pointer).await {
                 Ok(now) if has_advanced(now) => Polled::Ready(()),
                 other => Polled::NotYet(format!("{other:?}")),
@@ -106,8 +106,8 @@ fn outlast_the_timeout(shell: &Shell) -> Result<()> {
     let mut lines = BufReader::new(watch.stdout.take().context("stdout is piped")?).lines();
     let mut check = || {
         let start = Instant::now();
-        let complaint = shell.refusal(120, &["lock", "run", "held", "--wait", "2.5s", "--", "true"])?;
-        ensure!(Duration::from_millis(2_500) <= start.elapsed(), "the wait ended early: {complaint}");
+        let stderr = shell.refusal(120, &["lock", "run", "held", "--wait", "2.5s", "--", "true"])?;
+        ensure!(Duration::from_millis(2_500) <= start.elapsed(), "the wait ended early: {stderr}");
         shell.text(&["config", "put", "late", "news"])?;
         let line = lines.next().context("the watch ended")??;
         ensure!(line.ends_with("late  news"), "{line}");

@@ -1,8 +1,8 @@
 //! The commands of configuration, against one real node.
 
 mod editing;
+mod history;
 mod items;
-mod past;
 mod transfer;
 mod watching;
 
@@ -15,7 +15,7 @@ use holdfast_tests::harness::{Cluster, Shell};
 use serde_json::Value;
 
 /// The documented exit codes that these commands end with.
-const REFUSED: i32 = 1;
+const FAILED: i32 = 1;
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
 const CONFLICT: i32 = 4;

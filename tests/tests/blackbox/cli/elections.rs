@@ -35,12 +35,12 @@ async fn campaign(client: &Client, candidate: &str, label: &str) -> Result<Optio
 }
 
 #[tokio::test]
-async fn the_leader_of_an_election_is_shown_and_nobody_is_not_found() -> Result<()> {
+async fn the_leader_is_shown_and_no_leader_is_not_found() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = Client::new(cluster.endpoints())?;
     let shell = Shell::at(&cluster.endpoints())?;
-    let complaint = shell.refusal(NOT_FOUND, &["elect", "leader", "scheduler"])?;
-    ensure!(complaint.contains("no leader and no candidates"), "{complaint}");
+    let stderr = shell.refusal(NOT_FOUND, &["elect", "leader", "scheduler"])?;
+    ensure!(stderr.contains("no leader and no candidates"), "{stderr}");
     // For programs the answer is there, and the exit code too.
     let output = shell.run(&["elect", "leader", "scheduler", "-o", "json"])?;
     ensure!(output.status.code() == Some(NOT_FOUND), "{output:?}");
@@ -61,8 +61,8 @@ async fn the_leader_of_an_election_is_shown_and_nobody_is_not_found() -> Result<
     shell.text(&["elect", "publish", "scheduler", "10.0.0.7:80", "--token", &token])?;
     let screen = shell.screen(&["elect", "leader", "scheduler"])?;
     ensure!(screen.contains("published  10.0.0.7:80"), "{screen}");
-    let complaint = shell.refusal(CONFLICT, &["elect", "publish", "scheduler", "x", "--token", "1"])?;
-    ensure!(complaint.contains("stale-token"), "{complaint}");
+    let stderr = shell.refusal(CONFLICT, &["elect", "publish", "scheduler", "x", "--token", "1"])?;
+    ensure!(stderr.contains("stale-token"), "{stderr}");
     // The command of `elect run` has the token in its environment.
     let binary = Binary::locate()?;
     let program = binary.path().to_str().context("a path in UTF-8")?;
@@ -73,9 +73,9 @@ async fn the_leader_of_an_election_is_shown_and_nobody_is_not_found() -> Result<
 }
 
 /// A command that goes on until it is told to stop.
-struct Running(Child);
+struct ElectionWatchProcess(Child);
 
-impl Drop for Running {
+impl Drop for ElectionWatchProcess {
     fn drop(&mut self) {
         // Both fail only when the process is gone already.
         let _ = self.0.kill();
@@ -84,12 +84,12 @@ impl Drop for Running {
 }
 
 #[tokio::test]
-async fn a_watch_of_an_election_prints_each_change_of_leader_until_it_is_told_to_stop() -> Result<()> {
+async fn an_election_watch_prints_each_leader_change_until_interrupted() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = Client::new(cluster.endpoints())?;
     let shell = Shell::at(&cluster.endpoints())?;
     let args = ["elect", "leader", "scheduler", "--watch", "-o", "json"];
-    let mut running = Running(shell.command(&args).stdout(Stdio::piped()).spawn()?);
+    let mut running = ElectionWatchProcess(shell.command(&args).stdout(Stdio::piped()).spawn()?);
     let mut lines = BufReader::new(running.0.stdout.take().context("its output is piped")?).lines();
     let mut leader = || -> Result<Value> {
         let line = lines.next().context("the watch goes on")??;

@@ -13,48 +13,48 @@ use holdfast_tests::harness::Shell;
 use tokio::net::TcpSocket;
 
 /// Answers one request with a problem and ends.
-struct Refuser {
+struct ErrorServer {
     address: SocketAddr,
-    answering: JoinHandle<std::io::Result<()>>,
+    serving: JoinHandle<std::io::Result<()>>,
 }
 
-impl Refuser {
+impl ErrorServer {
     fn start(problem: &Problem) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
         let body = serde_json::to_string(problem)?;
-        let answer = format!(
+        let response = format!(
             "HTTP/1.1 {} X\r\ncontent-type: application/problem+json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
             problem.status(),
             body.len()
         );
-        let answering = std::thread::spawn(move || {
+        let serving = std::thread::spawn(move || {
             let (stream, _) = listener.accept()?;
             let mut lines = BufReader::new(&stream).lines();
             while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
-            (&stream).write_all(answer.as_bytes())
+            (&stream).write_all(response.as_bytes())
         });
-        Ok(Self { address, answering })
+        Ok(Self { address, serving })
     }
 
     fn finish(self) -> Result<()> {
-        Ok(self.answering.join().ok().context("the service panicked")??)
+        Ok(self.serving.join().ok().context("the service panicked")??)
     }
 }
 
 /// What a command says that is answered with this problem, and ends with this code.
-fn refused(problem: &Problem, code: i32) -> Result<String> {
-    let refuser = Refuser::start(problem)?;
-    let shell = Shell::at(&[refuser.address.to_string()])?;
-    let complaint = shell.refusal(code, &["lock", "get", "nightly"])?;
-    refuser.finish()?;
-    ensure!(complaint.starts_with("error: cannot get lock nightly in namespace default: "), "{complaint}");
-    ensure!(complaint.contains(problem.title()) && complaint.contains(&problem.detail), "{complaint}");
-    Ok(complaint)
+fn rejected(problem: &Problem, code: i32) -> Result<String> {
+    let server = ErrorServer::start(problem)?;
+    let shell = Shell::at(&[server.address.to_string()])?;
+    let message = shell.refusal(code, &["lock", "get", "nightly"])?;
+    server.finish()?;
+    ensure!(message.starts_with("error: cannot get lock nightly in namespace default: "), "{message}");
+    ensure!(message.contains(problem.title()) && message.contains(&problem.detail), "{message}");
+    Ok(message)
 }
 
 #[test]
-fn each_kind_of_refusal_has_its_exit_code() -> Result<()> {
+fn each_error_class_has_its_exit_code() -> Result<()> {
     for (code, exit_code) in [
         (ErrorCode::RevisionCompacted, 1),
         (ErrorCode::InvalidName, 2),
@@ -65,13 +65,13 @@ fn each_kind_of_refusal_has_its_exit_code() -> Result<()> {
         (ErrorCode::Unauthenticated, 6),
         (ErrorCode::LockHeld, 7),
     ] {
-        refused(&Problem::new(code, "so it is"), exit_code)?;
+        rejected(&Problem::new(code, "so it is"), exit_code)?;
     }
     Ok(())
 }
 
 #[test]
-fn a_held_lock_is_refused_with_the_name_of_its_holder() -> Result<()> {
+fn a_lock_held_error_names_the_holder() -> Result<()> {
     let holder = HolderView {
         mode: ClaimMode::Exclusive,
         permits: None,
@@ -83,8 +83,8 @@ fn a_held_lock_is_refused_with_the_name_of_its_holder() -> Result<()> {
         held_ms: 125_000,
     };
     let problem = Problem::new(ErrorCode::LockHeld, "somebody holds it").with_holders(vec![holder]);
-    let complaint = refused(&problem, 7)?;
-    ensure!(complaint.contains(r"held by job\u{7} 7, for 2m5s, token 42"), "{complaint}");
+    let message = rejected(&problem, 7)?;
+    ensure!(message.contains(r"held by job\u{7} 7, for 2m5s, token 42"), "{message}");
     Ok(())
 }
 
@@ -97,14 +97,14 @@ fn closed_port() -> Result<(TcpSocket, String)> {
 }
 
 #[test]
-fn a_dead_endpoint_is_named_with_what_to_do() -> Result<()> {
+fn a_dead_endpoint_is_reported_with_a_remedy() -> Result<()> {
     let (_socket, dead) = closed_port()?;
     let shell = Shell::at(std::slice::from_ref(&dead))?.with_env("HOLDFAST_TIMEOUT", "0.3s");
-    let complaint = shell.refusal(5, &["namespace", "list"])?;
+    let message = shell.refusal(5, &["namespace", "list"])?;
     for part in [dead.as_str(), "refused", "HOLDFAST_ENDPOINT"] {
-        ensure!(complaint.contains(part), "{part}: {complaint}");
+        ensure!(message.contains(part), "{part}: {message}");
     }
-    ensure!(complaint.matches("warning: ").count() == 1, "{complaint}");
+    ensure!(message.matches("warning: ").count() == 1, "{message}");
     Ok(())
 }
 
@@ -152,8 +152,8 @@ fn a_bad_name_or_timeout_is_explained_without_a_request() -> Result<()> {
         (&["lock", "list", "--timeout", "0s"], "greater than zero"),
         (&["openapi", "--timeout", "5s"], "does not accept --timeout"),
     ] {
-        let complaint = shell.refusal(2, args)?;
-        ensure!(complaint.contains(explanation), "{args:?}: {complaint}");
+        let message = shell.refusal(2, args)?;
+        ensure!(message.contains(explanation), "{args:?}: {message}");
     }
     // Commands that ignore the variable are not stopped by a bad value.
     shell.with_env("HOLDFAST_TIMEOUT", "5").text(&["completions", "bash"])?;

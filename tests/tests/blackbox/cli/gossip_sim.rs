@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Scratch, Shell};
 
 /// The documented exit codes that the command ends with.
-const REFUSED: i32 = 1;
+const FAILED: i32 = 1;
 const USAGE: i32 = 2;
 
 /// The cells of each table in Markdown, without the line below the headings.
@@ -40,7 +40,7 @@ fn the_same_seed_gives_the_same_tables_and_every_row_keeps_its_bound() -> Result
 }
 
 #[test]
-fn the_drawing_names_its_axes_and_every_line_and_needs_nothing_else() -> Result<()> {
+fn the_svg_is_self_contained_and_labels_its_axes_and_lines() -> Result<()> {
     let scratch = Scratch::new()?;
     let file = scratch.path().join("spread.svg");
     let path = file.to_str().context("a path in UTF-8")?;
@@ -59,14 +59,13 @@ fn the_drawing_names_its_axes_and_every_line_and_needs_nothing_else() -> Result<
     ensure!(drawing.matches("<polyline").count() == headings.len() - 2, "{drawing}");
     ensure!(drawing.matches("http").count() == 1, "more than the name of the format: {drawing}");
 
-    let complaint =
-        shell.refusal(REFUSED, &["gossip-sim", "--nodes", "3", "--svg", "/no/such/folder.svg"])?;
-    ensure!(complaint.contains("/no/such/folder.svg"), "{complaint}");
+    let stderr = shell.refusal(FAILED, &["gossip-sim", "--nodes", "3", "--svg", "/no/such/folder.svg"])?;
+    ensure!(stderr.contains("/no/such/folder.svg"), "{stderr}");
     Ok(())
 }
 
 #[test]
-fn what_cannot_be_simulated_is_refused() -> Result<()> {
+fn invalid_simulation_arguments_are_rejected() -> Result<()> {
     let shell = Shell::without_endpoint()?;
     for (args, explanation) in [
         (&["--nodes", "1"] as &[&str], "2..=1000"),
@@ -75,8 +74,8 @@ fn what_cannot_be_simulated_is_refused() -> Result<()> {
         (&["--mode", "shout"], "push-pull"),
         (&["--endpoint", "127.0.0.1:7700"], "does not accept --endpoint"),
     ] {
-        let complaint = shell.refusal(USAGE, &[&["gossip-sim"], args].concat())?;
-        ensure!(complaint.contains(explanation), "{args:?}: {complaint}");
+        let stderr = shell.refusal(USAGE, &[&["gossip-sim"], args].concat())?;
+        ensure!(stderr.contains(explanation), "{args:?}: {stderr}");
     }
     Ok(())
 }

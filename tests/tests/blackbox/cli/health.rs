@@ -7,11 +7,11 @@ use anyhow::{Result, ensure};
 use holdfast_tests::harness::{Cluster, Polled, Shell, poll};
 use serde_json::Value;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Repeats a command until it exits with `code` and its output starts with `start`. Returns the output.
 async fn wait_for(shell: &Shell, args: &[&str], code: i32, start: &str) -> Result<String> {
-    poll(start, LIMIT, async || match shell.run(args) {
+    poll(start, TIMEOUT, async || match shell.run(args) {
         Ok(output) if output.status.code() == Some(code) && output.stdout.starts_with(start.as_bytes()) => {
             Polled::Ready(String::from_utf8_lossy(&output.stdout).into_owned())
         }

@@ -32,7 +32,7 @@ fn commands(shell: &Shell) -> Result<Vec<Vec<String>>> {
 }
 
 #[test]
-fn every_command_explains_itself_has_a_manual_page_and_is_completed() -> Result<()> {
+fn every_command_has_help_a_manual_page_and_completions() -> Result<()> {
     let shell = Shell::without_endpoint()?;
     let commands = commands(&shell)?;
     for expected in [
@@ -84,7 +84,7 @@ fn every_command_explains_itself_has_a_manual_page_and_is_completed() -> Result<
 }
 
 #[test]
-fn the_completions_of_bash_are_ones_that_bash_takes() -> Result<()> {
+fn the_bash_completions_work_in_bash() -> Result<()> {
     // As people load them: the script is longer than an argument may be.
     let output = std::process::Command::new("bash")
         .args(["-c", "source <(\"$1\" completions bash); COMP_WORDS=(holdfast lock f) COMP_CWORD=2; _holdfast holdfast f lock; echo \"${COMPREPLY[@]}\""])
@@ -129,7 +129,7 @@ fn help_has_colours_on_a_terminal_unless_no_color_is_set() -> Result<()> {
 }
 
 #[test]
-fn a_wrong_command_line_says_what_is_wrong_with_it() -> Result<()> {
+fn a_usage_error_names_the_cause() -> Result<()> {
     let shell = Shell::without_endpoint()?;
     for (args, explanation) in [
         (&["lock", "gett", "x"] as &[&str], "'get'"),
@@ -142,8 +142,8 @@ fn a_wrong_command_line_says_what_is_wrong_with_it() -> Result<()> {
         (&["lock", "list", "--endpoint", "ftp://127.0.0.1"], "ftp://127.0.0.1"),
         (&["lock", "list", "--token-file", "/nonexistent/token"], "/nonexistent/token"),
     ] {
-        let complaint = shell.refusal(USAGE, args)?;
-        ensure!(complaint.contains(explanation), "{args:?}: {complaint}");
+        let stderr = shell.refusal(USAGE, args)?;
+        ensure!(stderr.contains(explanation), "{args:?}: {stderr}");
     }
     Ok(())
 }

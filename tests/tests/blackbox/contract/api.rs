@@ -10,27 +10,27 @@ use serde_json::{Value, json};
 
 const NAMESPACE_URL: &str = "/v1/namespaces/default";
 /// Above every wait that a rule asks for.
-const REQUEST_LIMIT: Duration = Duration::from_secs(40);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// Above everything that a rule waits for to come about.
-pub(super) const SETTLE_LIMIT: Duration = Duration::from_secs(20);
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One node's REST API. Clones share their connections.
 #[derive(Clone, Debug)]
-pub(super) struct Api {
+pub(super) struct ContractApi {
     http: Client,
     url: String,
 }
 
 /// An answer.
 #[derive(Clone, Debug)]
-pub(super) struct Reply {
+pub(super) struct JsonResponse {
     pub(super) status: u16,
     pub(super) etag: Option<u64>,
     /// JSON, or null for anything else.
     pub(super) body: Value,
 }
 
-impl Reply {
+impl JsonResponse {
     /// The reply, if it has this status.
     pub(super) fn expect(self, status: u16) -> Result<Self> {
         ensure!(self.status == status, "expected status {status}, got {self:?}");
@@ -57,10 +57,10 @@ impl Reply {
     }
 }
 
-impl Api {
+impl ContractApi {
     /// The API of one node of the cluster.
     pub(super) fn of(cluster: &Cluster, index: usize) -> Result<Self> {
-        let http = Client::builder().no_proxy().timeout(REQUEST_LIMIT).build()?;
+        let http = Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build()?;
         Ok(Self { http, url: cluster.nodes()[index].api_url() })
     }
 
@@ -69,13 +69,13 @@ impl Api {
         (0..cluster.nodes().len()).map(|index| Self::of(cluster, index)).collect()
     }
 
-    async fn send(&self, request: RequestBuilder) -> Result<Reply> {
-        let answer = send(request).await?;
-        let etag = answer.headers.get("etag").and_then(|etag| etag.to_str().ok());
+    async fn send(&self, request: RequestBuilder) -> Result<JsonResponse> {
+        let response = send(request).await?;
+        let etag = response.headers.get("etag").and_then(|etag| etag.to_str().ok());
         let etag = etag.and_then(|etag| etag.trim_matches('"').parse().ok());
-        let status = answer.status.as_u16();
-        let body = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
-        Ok(Reply { status, etag, body })
+        let status = response.status.as_u16();
+        let body = serde_json::from_slice(&response.body).unwrap_or(Value::Null);
+        Ok(JsonResponse { status, etag, body })
     }
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -92,11 +92,11 @@ impl Api {
         self.send(request).await?.expect(201).map(drop)
     }
 
-    pub(super) async fn keepalive(&self, id: &str) -> Result<Reply> {
+    pub(super) async fn keepalive(&self, id: &str) -> Result<JsonResponse> {
         self.send(self.request(Method::POST, &format!("/v1/sessions/{id}/keepalive"))).await
     }
 
-    pub(super) async fn session(&self, id: &str) -> Result<Reply> {
+    pub(super) async fn session(&self, id: &str) -> Result<JsonResponse> {
         self.send(self.request(Method::GET, &format!("/v1/sessions/{id}"))).await
     }
 
@@ -105,13 +105,13 @@ impl Api {
     }
 
     /// Asks for a lock with the given body.
-    pub(super) async fn put_claim(&self, lock: &str, claim: &str, body: &Value) -> Result<Reply> {
+    pub(super) async fn put_claim(&self, lock: &str, claim: &str, body: &Value) -> Result<JsonResponse> {
         let path = format!("{NAMESPACE_URL}/locks/{lock}/claims/{claim}");
         self.send(self.request(Method::PUT, &path).json(body)).await
     }
 
     /// Tries to take a lock.
-    pub(super) async fn try_lock(&self, lock: &str, claim: &str, session: &str) -> Result<Reply> {
+    pub(super) async fn try_lock(&self, lock: &str, claim: &str, session: &str) -> Result<JsonResponse> {
         self.put_claim(lock, claim, &json!({ "session": session })).await
     }
 
@@ -122,7 +122,7 @@ impl Api {
         claim: &str,
         session: &str,
         wait: Duration,
-    ) -> Result<Reply> {
+    ) -> Result<JsonResponse> {
         let wait_ms = u64::try_from(wait.as_millis())?;
         self.put_claim(lock, claim, &json!({ "session": session, "wait_ms": wait_ms })).await
     }
@@ -133,7 +133,7 @@ impl Api {
         self.put_claim(lock, claim, &body).await?.expect(202).map(drop)
     }
 
-    pub(super) async fn claim(&self, lock: &str, claim: &str) -> Result<Reply> {
+    pub(super) async fn claim(&self, lock: &str, claim: &str) -> Result<JsonResponse> {
         let path = format!("{NAMESPACE_URL}/locks/{lock}/claims/{claim}");
         self.send(self.request(Method::GET, &path)).await
     }
@@ -143,7 +143,7 @@ impl Api {
         self.send(self.request(Method::DELETE, &path)).await?.expect(204).map(drop)
     }
 
-    pub(super) async fn lock(&self, lock: &str) -> Result<Reply> {
+    pub(super) async fn lock(&self, lock: &str) -> Result<JsonResponse> {
         self.send(self.request(Method::GET, &format!("{NAMESPACE_URL}/locks/{lock}"))).await?.expect(200)
     }
 
@@ -159,31 +159,36 @@ impl Api {
 
     /// Looks until so many claims wait for the lock.
     pub(super) async fn wait_queued(&self, lock: &str, count: usize) -> Result<()> {
-        poll("the queue to fill", SETTLE_LIMIT, async || match self.queue(lock).await {
+        poll("the queue to fill", SETTLE_TIMEOUT, async || match self.queue(lock).await {
             Ok(queue) if queue.len() == count => Polled::Ready(()),
             other => Polled::NotYet(format!("{other:?}")),
         })
         .await
     }
 
-    pub(super) async fn force_release(&self, lock: &str, token: u64) -> Result<Reply> {
+    pub(super) async fn force_release(&self, lock: &str, token: u64) -> Result<JsonResponse> {
         let body = json!({ "fencing_token": token, "reason": "a trial" });
         let path = format!("{NAMESPACE_URL}/locks/{lock}/force-release");
         self.send(self.request(Method::POST, &path).json(&body)).await
     }
 
-    pub(super) async fn put_config(&self, key: &str, value: &str, headers: &[(&str, &str)]) -> Result<Reply> {
+    pub(super) async fn put_config(
+        &self,
+        key: &str,
+        value: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<JsonResponse> {
         let request = self.request(Method::PUT, &format!("{NAMESPACE_URL}/config/{key}"));
         let request = request.header("content-type", "text/plain").body(value.to_owned());
         self.send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))).await
     }
 
-    pub(super) async fn delete_config(&self, key: &str, headers: &[(&str, &str)]) -> Result<Reply> {
+    pub(super) async fn delete_config(&self, key: &str, headers: &[(&str, &str)]) -> Result<JsonResponse> {
         let request = self.request(Method::DELETE, &format!("{NAMESPACE_URL}/config/{key}"));
         self.send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))).await
     }
 
-    pub(super) async fn config(&self, key: &str) -> Result<Reply> {
+    pub(super) async fn config(&self, key: &str) -> Result<JsonResponse> {
         self.send(self.request(Method::GET, &format!("{NAMESPACE_URL}/config/{key}"))).await
     }
 

@@ -7,31 +7,31 @@ use holdfast_api::client::{Client, Lost};
 use holdfast_tests::harness::Cluster;
 use serde_json::json;
 
-use crate::contract::api::Api;
-use crate::contract::trial::{Verdict, kept};
+use crate::contract::api::ContractApi;
+use crate::contract::runner::{RuleResult, check_rule};
 
 const TTL: Duration = Duration::from_secs(2);
 
 #[tokio::test]
-async fn a_guard_is_lost_before_anybody_else_is_granted_its_lock() -> Result<()> {
-    kept(lost_in_time).await
+async fn a_guard_is_lost_before_another_client_is_granted_its_lock() -> Result<()> {
+    check_rule(lost_in_time).await
 }
 
-async fn lost_in_time(cluster: &mut Cluster) -> Verdict {
+async fn lost_in_time(cluster: &mut Cluster) -> RuleResult {
     let client = Client::new(cluster.endpoints()).context("build a client")?;
     let guard = client.lock("default", "l").ttl(TTL).acquire().await.context("take the lock")?;
     // Longer than the TTL: keepalives carry it.
     tokio::time::sleep(TTL + Duration::from_millis(500)).await;
     ensure_that(guard.is_held() && guard.remaining() <= TTL, "a kept guard is held")?;
     let rival = {
-        let api = Api::of(cluster, 0)?;
+        let api = ContractApi::of(cluster, 0)?;
         let body = json!({ "ttl_ms": 60_000, "wait_ms": 30_000 });
         tokio::spawn(async move {
             let granted = api.put_claim("l", "rival", &body).await;
             (Instant::now(), granted)
         })
     };
-    Api::of(cluster, 0)?.wait_queued("l", 1).await?;
+    ContractApi::of(cluster, 0)?.wait_queued("l", 1).await?;
 
     for index in 0..cluster.nodes().len() {
         cluster.node_mut(index).pause()?;

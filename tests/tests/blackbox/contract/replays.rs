@@ -5,16 +5,16 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use holdfast_tests::harness::Cluster;
 
-use crate::contract::api::{Api, Reply};
-use crate::contract::trial::{Failure, Verdict, breach, caught, kept, vacuous};
+use crate::contract::api::{ContractApi, JsonResponse};
+use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, vacuous, violation};
 
 const TTL_MS: u64 = 60_000;
 /// Races of a guarded write against the end of its guard.
 const RACES: u64 = 60;
 
 #[tokio::test]
-async fn l8_a_replay_gets_the_first_answer() -> Result<()> {
-    kept(l8).await
+async fn l8_a_replay_gets_the_original_response() -> Result<()> {
+    check_rule(l8).await
 }
 
 #[tokio::test]
@@ -22,8 +22,8 @@ async fn l8_a_replay_that_is_evaluated_again_is_caught() -> Result<()> {
     caught("replay-reevaluated", l8).await
 }
 
-async fn l8(cluster: &mut Cluster) -> Verdict {
-    let apis = Api::of_all(cluster)?;
+async fn l8(cluster: &mut Cluster) -> RuleResult {
+    let apis = ContractApi::of_all(cluster)?;
     claims_replay(&apis).await?;
     keyed_writes_replay(&apis).await?;
     // The first answers are part of the state: another leader gives them too.
@@ -33,13 +33,13 @@ async fn l8(cluster: &mut Cluster) -> Verdict {
     keyed_put_replays_again(&apis).await
 }
 
-async fn claims_replay(apis: &[Api]) -> Verdict {
+async fn claims_replay(apis: &[ContractApi]) -> RuleResult {
     apis[0].open_session("owner", TTL_MS).await?;
     let first = apis[0].try_lock("l", "c", "owner").await?.expect(201)?;
     for api in apis {
         let again = api.try_lock("l", "c", "owner").await?;
         if again.status != 200 || again.token()? != first.token()? {
-            return Err(breach(format!("a claim answered {first:?} replays as {again:?}")));
+            return Err(violation(format!("a claim answered {first:?} replays as {again:?}")));
         }
     }
     apis[1].release("l", "c").await?;
@@ -47,7 +47,7 @@ async fn claims_replay(apis: &[Api]) -> Verdict {
         api.release("l", "c").await?;
         let again = api.try_lock("l", "c", "owner").await?;
         if again.status != 410 || again.code() != "claim-ended" || again.text("reason") != "released" {
-            return Err(breach(format!("a released claim replays as {again:?}")));
+            return Err(violation(format!("a released claim replays as {again:?}")));
         }
     }
     Ok(())
@@ -55,56 +55,56 @@ async fn claims_replay(apis: &[Api]) -> Verdict {
 
 const KEYED_PUT: [(&str, &str); 2] = [("idempotency-key", "put-1"), ("if-none-match", "*")];
 
-async fn keyed_writes_replay(apis: &[Api]) -> Verdict {
+async fn keyed_writes_replay(apis: &[ContractApi]) -> RuleResult {
     let first = apis[0].put_config("k", "one", &KEYED_PUT).await?.expect(201)?;
-    let [put, refused] = [("idempotency-key", "put-2"), ("idempotency-key", "put-3")];
+    let [put, rejected] = [("idempotency-key", "put-2"), ("idempotency-key", "put-3")];
     let second = apis[0].put_config("k", "two", &[put]).await?.expect(200)?;
-    let refusal = apis[0].put_config("k", "three", &[refused, ("if-none-match", "*")]).await?.expect(412)?;
+    let refusal = apis[0].put_config("k", "three", &[rejected, ("if-none-match", "*")]).await?.expect(412)?;
     for api in apis {
-        same_answer(&first, &api.put_config("k", "one", &KEYED_PUT).await?)?;
-        same_answer(&second, &api.put_config("k", "two", &[put]).await?)?;
+        same_response(&first, &api.put_config("k", "one", &KEYED_PUT).await?)?;
+        same_response(&second, &api.put_config("k", "two", &[put]).await?)?;
     }
     let other = apis[1].put_config("k", "another value", &KEYED_PUT).await?;
     if other.status != 422 {
-        return Err(breach(format!("another request under a used key was answered {other:?}")));
+        return Err(violation(format!("another request under a used key was answered {other:?}")));
     }
     let delete = [("idempotency-key", "delete-1"), ("if-match", &*format!("\"{}\"", etag(&second)?))];
     let deleted = apis[2].delete_config("k", &delete).await?.expect(204)?;
     for api in apis {
-        same_answer(&deleted, &api.delete_config("k", &delete).await?)?;
+        same_response(&deleted, &api.delete_config("k", &delete).await?)?;
         // The key is absent by now, so evaluating the refused write again would write it.
-        same_answer(&refusal, &api.put_config("k", "three", &[refused, ("if-none-match", "*")]).await?)?;
+        same_response(&refusal, &api.put_config("k", "three", &[rejected, ("if-none-match", "*")]).await?)?;
         api.config("k").await?.expect(404)?;
     }
     Ok(())
 }
 
-async fn keyed_put_replays_again(apis: &[Api]) -> Verdict {
+async fn keyed_put_replays_again(apis: &[ContractApi]) -> RuleResult {
     for api in apis {
         let again = api.put_config("k", "one", &KEYED_PUT).await?;
         if again.status != 201 {
-            return Err(breach(format!("after a change of leader the write replays as {again:?}")));
+            return Err(violation(format!("after a change of leader the write replays as {again:?}")));
         }
         api.config("k").await?.expect(404)?;
     }
     Ok(())
 }
 
-fn same_answer(first: &Reply, again: &Reply) -> Result<(), Failure> {
-    let told = |reply: &Reply| (reply.status, reply.etag, reply.code().to_owned());
-    if told(first) != told(again) {
-        return Err(breach(format!("{first:?} replays as {again:?}")));
+fn same_response(first: &JsonResponse, again: &JsonResponse) -> Result<(), RuleFailure> {
+    let summary = |reply: &JsonResponse| (reply.status, reply.etag, reply.code().to_owned());
+    if summary(first) != summary(again) {
+        return Err(violation(format!("{first:?} replays as {again:?}")));
     }
     Ok(())
 }
 
-fn etag(reply: &Reply) -> Result<u64> {
+fn etag(reply: &JsonResponse) -> Result<u64> {
     reply.etag.with_context(|| format!("no ETag in {reply:?}"))
 }
 
 #[tokio::test]
 async fn l10_a_guarded_write_is_atomic_with_its_guard() -> Result<()> {
-    kept(l10).await
+    check_rule(l10).await
 }
 
 #[tokio::test]
@@ -114,10 +114,10 @@ async fn l10_a_guard_checked_before_the_proposal_is_caught() -> Result<()> {
 
 /// Races guarded writes against the forced release of their lock: no write has a later revision than the release, and
 /// none succeeds after it.
-async fn l10(cluster: &mut Cluster) -> Verdict {
-    let apis = Api::of_all(cluster)?;
+async fn l10(cluster: &mut Cluster) -> RuleResult {
+    let apis = ContractApi::of_all(cluster)?;
     apis[0].open_session("owner", TTL_MS).await?;
-    let (mut written, mut refused) = (0, 0);
+    let (mut written, mut rejected) = (0, 0);
     for race in 0..RACES {
         let token = apis[0].try_lock("l", &format!("c{race}"), "owner").await?.expect(201)?.token()?;
         let guard = format!("lock=l; token={token}");
@@ -140,20 +140,20 @@ async fn l10(cluster: &mut Cluster) -> Verdict {
             written += 1;
             let at = etag(&raced)?;
             if released < at {
-                return Err(breach(format!("token {token} ended at {released} and wrote at {at}")));
+                return Err(violation(format!("token {token} ended at {released} and wrote at {at}")));
             }
         } else if raced.status == 412 && raced.code() == "stale-token" {
-            refused += 1;
+            rejected += 1;
         } else {
             return Err(vacuous(format!("a guarded write was answered {raced:?}")));
         }
         let late = apis[1].put_config("k", "late", &[("holdfast-guard", guard.as_str())]).await?;
         if late.status != 412 {
-            return Err(breach(format!("the last token of a free lock wrote: {late:?}")));
+            return Err(violation(format!("the last token of a free lock wrote: {late:?}")));
         }
     }
-    if written == 0 || refused == 0 {
-        return Err(vacuous(format!("no race: {written} writes before the release, {refused} after")));
+    if written == 0 || rejected == 0 {
+        return Err(vacuous(format!("no race: {written} writes before the release, {rejected} after")));
     }
     Ok(())
 }

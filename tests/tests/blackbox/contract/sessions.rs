@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 use holdfast_tests::harness::{Cluster, Polled, poll};
 use tokio::task::JoinSet;
 
-use crate::contract::api::{Api, Reply, SETTLE_LIMIT};
-use crate::contract::trial::{Failure, Verdict, breach, caught, kept, vacuous};
+use crate::contract::api::{ContractApi, JsonResponse, SETTLE_TIMEOUT};
+use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, vacuous, violation};
 
 /// The shortest TTL that the service grants.
 const SHORT_TTL_MS: u64 = 1_000;
@@ -15,7 +15,7 @@ const LONG_TTL_MS: u64 = 60_000;
 /// Pauses of the leader before its silence about keepalives is believed.
 const PAUSES: u32 = 3;
 /// Keepalives that wait in a paused leader's buffers.
-const BURIED_KEEPALIVES: usize = 8;
+const BUFFERED_KEEPALIVES: usize = 8;
 /// For how long sessions are renewed under a leadership that came back: longer than the seeded server holds an
 /// expiry back.
 const RENEWED_FOR: Duration = Duration::from_millis(3_500);
@@ -25,7 +25,7 @@ const CLOCK_SLACK: Duration = Duration::from_millis(20);
 
 #[tokio::test]
 async fn l3_a_grant_needs_a_live_session() -> Result<()> {
-    kept(l3).await
+    check_rule(l3).await
 }
 
 #[tokio::test]
@@ -34,8 +34,8 @@ async fn l3_a_dropped_session_check_is_caught() -> Result<()> {
 }
 
 /// Neither a try nor a place in a queue gives a lock to a session that ended.
-async fn l3(cluster: &mut Cluster) -> Verdict {
-    let apis = Api::of_all(cluster)?;
+async fn l3(cluster: &mut Cluster) -> RuleResult {
+    let apis = ContractApi::of_all(cluster)?;
     apis[0].open_session("keeper", LONG_TTL_MS).await?;
     apis[0].try_lock("busy", "kept", "keeper").await?.expect(201)?;
     for (session, ttl_ms) in [("ended", LONG_TTL_MS), ("expired", SHORT_TTL_MS)] {
@@ -45,29 +45,29 @@ async fn l3(cluster: &mut Cluster) -> Verdict {
     apis[2].end_session("ended").await?;
     wait_ended(&apis[2], "expired").await?;
     for (api, session) in apis.iter().zip(["ended", "expired"]) {
-        let answer = api.try_lock("free", session, session).await?;
-        if answer.status != 410 || answer.code() != "session-expired" {
-            return Err(breach(format!("session {session} is over and was answered {answer:?}")));
+        let response = api.try_lock("free", session, session).await?;
+        if response.status != 410 || response.code() != "session-expired" {
+            return Err(violation(format!("session {session} is over and was answered {response:?}")));
         }
     }
     let unseen = apis[0].try_lock("free", "unseen", "unseen").await?;
     if unseen.status != 404 {
-        return Err(breach(format!("a session that never was was answered {unseen:?}")));
+        return Err(violation(format!("a session that never was was answered {unseen:?}")));
     }
     apis[0].release("busy", "kept").await?;
     for lock in ["busy", "free"] {
         let holders = apis[1].holders(lock).await?;
         if !holders.is_empty() {
-            return Err(breach(format!("{holders:?} hold {lock} without a session")));
+            return Err(violation(format!("{holders:?} hold {lock} without a session")));
         }
     }
     apis[2].try_lock("busy", "after", "keeper").await?.expect(201)?;
     Ok(())
 }
 
-async fn wait_ended(api: &Api, session: &str) -> Result<()> {
-    poll("the session to end", SETTLE_LIMIT, async || match api.session(session).await {
-        Ok(answer) if answer.status == 410 => Polled::Ready(()),
+async fn wait_ended(api: &ContractApi, session: &str) -> Result<()> {
+    poll("the session to end", SETTLE_TIMEOUT, async || match api.session(session).await {
+        Ok(response) if response.status == 410 => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     })
     .await
@@ -75,87 +75,89 @@ async fn wait_ended(api: &Api, session: &str) -> Result<()> {
 
 #[tokio::test]
 async fn l4_an_acknowledged_keepalive_keeps_a_session_for_its_ttl() -> Result<()> {
-    kept(l4).await
+    check_rule(l4).await
 }
 
 #[tokio::test]
-async fn l4_a_keepalive_answered_from_memory_is_caught() -> Result<()> {
+async fn l4_a_keepalive_acknowledged_from_memory_is_caught() -> Result<()> {
     caught("keepalive-from-memory", l4).await
 }
 
 /// A keepalive that a leader reads after others took over and ended the session is not acknowledged.
-async fn l4(cluster: &mut Cluster) -> Verdict {
+async fn l4(cluster: &mut Cluster) -> RuleResult {
     lives_its_ttl(cluster).await?;
     // A resumed leader may reject all keepalives with 503 before it looks at their sessions. Such a round proves nothing.
-    let mut judged = 0;
+    let mut conclusive = 0;
     for round in 0..4 * PAUSES {
-        judged += u32::from(paused_leader_promises_nothing(cluster, round).await?);
-        if judged == PAUSES {
+        conclusive += u32::from(paused_leader_renews_nothing(cluster, round).await?);
+        if conclusive == PAUSES {
             return Ok(());
         }
     }
-    Err(vacuous(format!("keepalives got a definite answer in only {judged} rounds")))
+    Err(vacuous(format!("keepalives got a definite answer in only {conclusive} rounds")))
 }
 
 /// Without any harm: keepalives carry a session far beyond its TTL, and it ends no earlier than one TTL after the last.
-async fn lives_its_ttl(cluster: &Cluster) -> Verdict {
-    let api = Api::of(cluster, cluster.wait_leader().await?)?;
+async fn lives_its_ttl(cluster: &Cluster) -> RuleResult {
+    let api = ContractApi::of(cluster, cluster.wait_leader().await?)?;
     api.open_session("plain", SHORT_TTL_MS).await?;
     let mut renewed = Instant::now();
     for _ in 0..4 {
         tokio::time::sleep(Duration::from_millis(SHORT_TTL_MS / 2)).await;
         renewed = Instant::now();
-        let answer = api.keepalive("plain").await?;
-        if answer.status != 200 {
-            return Err(breach(format!("a session renewed in time was answered {answer:?}")));
+        let response = api.keepalive("plain").await?;
+        if response.status != 200 {
+            return Err(violation(format!("a session renewed in time was answered {response:?}")));
         }
     }
     stays_for_its_ttl(&api, "plain", renewed, SHORT_TTL_MS).await
 }
 
 /// A session whose acknowledged keepalive was sent at `renewed` is not found ended before its TTL has passed.
-async fn stays_for_its_ttl(api: &Api, session: &str, renewed: Instant, ttl_ms: u64) -> Verdict {
-    let ended = poll("the session to end", SETTLE_LIMIT, async || match api.session(session).await {
-        Ok(answer) if answer.status == 410 => Polled::Ready(renewed.elapsed()),
+async fn stays_for_its_ttl(api: &ContractApi, session: &str, renewed: Instant, ttl_ms: u64) -> RuleResult {
+    let ended = poll("the session to end", SETTLE_TIMEOUT, async || match api.session(session).await {
+        Ok(response) if response.status == 410 => Polled::Ready(renewed.elapsed()),
         other => Polled::NotYet(format!("{other:?}")),
     });
     let lived = ended.await?;
     if lived + CLOCK_SLACK < Duration::from_millis(ttl_ms) {
-        return Err(breach(format!("{session} ended {lived:?} after a keepalive, its TTL is {ttl_ms} ms")));
+        return Err(violation(format!(
+            "{session} ended {lived:?} after a keepalive, its TTL is {ttl_ms} ms"
+        )));
     }
     Ok(())
 }
 
-async fn paused_leader_promises_nothing(cluster: &mut Cluster, round: u32) -> Result<bool, Failure> {
+async fn paused_leader_renews_nothing(cluster: &mut Cluster, round: u32) -> Result<bool, RuleFailure> {
     let leader = cluster.wait_leader().await?;
-    let old = Api::of(cluster, leader)?;
-    let sessions: Vec<String> = (0..BURIED_KEEPALIVES).map(|one| format!("buried-{round}-{one}")).collect();
+    let old = ContractApi::of(cluster, leader)?;
+    let sessions: Vec<String> = (0..BUFFERED_KEEPALIVES).map(|one| format!("buried-{round}-{one}")).collect();
     for session in &sessions {
         old.open_session(session, SHORT_TTL_MS).await?;
     }
     cluster.node_mut(leader).pause()?;
-    let judged = keepalives_of_the_dead(cluster, leader, &sessions).await;
+    let conclusive = keepalives_after_expiry(cluster, leader, &sessions).await;
     cluster.wait_serving().await?;
-    judged
+    conclusive
 }
 
 /// Sends keepalives to the paused leader, waits until the others ended the sessions, and lets it go on. Returns whether a
 /// keepalive got a definite answer.
-async fn keepalives_of_the_dead(
+async fn keepalives_after_expiry(
     cluster: &mut Cluster,
     paused: usize,
     sessions: &[String],
-) -> Result<bool, Failure> {
+) -> Result<bool, RuleFailure> {
     let mut keepalives = JoinSet::new();
     for session in sessions {
         // A client each, and so a connection each: they are read side by side.
-        let (api, session) = (Api::of(cluster, paused)?, session.clone());
+        let (api, session) = (ContractApi::of(cluster, paused)?, session.clone());
         keepalives.spawn(async move { api.keepalive(&session).await });
     }
     let successor = wait_leader_but(cluster, paused).await;
     let ended = match &successor {
         Ok(successor) => {
-            let api = Api::of(cluster, *successor)?;
+            let api = ContractApi::of(cluster, *successor)?;
             let mut ended = Ok(());
             for session in sessions {
                 ended = ended.and(wait_ended(&api, session).await);
@@ -167,19 +169,19 @@ async fn keepalives_of_the_dead(
     cluster.node_mut(paused).resume()?;
     successor?;
     ended?;
-    let mut answers = Vec::new();
-    while let Some(answer) = keepalives.join_next().await {
-        answers.push(answer.context("a keepalive panicked")??);
+    let mut responses = Vec::new();
+    while let Some(response) = keepalives.join_next().await {
+        responses.push(response.context("a keepalive panicked")??);
     }
-    if let Some(promise) = answers.iter().find(|answer| answer.status == 200) {
-        return Err(breach(format!("a deposed leader renewed a session that had ended: {promise:?}")));
+    if let Some(promise) = responses.iter().find(|response| response.status == 200) {
+        return Err(violation(format!("a deposed leader renewed a session that had ended: {promise:?}")));
     }
-    Ok(answers.iter().any(|answer| answer.status == 410))
+    Ok(responses.iter().any(|response| response.status == 410))
 }
 
 async fn wait_leader_but(cluster: &Cluster, index: usize) -> Result<usize> {
     let others: Vec<usize> = (0..cluster.nodes().len()).filter(|other| *other != index).collect();
-    poll("another leader", SETTLE_LIMIT, async || {
+    poll("another leader", SETTLE_TIMEOUT, async || {
         let mut seen = Vec::new();
         for other in &others {
             match cluster.status(*other).await {
@@ -195,8 +197,8 @@ async fn wait_leader_but(cluster: &Cluster, index: usize) -> Result<usize> {
 }
 
 #[tokio::test]
-async fn l5_only_the_present_leadership_ends_a_session() -> Result<()> {
-    kept(l5).await
+async fn l5_only_the_current_leader_term_expires_a_session() -> Result<()> {
+    check_rule(l5).await
 }
 
 #[tokio::test]
@@ -209,9 +211,9 @@ async fn l5_an_expiry_without_the_leader_check_is_caught() -> Result<()> {
 ///
 /// The seeded server holds an expiry back for 3 s between deciding and proposing it, as a stalled process might, so that
 /// it reaches the log under the second leadership. There it must be void, because it carries the first one's id.
-async fn l5(cluster: &mut Cluster) -> Verdict {
+async fn l5(cluster: &mut Cluster) -> RuleResult {
     let leader = cluster.wait_leader().await?;
-    let (api, home) = (Api::of(cluster, leader)?, cluster.status(leader).await?.this.id);
+    let (api, home) = (ContractApi::of(cluster, leader)?, cluster.status(leader).await?.this.id);
     let ttls_ms = [SHORT_TTL_MS, 2_000, 2_500, 3_000];
     let session = |ttl_ms: u64| format!("s{ttl_ms}");
     for ttl_ms in ttls_ms {
@@ -224,16 +226,16 @@ async fn l5(cluster: &mut Cluster) -> Verdict {
     let away_id = cluster.status(away).await?.this.id;
     api.transfer_to(&away_id).await?;
     wait_leads(cluster, away).await?;
-    Api::of(cluster, away)?.transfer_to(&home).await?;
+    ContractApi::of(cluster, away)?.transfer_to(&home).await?;
     wait_leads(cluster, leader).await?;
     let mut living = Vec::new();
     for ttl_ms in ttls_ms {
         let renewed = Instant::now();
-        let answer = api.keepalive(&session(ttl_ms)).await?;
-        match answer.status {
+        let response = api.keepalive(&session(ttl_ms)).await?;
+        match response.status {
             200 => living.push((ttl_ms, renewed)),
-            410 => regranted_after_the_end(&api, &session(ttl_ms), &answer).await?,
-            _ => return Err(vacuous(format!("a keepalive was answered {answer:?}"))),
+            410 => regranted_after_the_end(&api, &session(ttl_ms), &response).await?,
+            _ => return Err(vacuous(format!("a keepalive was answered {response:?}"))),
         }
     }
     if living.is_empty() {
@@ -243,17 +245,17 @@ async fn l5(cluster: &mut Cluster) -> Verdict {
     while Instant::now() < until {
         for (ttl_ms, renewed) in &mut living {
             let sent = Instant::now();
-            let answer = api.keepalive(&session(*ttl_ms)).await?;
+            let response = api.keepalive(&session(*ttl_ms)).await?;
             let since = renewed.elapsed();
-            match answer.status {
+            match response.status {
                 200 => *renewed = sent,
                 // The test itself was too slow: the session ran out by right.
                 _ if Duration::from_millis(*ttl_ms) <= since => {
                     return Err(vacuous(format!("no keepalive for {since:?}")));
                 }
                 _ => {
-                    let why = format!("session of {ttl_ms} ms, {since:?} after a keepalive: {answer:?}");
-                    return Err(breach(why));
+                    let why = format!("session of {ttl_ms} ms, {since:?} after a keepalive: {response:?}");
+                    return Err(violation(why));
                 }
             }
         }
@@ -263,21 +265,21 @@ async fn l5(cluster: &mut Cluster) -> Verdict {
 }
 
 /// The lock of a session that ended is free, and goes to others only with a larger token.
-async fn regranted_after_the_end(api: &Api, lock: &str, ended: &Reply) -> Verdict {
+async fn regranted_after_the_end(api: &ContractApi, lock: &str, ended: &JsonResponse) -> RuleResult {
     let before = api.lock(lock).await?;
     if !before.body["holders"].as_array().is_some_and(Vec::is_empty) {
-        return Err(breach(format!("the session is over ({ended:?}) and its lock is {before:?}")));
+        return Err(violation(format!("the session is over ({ended:?}) and its lock is {before:?}")));
     }
     let next = api.put_claim(lock, "next", &serde_json::json!({ "ttl_ms": LONG_TTL_MS })).await?;
     let token = next.expect(201)?.token()?;
     if Some(token) <= before.body["last_token"].as_u64() {
-        return Err(breach(format!("token {token} followed {before:?}")));
+        return Err(violation(format!("token {token} followed {before:?}")));
     }
     Ok(())
 }
 
 async fn wait_leads(cluster: &Cluster, index: usize) -> Result<()> {
-    poll("the node to lead", SETTLE_LIMIT, async || match cluster.status(index).await {
+    poll("the node to lead", SETTLE_TIMEOUT, async || match cluster.status(index).await {
         Ok(status) if status.phase == "serving" && status.leader == Some(status.this.id.clone()) => {
             Polled::Ready(())
         }

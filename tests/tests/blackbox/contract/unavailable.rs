@@ -10,18 +10,18 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::contract::abandoned::{begin, wait_for_claims};
-use crate::contract::api::Api;
-use crate::contract::trial::kept;
-use crate::rest::wire::{ask, read_reply};
+use crate::contract::api::ContractApi;
+use crate::contract::runner::check_rule;
+use crate::rest::wire::{raw_request, read_response};
 
 const BASE: &str = "/v1/namespaces/default";
 /// Less than the 10 s after which a proposal or a forwarded request times out.
-const END_LIMIT: Duration = Duration::from_secs(8);
+const END_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[tokio::test]
 async fn a_node_without_a_quorum_ends_its_requests_and_closes_their_connections() -> Result<()> {
-    kept(async |cluster| {
-        Api::of(cluster, 0)?.open_session("holder", 600_000).await?;
+    check_rule(async |cluster| {
+        ContractApi::of(cluster, 0)?.open_session("holder", 600_000).await?;
         for after_leader in [0, 1] {
             let node = (cluster.wait_leader().await? + after_leader) % 3;
             isolate(cluster, node, &format!("lock-{after_leader}")).await?;
@@ -34,10 +34,10 @@ async fn a_node_without_a_quorum_ends_its_requests_and_closes_their_connections(
 
 /// Reads an error response, after which the node must close the connection.
 async fn last_response(mut connection: TcpStream, status: u16, code: &str) -> Result<Value> {
-    let reply = timeout(END_LIMIT, read_reply(&mut connection)).await.context("the request hangs")?;
+    let reply = timeout(END_TIMEOUT, read_response(&mut connection)).await.context("the request hangs")?;
     let reply = reply.map_err(|error| anyhow!("{error}"))?;
     ensure!(reply.header("Connection") == Some("close"), "{}", reply.shown());
-    ensure!(timeout(END_LIMIT, connection.read(&mut [0])).await?? == 0, "the connection stays open");
+    ensure!(timeout(END_TIMEOUT, connection.read(&mut [0])).await?? == 0, "the connection stays open");
     ensure!(reply.status == status && reply.value()["code"] == code, "{}", reply.shown());
     Ok(reply.value())
 }
@@ -45,11 +45,13 @@ async fn last_response(mut connection: TcpStream, status: u16, code: &str) -> Re
 async fn isolate(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
     let (address, url) = (cluster.nodes()[node].addresses().api, cluster.nodes()[node].api_url());
     let lock = format!("{BASE}/locks/{name}");
-    Api::of(cluster, node)?.try_lock(name, "held", "holder").await?.expect(201)?;
+    ContractApi::of(cluster, node)?.try_lock(name, "held", "holder").await?.expect(201)?;
     let wait = |label: &str| json!({ "ttl_ms": 600_000, "wait_ms": 600_000, "label": label });
-    let named = begin(address, &ask("PUT", format!("{lock}/claims/named")).json(&wait("named"))).await?;
+    let named =
+        begin(address, &raw_request("PUT", format!("{lock}/claims/named")).json(&wait("named"))).await?;
     wait_for_claims(address, &lock, &["named"]).await?;
-    let anonymous = begin(address, &ask("POST", format!("{lock}/claims")).json(&wait("anonymous"))).await?;
+    let anonymous =
+        begin(address, &raw_request("POST", format!("{lock}/claims")).json(&wait("anonymous"))).await?;
     wait_for_claims(address, &lock, &["named", "anonymous"]).await?;
     let http = reqwest::Client::builder().no_proxy().build()?;
     let mut streams = Vec::new();
@@ -61,14 +63,14 @@ async fn isolate(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
         "/v1/sessions/holder/events".to_owned(),
     ] {
         let opened = EventStream::open(&http, &format!("{url}{path}"), None).await?;
-        streams.push(opened.map_err(|refused| anyhow!("{path}: {refused:?}"))?);
+        streams.push(opened.map_err(|rejected| anyhow!("{path}: {rejected:?}"))?);
     }
 
     let others = [(node + 1) % 3, (node + 2) % 3];
     others.into_iter().try_for_each(|other| cluster.node_mut(other).pause())?;
     let mut resume = String::new();
     for stream in &mut streams {
-        let problem: Value = stream.next_non_progress(END_LIMIT).await?.parse()?;
+        let problem: Value = stream.next_non_progress(END_TIMEOUT).await?.parse()?;
         ensure!(problem["code"] == "no-leader", "{problem}");
         ensure!(problem["request_id"].as_str() == stream.header("Request-Id"), "{problem}");
         problem["resume"].as_str().context("no resume position")?.clone_into(&mut resume);
@@ -77,8 +79,8 @@ async fn isolate(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
     ensure!(last_response(named, 504, "outcome-unknown").await?["replayable"] == true);
     ensure!(last_response(anonymous, 504, "outcome-unknown").await?["replayable"] == false);
     for request in [
-        ask("POST", "/v1/sessions/holder/keepalive"),
-        ask("GET", format!("{BASE}/watch")).header("Last-Event-ID", resume),
+        raw_request("POST", "/v1/sessions/holder/keepalive"),
+        raw_request("GET", format!("{BASE}/watch")).header("Last-Event-ID", resume),
     ] {
         last_response(begin(address, &request).await?, 503, "no-leader").await?;
     }
@@ -91,10 +93,10 @@ async fn isolate(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
 /// A write that cannot be repeated is forwarded to a leader that never responds.
 async fn depose_leader(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
-    let follower = Api::of(cluster, (leader + 1) % 3)?;
+    let follower = ContractApi::of(cluster, (leader + 1) % 3)?;
     cluster.node_mut(leader).pause()?;
     let reply =
-        timeout(END_LIMIT, follower.put_config("key", "value", &[])).await.context("the write hangs")??;
+        timeout(END_TIMEOUT, follower.put_config("key", "value", &[])).await.context("the write hangs")??;
     ensure!(reply.status == 504 && reply.body["replayable"] == false, "{reply:?}");
     cluster.node_mut(leader).kill()?;
     cluster.wait_leader().await?;

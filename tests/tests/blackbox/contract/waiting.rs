@@ -6,16 +6,16 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Cluster, Polled, poll};
 use serde_json::json;
 
-use crate::contract::api::{Api, Reply, SETTLE_LIMIT};
-use crate::contract::trial::{Verdict, kept, kept_by};
+use crate::contract::api::{ContractApi, JsonResponse, SETTLE_TIMEOUT};
+use crate::contract::runner::{RuleResult, check_rule, check_rule_on};
 
 const TTL_MS: u64 = 60_000;
 const SHORT_TTL_MS: u64 = 1_000;
 const LONG_WAIT: Duration = Duration::from_secs(30);
 
 /// One node with a holder of the lock `l`.
-async fn held(cluster: &Cluster, holder_ttl_ms: u64) -> Result<(Api, u64)> {
-    let api = Api::of(cluster, 0)?;
+async fn held(cluster: &Cluster, holder_ttl_ms: u64) -> Result<(ContractApi, u64)> {
+    let api = ContractApi::of(cluster, 0)?;
     api.open_session("holder", holder_ttl_ms).await?;
     api.open_session("waiter", TTL_MS).await?;
     let token = api.try_lock("l", "held", "holder").await?.expect(201)?.token()?;
@@ -23,7 +23,10 @@ async fn held(cluster: &Cluster, holder_ttl_ms: u64) -> Result<(Api, u64)> {
 }
 
 /// Starts a wait for `l` and returns once it is in the queue.
-async fn queued(api: &Api, claim: &'static str) -> Result<tokio::task::JoinHandle<Result<Reply>>> {
+async fn queued(
+    api: &ContractApi,
+    claim: &'static str,
+) -> Result<tokio::task::JoinHandle<Result<JsonResponse>>> {
     let waiting = api.clone();
     let wait = tokio::spawn(async move { waiting.wait_for("l", claim, "waiter", LONG_WAIT).await });
     api.wait_queued("l", 1).await?;
@@ -32,7 +35,7 @@ async fn queued(api: &Api, claim: &'static str) -> Result<tokio::task::JoinHandl
 
 #[tokio::test]
 async fn a_waiting_claim_is_granted_when_the_lock_is_released() -> Result<()> {
-    kept_by(1, async |cluster| {
+    check_rule_on(1, async |cluster| {
         let (api, token) = held(cluster, TTL_MS).await?;
         let wait = queued(&api, "next").await?;
         api.release("l", "held").await?;
@@ -44,7 +47,7 @@ async fn a_waiting_claim_is_granted_when_the_lock_is_released() -> Result<()> {
 
 #[tokio::test]
 async fn a_waiting_claim_is_granted_when_the_holders_session_expires() -> Result<()> {
-    kept_by(1, async |cluster| {
+    check_rule_on(1, async |cluster| {
         let begun = Instant::now();
         let (api, token) = held(cluster, SHORT_TTL_MS).await?;
         let granted = queued(&api, "next").await?.await.context("the wait panicked")??.expect(201)?;
@@ -60,15 +63,15 @@ async fn a_waiting_claim_is_granted_when_the_holders_session_expires() -> Result
     .await
 }
 
-fn larger(granted: &Reply, before: u64) -> Result<()> {
+fn larger(granted: &JsonResponse, before: u64) -> Result<()> {
     let token = granted.token()?;
     ensure!(before < token, "token {token} followed {before}");
     Ok(())
 }
 
 #[tokio::test]
-async fn a_wait_that_is_over_ends_its_claim() -> Result<()> {
-    kept_by(1, async |cluster| {
+async fn a_wait_timeout_ends_the_claim() -> Result<()> {
+    check_rule_on(1, async |cluster| {
         let (api, _) = held(cluster, TTL_MS).await?;
         let over = api.wait_for("l", "next", "waiter", Duration::from_millis(200)).await?.expect(408)?;
         assert_eq!(over.code(), "wait-timeout");
@@ -84,7 +87,7 @@ async fn a_wait_that_is_over_ends_its_claim() -> Result<()> {
 
 #[tokio::test]
 async fn a_claim_that_keeps_waiting_is_granted_later() -> Result<()> {
-    kept_by(1, async |cluster| {
+    check_rule_on(1, async |cluster| {
         let (api, token) = held(cluster, TTL_MS).await?;
         let body = json!({ "session": "waiter", "wait_ms": 100, "keep_waiting": true });
         let queued = api.put_claim("l", "next", &body).await?.expect(202)?;
@@ -102,9 +105,9 @@ async fn a_claim_that_keeps_waiting_is_granted_later() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_put_that_comes_after_its_delete_takes_nothing() -> Result<()> {
-    kept(async |cluster| {
-        let apis = Api::of_all(cluster)?;
+async fn a_put_that_arrives_after_its_delete_acquires_nothing() -> Result<()> {
+    check_rule(async |cluster| {
+        let apis = ContractApi::of_all(cluster)?;
         apis[0].open_session("owner", TTL_MS).await?;
         apis[0].release("l", "late").await?;
         for api in &apis {
@@ -121,27 +124,27 @@ async fn a_put_that_comes_after_its_delete_takes_nothing() -> Result<()> {
 #[tokio::test]
 async fn a_lock_that_was_lost_stays_free_for_its_delay() -> Result<()> {
     const DELAY: Duration = Duration::from_millis(1_500);
-    kept_by(1, async |cluster| {
-        let api = Api::of(cluster, 0)?;
+    check_rule_on(1, async |cluster| {
+        let api = ContractApi::of(cluster, 0)?;
         let delay_ms = u64::try_from(DELAY.as_millis()).context("a short delay")?;
         api.put_session("holder", &json!({ "ttl_ms": SHORT_TTL_MS, "lock_delay_ms": delay_ms })).await?;
         api.open_session("waiter", TTL_MS).await?;
         let token = api.try_lock("l", "held", "holder").await?.expect(201)?.token()?;
-        let refused = poll("the holder to be lost", SETTLE_LIMIT, async || {
+        let rejected = poll("the holder to be lost", SETTLE_TIMEOUT, async || {
             let asked = Instant::now();
             match api.try_lock("l", "next", "waiter").await {
-                Ok(answer) if answer.body["delay_remaining_ms"].as_u64().is_some_and(|ms| 0 < ms) => {
-                    Polled::Ready((answer, asked))
+                Ok(response) if response.body["delay_remaining_ms"].as_u64().is_some_and(|ms| 0 < ms) => {
+                    Polled::Ready((response, asked))
                 }
                 other => Polled::NotYet(format!("{other:?}")),
             }
         });
         // Counted from the question: the answer may have been on its way for a while.
-        let (refused, asked) = refused.await?;
-        let refused = refused.expect(409)?;
-        assert_eq!(refused.code(), "lock-held");
+        let (rejected, asked) = rejected.await?;
+        let rejected = rejected.expect(409)?;
+        assert_eq!(rejected.code(), "lock-held");
         assert_eq!(api.holders("l").await?, Vec::<String>::new());
-        let left_ms = refused.body["delay_remaining_ms"].as_u64().context("a delay")?;
+        let left_ms = rejected.body["delay_remaining_ms"].as_u64().context("a delay")?;
         let granted = api.wait_for("l", "next", "waiter", LONG_WAIT).await?.expect(201)?;
         let waited = asked.elapsed();
         // The replicated clock moves in the leader's own steps; it never runs ahead of real time.
@@ -156,15 +159,15 @@ async fn a_lock_that_was_lost_stays_free_for_its_delay() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_waiting_put_outlives_the_leader_and_keeps_its_place() -> Result<()> {
-    kept(survives_the_leader).await
+async fn a_waiting_put_survives_a_failover_and_keeps_its_position() -> Result<()> {
+    check_rule(survives_the_leader).await
 }
 
 /// One request, over a connection to a node that stays, waits through the death of the leader.
-async fn survives_the_leader(cluster: &mut Cluster) -> Verdict {
+async fn survives_the_leader(cluster: &mut Cluster) -> RuleResult {
     let leader = cluster.wait_leader().await?;
     let (at, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (api, other_api) = (Api::of(cluster, at)?, Api::of(cluster, other)?);
+    let (api, other_api) = (ContractApi::of(cluster, at)?, ContractApi::of(cluster, other)?);
     api.open_session("holder", TTL_MS).await?;
     api.open_session("waiter", TTL_MS).await?;
     let token = api.try_lock("l", "held", "holder").await?.expect(201)?.token()?;

@@ -9,12 +9,12 @@ use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Polled, po
 
 const DISK_BYTES: u64 = 192 << 20;
 /// How long a node may take from the first write that fails to its end.
-const END_LIMIT: Duration = Duration::from_secs(30);
+const END_TIMEOUT: Duration = Duration::from_secs(30);
 /// The exit code that tells a failed disk from everything else.
 const STORAGE_FAILED: i32 = 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_disk_fails_ends_with_a_code_of_its_own_and_the_others_go_on() -> Result<()> {
+async fn a_node_whose_disk_fails_exits_with_storage_failed_and_the_others_continue() -> Result<()> {
     if !LoopDisk::is_possible() {
         return Ok(());
     }
@@ -44,10 +44,10 @@ async fn fail_disk(cluster: &mut Cluster, leads: bool) -> Result<()> {
     cluster.nodes()[failing].disk()?.cut_power()?;
     // The write goes to every node; a majority has it without this one.
     write(cluster, asked, "after").await?;
-    let ended = cluster.node_mut(failing).wait_exit(END_LIMIT).await?;
+    let ended = cluster.node_mut(failing).wait_exit(END_TIMEOUT).await?;
     ensure!(ended.code() == Some(STORAGE_FAILED), "the node ended with {ended}");
-    let last_words = "\"ending\":\"storage-failed\"";
-    ensure!(cluster.nodes()[failing].log_tail().contains(last_words), "the node does not say why it ended");
+    let exit_line = "\"ending\":\"storage-failed\"";
+    ensure!(cluster.nodes()[failing].log_tail().contains(exit_line), "the node does not say why it ended");
 
     cluster.nodes()[failing].disk()?.restore_power()?;
     cluster.node_mut(failing).start()?;
@@ -62,10 +62,10 @@ async fn fail_disk(cluster: &mut Cluster, leads: bool) -> Result<()> {
 
 async fn write(cluster: &Cluster, node: usize, key: &str) -> Result<()> {
     let url = format!("{}/v1/namespaces/default/config/{key}", cluster.nodes()[node].api_url());
-    poll("a write to be acknowledged", END_LIMIT, async || {
+    poll("a write to be acknowledged", END_TIMEOUT, async || {
         match send(cluster.http().put(&url).header("Content-Type", "text/plain").body("x")).await {
-            Ok(answer) if answer.status.is_success() => Polled::Ready(()),
-            Ok(answer) => Polled::NotYet(format!("{}: {}", answer.status, answer.text())),
+            Ok(response) if response.status.is_success() => Polled::Ready(()),
+            Ok(response) => Polled::NotYet(format!("{}: {}", response.status, response.text())),
             Err(error) => Polled::NotYet(format!("{error:#}")),
         }
     })

@@ -30,14 +30,14 @@ const VALUES_MIN: usize = 50;
 /// Without an acknowledged value for so long, the disks are full. Leaders that are full hand over meanwhile.
 const FULL_AFTER: Duration = Duration::from_secs(3);
 /// Bound on what happens within seconds.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Longer than the test.
 const SESSION_TTL_MS: u64 = 3_600_000;
 const SESSION: &str = "worker";
 const TYPE: &str = "application/octet-stream";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disks_lose_nothing_and_take_data_again_when_there_is_room() -> Result<()> {
+async fn full_disks_lose_nothing_and_accept_writes_once_space_is_freed() -> Result<()> {
     if !LoopDisk::is_possible() {
         return Ok(());
     }
@@ -46,16 +46,16 @@ async fn full_disks_lose_nothing_and_take_data_again_when_there_is_room() -> Res
     let args = ["--disk-reserve-bytes", RESERVE, "--compaction-period-ms", "100", "--found-history-ms", "1"];
     let options = NodeOptions { args: args.map(str::to_owned).to_vec(), env: vec![] };
     let mut cluster = Cluster::start_on_disks(&Binary::locate()?, 3, &options, DISK_BYTES).await?;
-    let lived = live_through(&mut cluster).await;
-    lived.map_err(|error| cluster.explain(error))
+    let result = fill_and_recover(&mut cluster).await;
+    result.map_err(|error| cluster.explain(error))
 }
 
-async fn live_through(cluster: &mut Cluster) -> Result<()> {
+async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {
     let client = Client::new(cluster.endpoints())?;
     let session = SessionRequest { ttl_ms: Some(SESSION_TTL_MS), ..SessionRequest::default() };
     client.put_session(SESSION, &session).await.context("open a session")?;
     for lock in ["released", "forced"] {
-        take(&client, lock).await?;
+        acquire(&client, lock).await?;
     }
     let written = client.put_config(NAMESPACE, "deleted", "x", TYPE, &WriteOptions::default()).await;
     written.context("write what is to be deleted")?;
@@ -65,11 +65,11 @@ async fn live_through(cluster: &mut Cluster) -> Result<()> {
     }
     let values = write_until_full(&client).await?;
     for node in cluster.nodes() {
-        let kept_back =
+        let reserved =
             std::fs::metadata(node.data_dir().join("reserve")).context("look at the reserve")?.len();
-        node.disk()?.fill("filler", OWN_BYTES_MIN.saturating_sub(kept_back))?;
+        node.disk()?.fill("filler", OWN_BYTES_MIN.saturating_sub(reserved))?;
     }
-    check_what_goes_on(&client, values[0]).await?;
+    check_allowed_operations(&client, values[0]).await?;
 
     // Nodes also start on a full disk, and have everything. Whether they take data is open: each gives up its log again.
     cluster.kill_all()?;
@@ -82,7 +82,7 @@ async fn live_through(cluster: &mut Cluster) -> Result<()> {
         node.disk()?.remove_file("filler")?;
     }
     let begun = Instant::now();
-    poll("data to be taken again", LIMIT, async || match is_refused(&client).await {
+    poll("data to be taken again", TIMEOUT, async || match is_write_rejected(&client).await {
         Ok(false) => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     })
@@ -97,7 +97,7 @@ async fn live_through(cluster: &mut Cluster) -> Result<()> {
     find(cluster, &values).await
 }
 
-async fn take(client: &Client, lock: &str) -> Result<u64> {
+async fn acquire(client: &Client, lock: &str) -> Result<u64> {
     let request = ClaimRequest { session: Some(SESSION.to_owned()), ..ClaimRequest::default() };
     match client.put_claim(NAMESPACE, lock, "mine", &request).await.context("take a lock")?.value {
         ClaimView::Held(held) => Ok(held.fencing_token),
@@ -125,7 +125,7 @@ async fn put(client: &Client, number: u64) -> Result<(), ClientError> {
 }
 
 /// Whether a write that adds data is refused for want of room. Its value is none of those that are looked for.
-async fn is_refused(client: &Client) -> Result<bool> {
+async fn is_write_rejected(client: &Client) -> Result<bool> {
     let options = WriteOptions::default();
     match client.put_config(NAMESPACE, "probe", "x", TYPE, &options).await {
         Ok(_) => Ok(false),
@@ -150,7 +150,7 @@ async fn write_until_full(client: &Client) -> Result<Vec<u64>> {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             // A hand-over, or a disk that was slow at the edge: nobody counts on this one, which may have taken all of LIMIT.
-            Err(error) => ensure!(last.elapsed() < 2 * LIMIT, "no value for {:?}: {error}", last.elapsed()),
+            Err(error) => ensure!(last.elapsed() < 2 * TIMEOUT, "no value for {:?}: {error}", last.elapsed()),
         }
     }
     ensure!(VALUES_MIN <= acknowledged.len(), "{} values filled the disks", acknowledged.len());
@@ -158,24 +158,24 @@ async fn write_until_full(client: &Client) -> Result<Vec<u64>> {
 }
 
 /// Reads, keepalives, releases, forced releases, deletes and compaction go on; what adds data does not.
-async fn check_what_goes_on(client: &Client, number: u64) -> Result<()> {
+async fn check_allowed_operations(client: &Client, number: u64) -> Result<()> {
     let read = client.get_config(NAMESPACE, &key(number), &ReadQuery::default()).await.context("read")?;
     ensure!(read.value.bytes == value(number), "another value is read");
     let kept = client.keepalive(SESSION).await.context("keep a session alive")?.value;
     ensure!(kept.claims.len() == 2, "the session holds {:?}", kept.claims);
     client.delete_claim(NAMESPACE, "released", "mine").await.context("release")?;
-    let token = take(client, "forced").await.context("repeat a claim")?;
+    let token = acquire(client, "forced").await.context("repeat a claim")?;
     let force = ForceReleaseRequest { fencing_token: token, reason: "the disk is full".to_owned() };
     client.force_release(NAMESPACE, "forced", &force).await.context("release by force")?;
     client.delete_config(NAMESPACE, "deleted", &WriteOptions::default()).await.context("delete")?;
-    let compacted = poll("the compaction of what was deleted", LIMIT, async || {
+    let compacted = poll("the compaction of what was deleted", TIMEOUT, async || {
         match client.config_history(NAMESPACE, "deleted", &HistoryQuery::default()).await {
             Err(error) if error.code() == Some(ErrorCode::KeyNotFound) => Polled::Ready(()),
             other => Polled::NotYet(format!("{other:?}")),
         }
     });
     compacted.await?;
-    ensure!(is_refused(client).await?, "data is taken on full disks");
+    ensure!(is_write_rejected(client).await?, "data is taken on full disks");
     Ok(())
 }
 

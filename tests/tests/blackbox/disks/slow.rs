@@ -11,22 +11,22 @@ use tokio::task::JoinSet;
 /// Elections that a node with syncs of 400 ms can win. Half of the first is when a disk counts as slow.
 const TIMING: [&str; 4] = ["--raft-election-ms-min", "600", "--raft-election-ms-max", "1200"];
 /// A leadership lasts 10 s at least, and the judgement takes five in which the disk that all share is not slow itself.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(90);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(90);
 /// Long enough for another hand-over, if leaderships went to and fro.
 const QUIET: Duration = Duration::from_secs(3);
 /// Pause between two writes.
-const PACE: Duration = Duration::from_millis(50);
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_a_slow_disk_hands_over() -> Result<()> {
+async fn a_leader_with_a_slow_disk_transfers_leadership() -> Result<()> {
     let _cpu = cpu::half().await;
     let options = NodeOptions { args: TIMING.map(str::to_owned).to_vec(), env: vec![] };
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options).await?;
-    let handed = hand_over(&mut cluster).await;
-    handed.map_err(|error| cluster.explain(error))
+    let result = transfer_from_slow_leader(&mut cluster).await;
+    result.map_err(|error| cluster.explain(error))
 }
 
-async fn hand_over(cluster: &mut Cluster) -> Result<()> {
+async fn transfer_from_slow_leader(cluster: &mut Cluster) -> Result<()> {
     let slow = (cluster.wait_leader().await? + 1) % 3;
     let node = cluster.node_mut(slow);
     node.set_env("HOLDFAST_SEEDED_BUG", "slow-disk");
@@ -42,11 +42,11 @@ async fn hand_over(cluster: &mut Cluster) -> Result<()> {
             let put = http.put(format!("{url}/v1/namespaces/default/config/busy"));
             // Whatever is answered: this is about the disk.
             let _ = send(put.header("Content-Type", "text/plain").body("x")).await;
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(WRITE_INTERVAL).await;
         }
     });
     let begun = Instant::now();
-    let successor = poll("another node to lead", HAND_OVER_LIMIT, async || match cluster.leader().await {
+    let successor = poll("another node to lead", TRANSFER_TIMEOUT, async || match cluster.leader().await {
         Ok(Some(leader)) if leader != slow => Polled::Ready(leader),
         other => Polled::NotYet(format!("{other:?}")),
     });
@@ -61,7 +61,7 @@ async fn hand_over(cluster: &mut Cluster) -> Result<()> {
 
 async fn make_lead(cluster: &Cluster, node: usize) -> Result<()> {
     let id = cluster.status(node).await?.this.id;
-    poll("the node to lead", HAND_OVER_LIMIT, async || {
+    poll("the node to lead", TRANSFER_TIMEOUT, async || {
         let step = async {
             let leader = cluster.leader().await?.context("no leader")?;
             if leader == node {

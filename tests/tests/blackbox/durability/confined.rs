@@ -12,16 +12,16 @@ const CONFINED: &str = "cd / && unset HOME && export TMPDIR=/nonexistent";
 const WRITES: usize = 30;
 
 #[tokio::test]
-async fn a_node_writes_nowhere_but_in_its_data_directory() -> Result<()> {
+async fn a_node_writes_only_to_its_data_directory() -> Result<()> {
     let scratch = Scratch::new()?;
     let binary = Binary::locate()?.prepared(scratch.path(), CONFINED)?;
     let args = ["--raft-snapshot-entries", "5", "--raft-keep-entries", "2"].map(str::to_owned).to_vec();
     let cluster = Cluster::start_binary(&binary, 1, &NodeOptions { args, env: vec![] }).await?;
-    let result = look_at_files(&cluster).await;
+    let result = check_open_files(&cluster).await;
     result.map_err(|error| cluster.explain(error))
 }
 
-async fn look_at_files(cluster: &Cluster) -> Result<()> {
+async fn check_open_files(cluster: &Cluster) -> Result<()> {
     let node = &cluster.nodes()[0];
     let process = node.process_id().context("the node runs")?;
     let (data, log) = (node.data_dir().canonicalize()?, node.log().canonicalize()?);

@@ -9,25 +9,25 @@ use holdfast_tests::harness::soak::amount;
 use holdfast_tests::harness::{Cluster, cpu};
 use tokio::task::JoinSet;
 
-use crate::durability::load::{Done, Load, LoadOptions, NAMESPACE, Route};
+use crate::durability::load::{AckCounts, Load, LoadOptions, LoadRouting, NAMESPACE};
 
 /// What must be acknowledged for each kill, on average, for the scenario to count.
-const GOAL_PER_KILL: Done = Done { writes: 250, grants: 50 };
+const GOAL_PER_KILL: AckCounts = AckCounts { writes: 250, grants: 50 };
 /// What is acknowledged between two kills, so that each of them hits a busy cluster.
-const BETWEEN_KILLS: Done = Done { writes: 50, grants: 10 };
+const BETWEEN_KILLS: AckCounts = AckCounts { writes: 50, grants: 10 };
 /// The same for kills of the whole cluster.
-const BETWEEN_CLUSTER_KILLS: Done = Done { writes: 300, grants: 30 };
+const BETWEEN_CLUSTER_KILLS: AckCounts = AckCounts { writes: 300, grants: 30 };
 /// The longest time without a leader that serves.
 const OUTAGE_MAX: Duration = Duration::from_millis(2_500);
 /// How long the probes look for an acknowledgement before the scenario fails for another reason than slowness.
-const PROBE_LIMIT: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause of a probe whose write was refused.
 const PROBE_PAUSE: Duration = Duration::from_millis(5);
 /// How often the whole cluster is killed.
 const CLUSTER_KILLS: usize = 3;
 
 const LOAD: LoadOptions =
-    LoadOptions { route: Route::EveryNode, writers: 9, takers: 6, pace: Duration::from_millis(15) };
+    LoadOptions { route: LoadRouting::EveryNode, writers: 9, lockers: 6, pace: Duration::from_millis(15) };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leaders_lose_nothing_acknowledged_and_are_replaced_in_time() -> Result<()> {
@@ -45,11 +45,12 @@ async fn kill_leaders(cluster: &mut Cluster) -> Result<()> {
         load.advance(BETWEEN_KILLS).await?;
         outages.push(kill_leader(cluster).await?);
     }
-    load.reach(Done { writes: kills * GOAL_PER_KILL.writes, grants: kills * GOAL_PER_KILL.grants }).await?;
-    let evidence = load.finish().await?;
+    load.reach(AckCounts { writes: kills * GOAL_PER_KILL.writes, grants: kills * GOAL_PER_KILL.grants })
+        .await?;
+    let acks = load.finish().await?;
     outages.sort_unstable();
     let (median, worst) = (outages[outages.len() / 2], outages[outages.len() - 1]);
-    let (writes, grants) = (evidence.writes.len(), evidence.grants.len());
+    let (writes, grants) = (acks.writes.len(), acks.grants.len());
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
@@ -58,9 +59,9 @@ async fn kill_leaders(cluster: &mut Cluster) -> Result<()> {
         median.as_millis(),
         worst.as_millis(),
     )?;
-    evidence.came_through_all_nodes(cluster.nodes().len())?;
-    evidence.check_tokens()?;
-    evidence.find_on_every_node(&cluster.endpoints()).await?;
+    acks.came_through_all_nodes(cluster.nodes().len())?;
+    acks.check_tokens()?;
+    acks.find_on_every_node(&cluster.endpoints()).await?;
     ensure!(worst < OUTAGE_MAX, "no acknowledged write for {worst:?} after a kill; all: {outages:?}");
     Ok(())
 }
@@ -91,16 +92,16 @@ async fn first_acknowledgement(cluster: &Cluster, dead: usize) -> Result<Instant
             probes.spawn(acknowledged(cluster.http().clone(), endpoint));
         }
     }
-    let first = tokio::time::timeout(PROBE_LIMIT, probes.join_next()).await;
-    let first = first.with_context(|| format!("no write acknowledged within {PROBE_LIMIT:?} of a kill"))?;
+    let first = tokio::time::timeout(PROBE_TIMEOUT, probes.join_next()).await;
+    let first = first.with_context(|| format!("no write acknowledged within {PROBE_TIMEOUT:?} of a kill"))?;
     Ok(first.context("there is no other node")??)
 }
 
 async fn acknowledged(http: reqwest::Client, endpoint: String) -> Instant {
     let url = format!("{endpoint}/v1/namespaces/{NAMESPACE}/config/probe");
     loop {
-        let answer = send(http.put(&url).header("Content-Type", "text/plain").body("probe")).await;
-        if answer.is_ok_and(|answer| answer.status.is_success()) {
+        let response = send(http.put(&url).header("Content-Type", "text/plain").body("probe")).await;
+        if response.is_ok_and(|response| response.status.is_success()) {
             return Instant::now();
         }
         tokio::time::sleep(PROBE_PAUSE).await;
@@ -124,8 +125,8 @@ async fn kill_cluster(cluster: &mut Cluster) -> Result<()> {
         cluster.wait_serving().await?;
     }
     load.advance(BETWEEN_KILLS).await?;
-    let evidence = load.finish().await?;
-    evidence.came_through_all_nodes(cluster.nodes().len())?;
-    evidence.check_tokens()?;
-    evidence.find_on_every_node(&cluster.endpoints()).await
+    let acks = load.finish().await?;
+    acks.came_through_all_nodes(cluster.nodes().len())?;
+    acks.check_tokens()?;
+    acks.find_on_every_node(&cluster.endpoints()).await
 }

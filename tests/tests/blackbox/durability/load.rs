@@ -13,14 +13,14 @@ use holdfast_tests::harness::{Polled, poll};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::durability::evidence::{Evidence, Grant, Write};
+use crate::durability::ack_log::{AckLog, AckedGrant, AckedWrite};
 
 /// The namespace of everything here.
 pub(super) const NAMESPACE: &str = "default";
 /// One attempt may take so long: longer than a change of leader.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(4);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// A call through one given node may take so long. That node may be down.
-const NODE_LIMIT: Duration = Duration::from_secs(3);
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longer than any scenario, so that no claim ends by expiry and its tombstone is there to be read at the end.
 const SESSION_TTL_MS: u64 = 3_600_000;
 /// How long a lock taker waits in the queue.
@@ -32,11 +32,11 @@ const WRITES_PER_OVERWRITE: u32 = 4;
 /// Tries to release one claim before the lock taker fails.
 const RELEASE_TRIES: usize = 10;
 /// A load that makes no progress for so long is stuck.
-const PROGRESS_LIMIT: Duration = Duration::from_secs(60);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How the calls of a client are spread over the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Route {
+pub(super) enum LoadRouting {
     /// Each call goes through the next node, whether it is up or not.
     EveryNode,
     /// The client library goes where it is answered.
@@ -47,35 +47,35 @@ pub(super) enum Route {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoadOptions {
     /// Which nodes take the calls.
-    pub(super) route: Route,
+    pub(super) route: LoadRouting,
     /// Clients that write config.
     pub(super) writers: u32,
     /// Clients that take and release locks, three to a lock.
-    pub(super) takers: u32,
+    pub(super) lockers: u32,
     /// Pause of each client between two calls.
     pub(super) pace: Duration,
 }
 
 /// A running load. Dropping it ends its tasks.
 pub(super) struct Load {
-    evidence: Shared,
+    acks: SharedAckLog,
     tasks: JoinSet<Result<()>>,
     stop: CancellationToken,
 }
 
 /// The evidence as the clients fill it.
 #[derive(Clone, Default)]
-struct Shared(Arc<Mutex<Evidence>>);
+struct SharedAckLog(Arc<Mutex<AckLog>>);
 
-impl Shared {
-    fn with<T>(&self, look: impl FnOnce(&mut Evidence) -> T) -> T {
-        look(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+impl SharedAckLog {
+    fn with<T>(&self, access: impl FnOnce(&mut AckLog) -> T) -> T {
+        access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// How much a load has done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Done {
+pub(super) struct AckCounts {
     /// Acknowledged writes.
     pub(super) writes: usize,
     /// Acknowledged grants.
@@ -85,61 +85,61 @@ pub(super) struct Done {
 impl Load {
     /// Starts clients whose first choices are the endpoints in turn.
     pub(super) fn start(endpoints: &[String], options: LoadOptions) -> Self {
-        let (evidence, mut tasks, stop) = (Shared::default(), JoinSet::new(), CancellationToken::new());
-        for id in 0..options.writers + options.takers {
+        let (acks, mut tasks, stop) = (SharedAckLog::default(), JoinSet::new(), CancellationToken::new());
+        for id in 0..options.writers + options.lockers {
             let endpoints = rotated(endpoints, id);
-            let (evidence, clients) = (evidence.clone(), Vec::new());
-            let worker = Worker { id, endpoints, options, evidence, clients, calls: 0 };
+            let (acks, clients) = (acks.clone(), Vec::new());
+            let worker = LoadWorker { id, endpoints, options, acks, clients, calls: 0 };
             if id < options.writers {
                 tasks.spawn(worker.write(stop.clone()));
             } else {
-                tasks.spawn(worker.take_locks(stop.clone()));
+                tasks.spawn(worker.cycle_locks(stop.clone()));
             }
         }
-        Self { evidence, tasks, stop }
+        Self { acks, tasks, stop }
     }
 
     /// What was acknowledged so far.
-    pub(super) fn done(&self) -> Done {
-        self.evidence.with(|all| Done { writes: all.writes.len(), grants: all.grants.len() })
+    pub(super) fn done(&self) -> AckCounts {
+        self.acks.with(|all| AckCounts { writes: all.writes.len(), grants: all.grants.len() })
     }
 
     /// How many calls of each writer were acknowledged so far.
     pub(super) fn writes_by_worker(&self) -> Vec<u32> {
-        self.evidence.with(|all| all.writes_by_worker.clone())
+        self.acks.with(|all| all.writes_by_worker.clone())
     }
 
     /// Waits until so much is acknowledged in all.
-    pub(super) async fn reach(&mut self, goal: Done) -> Result<()> {
+    pub(super) async fn reach(&mut self, goal: AckCounts) -> Result<()> {
         let what = format!("{goal:?} under load");
-        let (tasks, evidence) = (&mut self.tasks, &self.evidence);
-        poll(&what, PROGRESS_LIMIT, async || {
+        let (tasks, acks) = (&mut self.tasks, &self.acks);
+        poll(&what, PROGRESS_TIMEOUT, async || {
             // A client ends only when it was told to, or when it saw something wrong.
             if let Some(ended) = tasks.try_join_next() {
                 return Polled::Ready(Err(anyhow::anyhow!("a client ended: {ended:?}")));
             }
-            let done = evidence.with(|all| Done { writes: all.writes.len(), grants: all.grants.len() });
+            let done = acks.with(|all| AckCounts { writes: all.writes.len(), grants: all.grants.len() });
             if goal.writes <= done.writes && goal.grants <= done.grants {
                 return Polled::Ready(Ok(()));
             }
-            Polled::NotYet(format!("{done:?}; last errors {:?}", evidence.with(|all| all.last_errors())))
+            Polled::NotYet(format!("{done:?}; last errors {:?}", acks.with(|all| all.last_errors())))
         })
         .await?
     }
 
     /// Waits until so much more is acknowledged.
-    pub(super) async fn advance(&mut self, by: Done) -> Result<()> {
+    pub(super) async fn advance(&mut self, by: AckCounts) -> Result<()> {
         let now = self.done();
-        self.reach(Done { writes: now.writes + by.writes, grants: now.grants + by.grants }).await
+        self.reach(AckCounts { writes: now.writes + by.writes, grants: now.grants + by.grants }).await
     }
 
     /// Ends all clients, each after its last call, and gives out what they saw.
-    pub(super) async fn finish(mut self) -> Result<Evidence> {
+    pub(super) async fn finish(mut self) -> Result<AckLog> {
         self.stop.cancel();
         while let Some(ended) = self.tasks.join_next().await {
             ended.context("a client panicked")??;
         }
-        Ok(self.evidence.with(std::mem::take))
+        Ok(self.acks.with(std::mem::take))
     }
 }
 
@@ -151,17 +151,17 @@ fn rotated(endpoints: &[String], by: u32) -> Vec<String> {
     endpoints
 }
 
-struct Worker {
+struct LoadWorker {
     id: u32,
     endpoints: Vec<String>,
     options: LoadOptions,
-    evidence: Shared,
+    acks: SharedAckLog,
     /// One for each node, or one for all.
     clients: Vec<Client>,
     calls: u32,
 }
 
-impl Worker {
+impl LoadWorker {
     /// The client of the next call, and the node that it is bound to.
     fn client(&mut self) -> Result<(Client, Option<String>)> {
         self.calls += 1;
@@ -170,20 +170,22 @@ impl Worker {
         }
         let turn = usize::try_from(self.calls)? % self.clients.len();
         let node = match self.options.route {
-            Route::EveryNode => Some(self.endpoints[turn].clone()),
-            Route::FailOver => None,
+            LoadRouting::EveryNode => Some(self.endpoints[turn].clone()),
+            LoadRouting::FailOver => None,
         };
         Ok((self.clients[turn].clone(), node))
     }
 
     fn new_clients(&self) -> Result<Vec<Client>> {
         let clients = match self.options.route {
-            Route::EveryNode => self
+            LoadRouting::EveryNode => self
                 .endpoints
                 .iter()
-                .map(|endpoint| Client::builder([endpoint]).deadline(NODE_LIMIT).build())
+                .map(|endpoint| Client::builder([endpoint]).deadline(NODE_TIMEOUT).build())
                 .collect::<Result<_, _>>()?,
-            Route::FailOver => vec![Client::builder(&self.endpoints).attempt_timeout(ATTEMPT_LIMIT).build()?],
+            LoadRouting::FailOver => {
+                vec![Client::builder(&self.endpoints).attempt_timeout(ATTEMPT_TIMEOUT).build()?]
+            }
         };
         Ok(clients)
     }
@@ -206,29 +208,29 @@ impl Worker {
 
     async fn put(&mut self, key: String, value: String, options: WriteOptions) -> Result<()> {
         let (client, node) = self.client()?;
-        let asked = Instant::now();
-        let answer = client.put_config(NAMESPACE, &key, value.clone(), "text/plain", &options).await;
-        match answer {
-            Ok(answer) => {
-                let revision = answer.value.mod_revision;
-                let write = Write { key, value, revision };
-                self.evidence.with(|all| all.acknowledge_write(self.id, write, node));
+        let requested = Instant::now();
+        let response = client.put_config(NAMESPACE, &key, value.clone(), "text/plain", &options).await;
+        match response {
+            Ok(response) => {
+                let revision = response.value.mod_revision;
+                let write = AckedWrite { key, value, revision };
+                self.acks.with(|all| all.acknowledge_write(self.id, write, node));
             }
             // The holder of a live session asked with its own token.
             Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::StaleToken => {
                 bail!("a write with guard {:?} was refused: {problem}", options.guard);
             }
-            Err(error) => self.failed("put", asked, &error),
+            Err(error) => self.failed("put", requested, &error),
         }
         Ok(())
     }
 
-    fn failed(&self, call: &str, asked: Instant, error: &ClientError) {
-        let text = format!("{call} by client {} after {:?}: {error}", self.id, asked.elapsed());
-        self.evidence.with(|all| all.errors.push(text));
+    fn failed(&self, call: &str, requested: Instant, error: &ClientError) {
+        let text = format!("{call} by client {} after {:?}: {error}", self.id, requested.elapsed());
+        self.acks.with(|all| all.errors.push(text));
     }
 
-    async fn take_locks(mut self, stop: CancellationToken) -> Result<()> {
+    async fn cycle_locks(mut self, stop: CancellationToken) -> Result<()> {
         let session = format!("taker-{}", self.id);
         let request = SessionRequest { ttl_ms: Some(SESSION_TTL_MS), ..SessionRequest::default() };
         self.client()?.0.put_session(&session, &request).await.context("open a session")?;
@@ -250,18 +252,18 @@ impl Worker {
             wait_ms: LOCK_WAIT_MS,
             ..ClaimRequest::default()
         };
-        let asked = Instant::now();
-        let answer = client.put_claim(NAMESPACE, lock, claim, &request).await;
-        let told = Instant::now();
+        let requested = Instant::now();
+        let response = client.put_claim(NAMESPACE, lock, claim, &request).await;
+        let acked = Instant::now();
         let mut held = None;
-        match answer {
-            Ok(answer) => {
-                let ClaimView::Held(view) = answer.value else {
-                    bail!("claim {claim} on {lock} was answered {:?}", answer.value)
+        match response {
+            Ok(response) => {
+                let ClaimView::Held(view) = response.value else {
+                    bail!("claim {claim} on {lock} was answered {:?}", response.value)
                 };
                 held = Some(view.fencing_token);
             }
-            Err(error) => self.failed("claim", asked, &error),
+            Err(error) => self.failed("claim", requested, &error),
         }
         if let Some(token) = held {
             let guard = Some(WriteGuard::lock(lock, token));
@@ -271,8 +273,8 @@ impl Worker {
         let released = Instant::now();
         if let Some(token) = held {
             let (lock, claim) = (lock.to_owned(), claim.to_owned());
-            let grant = Grant { lock, claim, token, asked, told, released };
-            self.evidence.with(|all| all.grants.push(grant));
+            let grant = AckedGrant { lock, claim, token, requested, acked, released };
+            self.acks.with(|all| all.grants.push(grant));
         }
         self.release(lock, claim).await
     }
@@ -280,10 +282,10 @@ impl Worker {
     async fn release(&mut self, lock: &str, claim: &str) -> Result<()> {
         for _ in 0..RELEASE_TRIES {
             let (client, _) = self.client()?;
-            let asked = Instant::now();
+            let requested = Instant::now();
             match client.delete_claim(NAMESPACE, lock, claim).await {
                 Ok(_) => return Ok(()),
-                Err(error) => self.failed("release", asked, &error),
+                Err(error) => self.failed("release", requested, &error),
             }
         }
         bail!("claim {claim} on {lock} was not released in {RELEASE_TRIES} calls")

@@ -12,30 +12,30 @@ use reqwest::StatusCode;
 use crate::durability::load::NAMESPACE;
 
 /// Bound on a change of what a probe says; the quorum counts as lost long before.
-const PROBE_LIMIT: Duration = Duration::from_secs(20);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Bound on a write through one given node.
-const WRITE_LIMIT: Duration = Duration::from_secs(20);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What `/livez` and `/readyz` answer.
 #[derive(Debug)]
-struct Probes {
+struct ProbeResults {
     live: StatusCode,
     ready: StatusCode,
     reasons: String,
 }
 
-async fn probe(cluster: &Cluster, index: usize) -> Result<Probes> {
+async fn probe(cluster: &Cluster, index: usize) -> Result<ProbeResults> {
     let url = cluster.nodes()[index].ops_url();
     let live = cluster.http().get(format!("{url}/livez")).send().await?.status();
     let ready = cluster.http().get(format!("{url}/readyz")).send().await?;
     let (ready, reasons) = (ready.status(), ready.text().await?);
-    Ok(Probes { live, ready, reasons })
+    Ok(ProbeResults { live, ready, reasons })
 }
 
 /// Waits until `/readyz` answers `wanted`; `/livez` must answer 200 at every look. What readiness said.
 async fn wait_ready(cluster: &Cluster, index: usize, wanted: StatusCode) -> Result<String> {
     let what = format!("/readyz of node {index} to answer {wanted}");
-    poll(&what, PROBE_LIMIT, async || match probe(cluster, index).await {
+    poll(&what, PROBE_TIMEOUT, async || match probe(cluster, index).await {
         Ok(probes) if probes.live != StatusCode::OK => Polled::Ready(Err(probes)),
         Ok(probes) if probes.ready == wanted => Polled::Ready(Ok(probes.reasons)),
         Ok(probes) => Polled::NotYet(format!("{probes:?}")),
@@ -54,7 +54,7 @@ async fn wait_all_ready(cluster: &Cluster) -> Result<()> {
 
 /// Writes through one node and reads it back there.
 async fn serves(cluster: &Cluster, index: usize, value: &str) -> Result<()> {
-    let client = Client::builder([cluster.nodes()[index].api_url()]).deadline(WRITE_LIMIT).build()?;
+    let client = Client::builder([cluster.nodes()[index].api_url()]).deadline(WRITE_TIMEOUT).build()?;
     let options = WriteOptions::default();
     client.put_config(NAMESPACE, "probe", value.to_owned(), "text/plain", &options).await?;
     let read = client.get_config(NAMESPACE, "probe", &ReadQuery::default()).await?;
@@ -147,7 +147,7 @@ async fn pause_leader(cluster: &mut Cluster) -> Result<()> {
     ensure!(term < cluster.status(other).await?.term, "nobody took over");
     cluster.node_mut(leader).resume()?;
     // The first answer after the pause must not be from before it.
-    let client = Client::builder([cluster.nodes()[leader].api_url()]).deadline(WRITE_LIMIT).build()?;
+    let client = Client::builder([cluster.nodes()[leader].api_url()]).deadline(WRITE_TIMEOUT).build()?;
     let read = client.get_config(NAMESPACE, "probe", &ReadQuery::default()).await?;
     ensure!(read.value.bytes == "while the leader is paused".as_bytes(), "{read:?}");
     wait_ready(cluster, leader, StatusCode::OK).await?;
@@ -155,7 +155,7 @@ async fn pause_leader(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_told_to_stop_is_unready_and_live_until_it_ends() -> Result<()> {
+async fn a_draining_node_is_live_and_not_ready_until_it_exits() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let result = drain(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))

@@ -27,9 +27,9 @@ const VALUE_BYTES: usize = 100;
 const WRITERS: u64 = 4;
 const KEYS_PER_WRITER: u64 = 500;
 /// Pause of each between two writes: the node that joins shares the processors with them.
-const WRITER_PACE: Duration = Duration::from_millis(2);
+const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 /// Bound on the way to the next moment, and on catching up.
-const STEP_LIMIT: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const PAGE: u32 = 1_000;
 /// Snapshots that one start of the joining node may take: one that is begun while the transfer begins can make a second
 /// necessary.
@@ -53,7 +53,7 @@ fn options(mb_per_s: u64) -> NodeOptions {
 
 /// How far a joining node is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum JoinStage {
     /// It has nothing, or does not answer.
     Empty,
     /// So much of its snapshot is there.
@@ -66,37 +66,37 @@ enum Stage {
 
 /// When the node is killed: a while after it is that far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Moment {
-    stage: Stage,
+struct KillPoint {
+    stage: JoinStage,
     after: Duration,
 }
 
 /// Moments of each kind, in the order in which a node that joins comes to them.
-fn moments(seed: u64, count: u64) -> Vec<Moment> {
+fn kill_points(seed: u64, count: u64) -> Vec<KillPoint> {
     let mut random = StdRng::seed_from_u64(seed);
-    let mut moments: Vec<Moment> = (0..count)
+    let mut kill_points: Vec<KillPoint> = (0..count)
         .map(|number| {
             let (stage, after_ms_max) = match number % 3 {
-                0 => (Stage::Receiving { percent: random.random_range(1..=80) }, 0),
-                1 => (Stage::Installing, 100),
-                _ => (Stage::Following, 1_000),
+                0 => (JoinStage::Receiving { percent: random.random_range(1..=80) }, 0),
+                1 => (JoinStage::Installing, 100),
+                _ => (JoinStage::Following, 1_000),
             };
-            Moment { stage, after: Duration::from_millis(random.random_range(0..=after_ms_max)) }
+            KillPoint { stage, after: Duration::from_millis(random.random_range(0..=after_ms_max)) }
         })
         .collect();
-    moments.sort_unstable();
-    moments
+    kill_points.sort_unstable();
+    kill_points
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_killed_while_it_joins_ends_equal_to_the_others() -> Result<()> {
+async fn a_node_killed_while_joining_converges_with_the_others() -> Result<()> {
     let _cpu = cpu::all().await;
     let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start_with(3, &options(amount(1, 20))).await?;
-    let told = join_under_kills(&mut cluster, seed).await;
-    let told = told.map_err(|error| cluster.explain(error).context(format!("seed {seed}")))?;
+    let summary = join_under_kills(&mut cluster, seed).await;
+    let summary = summary.map_err(|error| cluster.explain(error).context(format!("seed {seed}")))?;
     // Not through `println!`, which the test runner keeps to itself.
-    writeln!(std::io::stdout(), "joins: seed {seed}, {told}")?;
+    writeln!(std::io::stdout(), "joins: seed {seed}, {summary}")?;
     Ok(())
 }
 
@@ -105,17 +105,17 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
     let (joining, client, writers) = begin_join(cluster, &options(amount(1, 20)), keys).await?;
     let began = Instant::now();
     let mut faults = Vec::new();
-    for moment in moments(seed, amount(3, 10)) {
-        let seen = wait_stage(cluster, joining, moment.stage).await?;
-        tokio::time::sleep(moment.after).await;
+    for point in kill_points(seed, amount(3, 10)) {
+        let seen = wait_stage(cluster, joining, point.stage).await?;
+        tokio::time::sleep(point.after).await;
         cluster.node_mut(joining).restart()?;
         faults.push(seen);
-        if let Stage::Receiving { .. } = seen {
+        if let JoinStage::Receiving { .. } = seen {
             wait_resumed(cluster, joining).await?;
         }
     }
-    ensure!(matches!(faults[0], Stage::Receiving { .. }), "no kill hit the transfer: {faults:?}");
-    wait_stage(cluster, joining, Stage::Following).await?;
+    ensure!(matches!(faults[0], JoinStage::Receiving { .. }), "no kill hit the transfer: {faults:?}");
+    wait_stage(cluster, joining, JoinStage::Following).await?;
     cluster.add_voter(joining).await?;
     let took = began.elapsed();
     let installed = cluster.metric(joining, INSTALLED).await?;
@@ -125,14 +125,14 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
     ensure!(100 < written, "only {written} writes while the node joined");
     cluster.wait_serving().await?;
     let revision = client.list_config(NAMESPACE, &ListQuery::default()).await?.value.revision;
-    let mut looks = JoinSet::new();
+    let mut reads = JoinSet::new();
     for endpoint in cluster.endpoints() {
-        looks.spawn(async move {
+        reads.spawn(async move {
             let seen = content(&endpoint, revision).await;
             seen.with_context(|| format!("read all keys of {endpoint}"))
         });
     }
-    let contents: Vec<Content> = looks.join_all().await.into_iter().collect::<Result<_>>()?;
+    let contents: Vec<ContentDigest> = reads.join_all().await.into_iter().collect::<Result<_>>()?;
     let first = contents[0];
     ensure!(keys <= first.keys, "{} keys of {keys}", first.keys);
     ensure!(contents.iter().all(|content| *content == first), "the nodes differ: {contents:?}");
@@ -141,30 +141,30 @@ async fn join_under_kills(cluster: &mut Cluster, seed: u64) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_gets_one_snapshot_after_the_other_is_noticed() -> Result<()> {
+async fn an_endless_series_of_snapshots_is_caught() -> Result<()> {
     let _cpu = cpu::all().await;
     let bug = ("HOLDFAST_SEEDED_BUG".to_owned(), "log-dropped-under-join".to_owned());
     let options = NodeOptions { env: vec![bug], ..options(1) };
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options).await?;
-    let result = join_in_vain(&mut cluster, &options).await;
+    let result = join_never_completes(&mut cluster, &options).await;
     result.map_err(|error| cluster.explain(error))
 }
 
-async fn join_in_vain(cluster: &mut Cluster, options: &NodeOptions) -> Result<()> {
+async fn join_never_completes(cluster: &mut Cluster, options: &NodeOptions) -> Result<()> {
     let (joining, client, writers) = begin_join(cluster, options, 20_000).await?;
     let (observer, mut installed) = (Client::new([cluster.nodes()[joining].api_url()])?, 0.0);
     while installed < SNAPSHOTS_MAX {
-        poll("a snapshot to be on its way", STEP_LIMIT, async || match stage(&observer).await {
-            Stage::Receiving { .. } => Polled::Ready(()),
-            other @ (Stage::Empty | Stage::Installing | Stage::Following) => {
+        poll("a snapshot to be on its way", STEP_TIMEOUT, async || match stage(&observer).await {
+            JoinStage::Receiving { .. } => Polled::Ready(()),
+            other @ (JoinStage::Empty | JoinStage::Installing | JoinStage::Following) => {
                 Polled::NotYet(format!("{other:?}"))
             }
         })
         .await?;
         outrun(cluster, &client, joining).await?;
-        installed = cluster.wait_metric_above(joining, INSTALLED, installed, STEP_LIMIT).await?;
+        installed = cluster.wait_metric_above(joining, INSTALLED, installed, STEP_TIMEOUT).await?;
     }
-    cluster.wait_metric_above(joining, INSTALLED, SNAPSHOTS_MAX, STEP_LIMIT).await?;
+    cluster.wait_metric_above(joining, INSTALLED, SNAPSHOTS_MAX, STEP_TIMEOUT).await?;
     writers.finish().await?;
     Ok(())
 }
@@ -175,9 +175,9 @@ async fn outrun(cluster: &mut Cluster, client: &Client, joining: usize) -> Resul
     let leader = cluster.wait_leader().await?;
     cluster.node_mut(joining).pause()?;
     // A transfer that stands still for long is begun anew, with a newer snapshot.
-    let _more_writers = [(); 3].map(|()| Writers::start(client));
+    let _more_writers = [(); 3].map(|()| JoinWriters::start(client));
     let applied = cluster.metric(leader, "holdfast_raft_applied_index").await?;
-    cluster.wait_metric_above(leader, PURGED, applied, STEP_LIMIT).await?;
+    cluster.wait_metric_above(leader, PURGED, applied, STEP_TIMEOUT).await?;
     cluster.node_mut(joining).resume()
 }
 
@@ -186,13 +186,13 @@ async fn begin_join(
     cluster: &mut Cluster,
     options: &NodeOptions,
     keys: u64,
-) -> Result<(usize, Client, Writers)> {
+) -> Result<(usize, Client, JoinWriters)> {
     let client = Client::new(cluster.endpoints())?;
     load(&client, keys).await.context("load the keys")?;
     let joining = cluster.start_another(options).await?;
-    let writers = Writers::start(&client);
+    let writers = JoinWriters::start(&client);
     let leader = cluster.wait_leader().await?;
-    cluster.wait_metric_above(leader, PURGED, 0.0, STEP_LIMIT).await?;
+    cluster.wait_metric_above(leader, PURGED, 0.0, STEP_TIMEOUT).await?;
     add_learner(cluster, &client, joining).await?;
     Ok((joining, client, writers))
 }
@@ -230,12 +230,12 @@ async fn load(client: &Client, keys: u64) -> Result<()> {
 }
 
 /// Clients that write again and again to keys of their own.
-struct Writers {
+struct JoinWriters {
     tasks: JoinSet<u64>,
     stop: CancellationToken,
 }
 
-impl Writers {
+impl JoinWriters {
     fn start(client: &Client) -> Self {
         let (mut tasks, stop) = (JoinSet::new(), CancellationToken::new());
         for writer in 0..WRITERS {
@@ -250,7 +250,7 @@ impl Writers {
                     let put = client.put_config(NAMESPACE, &key, number.to_string(), "text/plain", &options);
                     // A change of leader is no concern of this test.
                     acknowledged += u64::from(put.await.is_ok());
-                    tokio::time::sleep(WRITER_PACE).await;
+                    tokio::time::sleep(WRITE_INTERVAL).await;
                 }
                 acknowledged
             });
@@ -285,24 +285,24 @@ async fn add_learner(cluster: &Cluster, client: &Client, joining: usize) -> Resu
     Ok(())
 }
 
-async fn stage(client: &Client) -> Stage {
-    let Ok(answer) = client.cluster().await else { return Stage::Empty };
-    let ClusterView { snapshot_progress, applied_index, .. } = answer.value;
+async fn stage(client: &Client) -> JoinStage {
+    let Ok(response) = client.cluster().await else { return JoinStage::Empty };
+    let ClusterView { snapshot_progress, applied_index, .. } = response.value;
     match snapshot_progress {
         Some(SnapshotProgress { bytes_done, bytes_total }) if bytes_done < bytes_total => {
-            Stage::Receiving { percent: 100 * bytes_done / bytes_total }
+            JoinStage::Receiving { percent: 100 * bytes_done / bytes_total }
         }
-        Some(_) => Stage::Installing,
-        None if 0 < applied_index => Stage::Following,
-        None => Stage::Empty,
+        Some(_) => JoinStage::Installing,
+        None if 0 < applied_index => JoinStage::Following,
+        None => JoinStage::Empty,
     }
 }
 
 /// Waits until the joining node is that far; where it is then.
-async fn wait_stage(cluster: &Cluster, joining: usize, wanted: Stage) -> Result<Stage> {
+async fn wait_stage(cluster: &Cluster, joining: usize, wanted: JoinStage) -> Result<JoinStage> {
     let client = Client::builder([cluster.nodes()[joining].api_url()]).deadline(Duration::from_secs(1));
     let client = client.build()?;
-    poll(&format!("the joining node to be {wanted:?}"), STEP_LIMIT, async || match stage(&client).await {
+    poll(&format!("the joining node to be {wanted:?}"), STEP_TIMEOUT, async || match stage(&client).await {
         reached if wanted <= reached => Polled::Ready(reached),
         other => Polled::NotYet(format!("{other:?}")),
     })
@@ -312,7 +312,7 @@ async fn wait_stage(cluster: &Cluster, joining: usize, wanted: Stage) -> Result<
 /// Waits until the transfer goes on where the killed node had it, unless somebody else leads and sends another snapshot.
 async fn wait_resumed(cluster: &Cluster, joining: usize) -> Result<()> {
     let term = cluster.status(cluster.wait_leader().await?).await?.term;
-    poll("the transfer to go on", STEP_LIMIT, async || {
+    poll("the transfer to go on", STEP_TIMEOUT, async || {
         let resumed = cluster.metric(joining, "holdfast_raft_snapshots_resumed").await;
         if resumed.as_ref().is_ok_and(|resumed| 0.5 < *resumed) {
             return Polled::Ready(());
@@ -327,8 +327,8 @@ async fn wait_resumed(cluster: &Cluster, joining: usize) -> Result<()> {
 
 /// Waits until the members have compared the hashes of their states, and found them equal.
 async fn wait_agreed(client: &Client) -> Result<()> {
-    poll("all members to agree on their state", STEP_LIMIT, async || match client.cluster().await {
-        Ok(answer) if answer.value.members.iter().all(|member| member.state_hash_ok == Some(true)) => {
+    poll("all members to agree on their state", STEP_TIMEOUT, async || match client.cluster().await {
+        Ok(response) if response.value.members.iter().all(|member| member.state_hash_ok == Some(true)) => {
             Polled::Ready(())
         }
         other => Polled::NotYet(format!("{other:?}")),
@@ -338,12 +338,12 @@ async fn wait_agreed(client: &Client) -> Result<()> {
 
 /// All config of a node at one revision, in short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Content {
+struct ContentDigest {
     keys: u64,
     hash: u64,
 }
 
-async fn content(endpoint: &str, revision: u64) -> Result<Content> {
+async fn content(endpoint: &str, revision: u64) -> Result<ContentDigest> {
     let client = Client::new([endpoint])?;
     let mut query = ListQuery {
         values: true,
@@ -360,18 +360,18 @@ async fn content(endpoint: &str, revision: u64) -> Result<Content> {
             keys += 1;
             (item.key, item.value, item.create_revision, item.mod_revision, item.version).hash(&mut hasher);
         }
-        let Some(cursor) = page.next_cursor else { return Ok(Content { keys, hash: hasher.finish() }) };
+        let Some(cursor) = page.next_cursor else { return Ok(ContentDigest { keys, hash: hasher.finish() }) };
         query.cursor = Some(cursor);
     }
 }
 
 #[test]
-fn every_seed_has_moments_of_each_kind_in_their_order() {
+fn every_seed_has_kill_points_of_each_stage_in_order() {
     for seed in 0..100 {
-        let three = moments(seed, 3);
+        let three = kill_points(seed, 3);
         let [receiving, installing, following] = three.as_slice() else { panic!("{three:?}") };
-        assert!(matches!(receiving.stage, Stage::Receiving { percent: 1..=80 }), "{three:?}");
-        assert_eq!((installing.stage, following.stage), (Stage::Installing, Stage::Following));
-        assert_eq!(moments(seed, 10).len(), 10);
+        assert!(matches!(receiving.stage, JoinStage::Receiving { percent: 1..=80 }), "{three:?}");
+        assert_eq!((installing.stage, following.stage), (JoinStage::Installing, JoinStage::Following));
+        assert_eq!(kill_points(seed, 10).len(), 10);
     }
 }

@@ -29,13 +29,13 @@ const CUTS_PER_CUT_OF_ALL: u64 = 3;
 /// Bounds of the time between a whole cluster and the next cut.
 const GAP_MS: std::ops::Range<u64> = 100..500;
 /// The clients go on for so long after the last cut, to read what it left.
-const AFTERMATH: Duration = Duration::from_millis(700);
+const READ_BACK_TIME: Duration = Duration::from_millis(700);
 /// Acknowledged writes and grants for each cut, or it did not hit a busy cluster.
 const WRITES_PER_CUT_MIN: u64 = 10;
 const GRANTS_PER_CUT_MIN: u64 = 2;
 
 /// One power cut.
-struct Cut {
+struct PowerCut {
     /// How long the cluster is whole before it.
     after: Duration,
     /// The nodes that it takes.
@@ -43,19 +43,19 @@ struct Cut {
 }
 
 /// Cuts of three nodes that follow from a seed.
-fn seeded_cuts(seed: u64, count: u64) -> Vec<Cut> {
+fn seeded_cuts(seed: u64, count: u64) -> Vec<PowerCut> {
     let mut rng = StdRng::seed_from_u64(seed);
     let cut = |number: u64| {
         let after = Duration::from_millis(rng.random_range(GAP_MS));
         let one = rng.random_range(0..3);
         let nodes = if number.is_multiple_of(CUTS_PER_CUT_OF_ALL) { vec![0, 1, 2] } else { vec![one] };
-        Cut { after, nodes }
+        PowerCut { after, nodes }
     };
     (1..=count).map(cut).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
+async fn no_power_cut_loses_acknowledged_operations() -> Result<()> {
     if !LoopDisk::is_possible() {
         return Ok(());
     }
@@ -65,17 +65,18 @@ async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
     for seed in first.. {
         let count = left.min(CUTS_PER_CLUSTER);
         let cuts = seeded_cuts(seed, count);
-        let (recording, report) = suffer(&Binary::locate()?, &NodeOptions::default(), seed, &cuts).await?;
+        let (recording, report) =
+            run_power_cuts(&Binary::locate()?, &NodeOptions::default(), seed, &cuts).await?;
         let history = &recording.history;
-        let tally = OperationCounts::of(history);
+        let counts = OperationCounts::of(history);
         // Not through `println!`, which the test runner keeps to itself.
-        writeln!(std::io::stdout(), "power cuts: seed {seed}, {count} cuts, {tally:?}")?;
+        writeln!(std::io::stdout(), "power cuts: seed {seed}, {count} cuts, {counts:?}")?;
         if !report.is_clean() {
             let kept = save_recording(&recording)?;
             let why = report.explain(&history.operations);
             anyhow::bail!("seed {seed}; recording kept as {}; it is rejected:\n{why}", kept.display());
         }
-        let (writes, grants) = (u64::try_from(tally.writes)?, u64::try_from(tally.grants)?);
+        let (writes, grants) = (u64::try_from(counts.writes)?, u64::try_from(counts.grants)?);
         ensure!(count * WRITES_PER_CUT_MIN <= writes, "seed {seed}: {writes} writes in {count} cuts");
         ensure!(count * GRANTS_PER_CUT_MIN <= grants, "seed {seed}: {grants} grants in {count} cuts");
         left -= count;
@@ -87,11 +88,11 @@ async fn no_power_cut_loses_what_was_acknowledged() -> Result<()> {
 }
 
 /// Cuts the power of a busy cluster again and again, and judges what its clients saw.
-async fn suffer(
+async fn run_power_cuts(
     binary: &Binary,
     options: &NodeOptions,
     seed: u64,
-    cuts: &[Cut],
+    cuts: &[PowerCut],
 ) -> Result<(Recording, Report)> {
     let mut cluster = Cluster::start_on_disks(binary, 3, options, DISK_BYTES).await?;
     let work = WorkloadOptions {
@@ -102,30 +103,30 @@ async fn suffer(
         ..WorkloadOptions::default()
     };
     let workload = Workload::new(work, cluster.endpoints());
-    let (clients, harm) = (CancellationToken::new(), CancellationToken::new());
-    let hurting = async {
-        let hurt = async {
-            for Cut { after, nodes } in cuts {
-                if harm.run_until_cancelled(tokio::time::sleep(*after)).await.is_none() {
+    let (clients, faults) = (CancellationToken::new(), CancellationToken::new());
+    let injecting = async {
+        let inject = async {
+            for PowerCut { after, nodes } in cuts {
+                if faults.run_until_cancelled(tokio::time::sleep(*after)).await.is_none() {
                     return Ok(());
                 }
                 cluster.cut_power(nodes)?;
                 cluster.wait_serving().await?;
             }
-            tokio::time::sleep(AFTERMATH).await;
+            tokio::time::sleep(READ_BACK_TIME).await;
             anyhow::Ok(())
         };
-        let ended = hurt.await;
+        let ended = inject.await;
         clients.cancel();
         ended
     };
     let working = async {
         let ended = workload.run(&clients).await;
         // Without clients there is nobody to hurt.
-        harm.cancel();
+        faults.cancel();
         ended
     };
-    let (history, ended) = tokio::join!(working, hurting);
+    let (history, ended) = tokio::join!(working, injecting);
     let history = history.and_then(|history| ended.map(|()| history));
     let history = history.map_err(|error| cluster.explain(error.context(format!("seed {seed}"))))?;
     drop(cluster);

@@ -6,15 +6,15 @@ use holdfast_api::gossip::RaftRole;
 use holdfast_tests::harness::{Cluster, Metrics, Node, Polled, Scratch, Shell, poll};
 use serde_json::Value;
 
-use super::{KEY, PATIENCE, heard, wait_heard, with_key};
+use super::{KEY, TIMEOUT, gossip_view, wait_gossip_status, with_key};
 
 /// What a node has held another one for, one after the other, by its log.
-fn told(by: &Node, name: &str) -> Result<Vec<String>> {
+fn logged_statuses(by: &Node, name: &str) -> Result<Vec<String>> {
     let log = std::fs::read_to_string(by.log())?;
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let news =
+    let statuses =
         lines.filter(|line| line["message"] == "gossip status of a node changed" && line["name"] == name);
-    Ok(news.filter_map(|line| line["status"].as_str().map(ToOwned::to_owned)).collect())
+    Ok(statuses.filter_map(|line| line["status"].as_str().map(ToOwned::to_owned)).collect())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -31,12 +31,12 @@ async fn a_killed_node_is_suspected_then_dead_for_all_others_and_alive_once_it_i
 async fn lose_one(cluster: &mut Cluster) -> Result<()> {
     let all = [("n0", Alive), ("n1", Alive), ("n2", Alive)];
     for index in 0..3 {
-        wait_heard(cluster, index, &all).await?;
+        wait_gossip_status(cluster, index, &all).await?;
     }
     let leader = cluster.wait_leader().await?;
-    let led = poll("all to hear who leads", PATIENCE, async || {
+    let led = poll("all to hear who leads", TIMEOUT, async || {
         for index in 0..3 {
-            let view = heard(cluster, index).await;
+            let view = gossip_view(cluster, index).await;
             let leads = view.as_ref().is_ok_and(|view| {
                 let mut leaders = view.nodes.iter().filter(|node| node.record.role == RaftRole::Leader);
                 leaders.next().is_some_and(|node| node.name == format!("n{leader}"))
@@ -56,12 +56,12 @@ async fn lose_one(cluster: &mut Cluster) -> Result<()> {
     without[gone].1 = Dead;
     cluster.node_mut(gone).kill()?;
     for index in others {
-        wait_heard(cluster, index, &without).await?;
-        let news = told(&cluster.nodes()[index], all[gone].0)?;
-        ensure!(news.ends_with(&["suspect".to_owned(), "dead".to_owned()]), "n{index}: {news:?}");
+        wait_gossip_status(cluster, index, &without).await?;
+        let statuses = logged_statuses(&cluster.nodes()[index], all[gone].0)?;
+        ensure!(statuses.ends_with(&["suspect".to_owned(), "dead".to_owned()]), "n{index}: {statuses:?}");
     }
-    let agreed = poll("the others to know that they agree", PATIENCE, async || {
-        let view = heard(cluster, leader).await;
+    let agreed = poll("the others to know that they agree", TIMEOUT, async || {
+        let view = gossip_view(cluster, leader).await;
         let counted = view.as_ref().ok().and_then(|view| view.nodes.iter().find(|node| node.status == Dead));
         match counted.map(|node| (node.dead_by, node.alive_by)) {
             Some((2, 0)) => Polled::Ready(()),
@@ -75,7 +75,7 @@ async fn lose_one(cluster: &mut Cluster) -> Result<()> {
 
     cluster.node_mut(gone).start()?;
     for index in 0..3 {
-        wait_heard(cluster, index, &all).await?;
+        wait_gossip_status(cluster, index, &all).await?;
     }
     let table = Shell::at(&cluster.endpoints()[..1])?.text(&["cluster", "gossip"])?;
     ensure!(table.lines().filter(|line| line.contains(" alive ")).count() == 3, "{table}");

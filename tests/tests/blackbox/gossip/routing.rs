@@ -7,13 +7,13 @@ use holdfast_api::gossip::NodeStatus::Alive;
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Relay, Shell, poll};
 
-use super::{PATIENCE, wait_heard};
+use super::{TIMEOUT, wait_gossip_status};
 
 /// Where the leader reaches the other node. All of 127.0.0.0/8 is this machine.
 const OTHER_HOST: &str = "127.0.0.2";
 
 #[tokio::test]
-async fn a_node_that_its_leader_does_not_reach_passes_requests_on_all_the_same() -> Result<()> {
+async fn a_node_that_the_leader_cannot_reach_still_forwards_requests() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let args = ["--advertise-host", OTHER_HOST].map(str::to_owned).to_vec();
     let far = cluster.start_another(&NodeOptions { args, env: vec![] }).await?;
@@ -23,13 +23,13 @@ async fn a_node_that_its_leader_does_not_reach_passes_requests_on_all_the_same()
 
 async fn cut_off(cluster: &Cluster, far: usize) -> Result<()> {
     let peer = cluster.nodes()[far].addresses().peer;
-    let line = Relay::start(SocketAddr::new(OTHER_HOST.parse()?, peer.port()), peer).await?;
+    let relay = Relay::start(SocketAddr::new(OTHER_HOST.parse()?, peer.port()), peer).await?;
     Shell::at(&cluster.endpoints()[..1])?.text(&["cluster", "add", &cluster.endpoints()[far]])?;
     cluster.wait_node_serving(far).await?;
-    wait_heard(cluster, far, &[("n0", Alive), ("n1", Alive)]).await?;
+    wait_gossip_status(cluster, far, &[("n0", Alive), ("n1", Alive)]).await?;
 
-    drop(line);
-    let alone = poll("the node to hear no leader", PATIENCE, async || match cluster.status(far).await {
+    drop(relay);
+    let alone = poll("the node to hear no leader", TIMEOUT, async || match cluster.status(far).await {
         Ok(status) if status.leader.is_none() => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     });

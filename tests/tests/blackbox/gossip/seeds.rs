@@ -6,7 +6,7 @@ use anyhow::Result;
 use holdfast_api::gossip::NodeStatus::Alive;
 use holdfast_tests::harness::{Cluster, NodeOptions};
 
-use super::wait_heard;
+use super::wait_gossip_status;
 
 /// The name of both nodes. It leads to 127.0.0.1, wherever they are.
 const NAME: &str = "localhost";
@@ -14,7 +14,7 @@ const NAME: &str = "localhost";
 const ELSEWHERE: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3)];
 
 #[tokio::test]
-async fn members_that_all_left_the_address_of_their_name_find_each_other_by_a_seed() -> Result<()> {
+async fn members_that_all_moved_find_each_other_through_a_seed() -> Result<()> {
     let args = ["--advertise-host", NAME].map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with(2, &NodeOptions { args, env: vec![] }).await?;
     let result = move_all(&mut cluster).await;
@@ -30,7 +30,7 @@ async fn move_all(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(1).set_env("HOLDFAST_GOSSIP_SEEDS", &seed);
     cluster.start_all()?;
     for index in 0..2 {
-        wait_heard(cluster, index, &[("n0", Alive), ("n1", Alive)]).await?;
+        wait_gossip_status(cluster, index, &[("n0", Alive), ("n1", Alive)]).await?;
     }
     // Neither leads without the other.
     cluster.wait_serving().await

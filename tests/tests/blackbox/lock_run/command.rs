@@ -19,10 +19,10 @@ async fn arguments_reach_the_command_as_they_are_and_no_shell_reads_them() -> Re
     let (_cluster, program) = one_node().await?;
     let arguments = ["plain", "--", "printf", "%s|", "a b", "$HOME", "*", ";", "'", "--ttl", ""];
     let output = program.output(arguments).await?;
-    let (out, complaints) = texts(&output);
-    ensure!(output.status.success(), "{complaints}");
+    let (out, stderr) = texts(&output);
+    ensure!(output.status.success(), "{stderr}");
     ensure!(out == "a b|$HOME|*|;|'|--ttl||", "{out}");
-    ensure!(complaints.is_empty(), "{complaints}");
+    ensure!(stderr.is_empty(), "{stderr}");
 
     let bytes = OsString::from_vec(vec![b'x', 0xff, b'y']);
     let output = program
@@ -33,7 +33,7 @@ async fn arguments_reach_the_command_as_they_are_and_no_shell_reads_them() -> Re
 }
 
 #[tokio::test]
-async fn standard_input_is_the_commands_own() -> Result<()> {
+async fn the_command_inherits_standard_input() -> Result<()> {
     let (_cluster, program) = one_node().await?;
 
     // A pipe, read while it is written.
@@ -58,7 +58,7 @@ async fn standard_input_is_the_commands_own() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_environment_says_what_is_held_and_by_which_token() -> Result<()> {
+async fn the_environment_has_the_lock_and_its_fencing_token() -> Result<()> {
     let (cluster, program) = one_node().await?;
     let script = "for name in LOCK NAMESPACE FENCING_TOKEN SESSION CLAIM ENDPOINT; do eval echo \\$HOLDFAST_$name; done; \
                   echo $KEPT; read end";
@@ -78,7 +78,7 @@ async fn the_environment_says_what_is_held_and_by_which_token() -> Result<()> {
     let holder = holder.await?;
     drop(child.stdin.take());
     let output = child.wait_with_output().await?;
-    let (out, complaints) = texts(&output);
+    let (out, stderr) = texts(&output);
     let expected = format!(
         "jobs/nightly\ndefault\n{}\n{}\n{}\n{}\nkept\n",
         holder.fencing_token,
@@ -86,7 +86,7 @@ async fn the_environment_says_what_is_held_and_by_which_token() -> Result<()> {
         holder.claim,
         program.endpoints()
     );
-    ensure!(out == expected, "{out}{complaints}");
+    ensure!(out == expected, "{out}{stderr}");
     ensure!(holder.label.as_deref() == Some("backup"), "{holder:?}");
     ensure!(holder.session_name.is_some_and(|name| name.contains(':')), "host and process id");
     Ok(())

@@ -3,11 +3,11 @@
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
 
+use crate::lock_run::process_watch::WatchedProcess;
 use crate::lock_run::program::{one_node, texts};
-use crate::lock_run::watched::Watched;
 
 /// Prints its process id, reports SIGTERM and survives it.
-const STUBBORN: &str = "trap 'echo got TERM' TERM; echo $$; while :; do sleep 0.05 & wait $!; done";
+const IGNORES_TERM: &str = "trap 'echo got TERM' TERM; echo $$; while :; do sleep 0.05 & wait $!; done";
 
 fn is_running(pid: &str) -> Result<bool> {
     Ok(std::fs::exists(format!("/proc/{pid}"))?)
@@ -29,18 +29,27 @@ async fn a_process_that_outlives_the_command_finishes_under_the_lock() -> Result
 #[tokio::test]
 async fn a_daemon_gets_sigterm_and_then_sigkill_unless_it_is_to_be_kept() -> Result<()> {
     let (_cluster, program) = one_node().await?;
-    let mut run =
-        program.start(["daemon", "--kill-after", "1s", "--", "setsid", "--fork", "sh", "-c", STUBBORN])?;
+    let mut run = program.start([
+        "daemon",
+        "--kill-after",
+        "1s",
+        "--",
+        "setsid",
+        "--fork",
+        "sh",
+        "-c",
+        IGNORES_TERM,
+    ])?;
     let daemon = run.line().await?;
     ensure!(run.line().await? == "got TERM");
-    run.complaint("--keep-daemons").await?;
+    run.stderr_line("--keep-daemons").await?;
     ensure!(run.exit_code().await? == 0 && !is_running(&daemon)?);
 
     // The lock is free at once. The command exits only when the daemon has its own session.
     let script = "echo $(setsid --fork sh -c 'echo $$; exec sleep 1000 >/dev/null 2>&1')";
     let mut run = program.start(["daemon", "--wait", "0", "--keep-daemons", "--", "sh", "-c", script])?;
     let daemon = run.line().await?;
-    let _killed_on_drop = Watched::new(&daemon)?;
+    let _killed_on_drop = WatchedProcess::new(&daemon)?;
     ensure!(run.exit_code().await? == 0 && is_running(&daemon)?);
     Ok(())
 }
@@ -52,7 +61,7 @@ async fn sigterm_reaches_other_process_groups_and_none_survives() -> Result<()> 
         let script = format!(r#"{wrapper} sh -c "$0"; echo unreachable"#);
         let binary = program.path().to_string_lossy();
         let flags = ["outer", "--kill-after", "500ms", "--keep-daemons", "--"];
-        let mut run = program.start([&flags[..], &["sh", "-c", &script, STUBBORN, &binary]].concat())?;
+        let mut run = program.start([&flags[..], &["sh", "-c", &script, IGNORES_TERM, &binary]].concat())?;
         let worker = run.line().await?;
         run.signal(Signal::TERM)?;
         ensure!(run.line().await? == "got TERM", "{wrapper}");

@@ -5,15 +5,15 @@ use holdfast_api::client::Client;
 use holdfast_api::query::ReadQuery;
 use rustix::process::Signal;
 
+use crate::lock_run::process_watch::WatchedProcess;
 use crate::lock_run::program::{one_node, texts};
-use crate::lock_run::watched::Watched;
 
 /// Names the election and its token, and stays.
 const LEADER: &str =
     "echo $$ $HOLDFAST_ELECTION $HOLDFAST_FENCING_TOKEN ${HOLDFAST_LOCK-unset}; exec sleep 1000";
 
 #[tokio::test]
-async fn candidates_lead_in_turn_and_a_lock_of_the_same_name_is_not_in_the_way() -> Result<()> {
+async fn candidates_lead_in_turn_independently_of_a_lock_of_the_same_name() -> Result<()> {
     let (cluster, program) = one_node().await?;
     let mut lock = program.start(["boss", "--", "sh", "-c", "echo up; exec sleep 1000"])?;
     ensure!(lock.line().await? == "up");
@@ -31,18 +31,18 @@ async fn candidates_lead_in_turn_and_a_lock_of_the_same_name_is_not_in_the_way()
     ensure!(leader.label.as_deref() == Some("first"), "{leader:?}");
     ensure!(leader.fencing_token.to_string() == token, "{leader:?}, {line}");
 
-    let refused = program.output(["boss", "--wait", "0", "--", "echo", "ran"]).await?;
-    let (out, complaints) = texts(&refused);
-    ensure!(refused.status.code() == Some(120) && out.is_empty(), "{refused:?}");
-    ensure!(complaints.contains("election boss is held by first"), "{complaints}");
+    let rejected = program.output(["boss", "--wait", "0", "--", "echo", "ran"]).await?;
+    let (out, stderr) = texts(&rejected);
+    ensure!(rejected.status.code() == Some(120) && out.is_empty(), "{rejected:?}");
+    ensure!(stderr.contains("election boss is held by first"), "{stderr}");
 
     // Killed, the first takes its command along, and the stand-by takes over when the session has run out.
-    let mut command = Watched::new(pid)?;
+    let mut command = WatchedProcess::new(pid)?;
     let mut second = program.start(["boss", "--wait", "forever", "--", "sh", "-c", LEADER])?;
-    second.complaint("waiting for election boss: position 1, held by first").await?;
+    second.stderr_line("waiting for election boss: position 1, held by first").await?;
     first.signal(Signal::KILL)?;
     command.died_at().await?;
     ensure!(second.line().await?.contains(" boss "));
-    second.complaint("election boss granted after").await?;
+    second.stderr_line("election boss granted after").await?;
     Ok(())
 }

@@ -9,11 +9,11 @@ use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::lock_run::program::{Program, one_node, texts};
-use crate::lock_run::watched::Watched;
+use crate::lock_run::process_watch::WatchedProcess;
+use crate::lock_run::program::{LockRunCli, one_node, texts};
 
 #[tokio::test]
-async fn the_exit_code_is_the_commands_own() -> Result<()> {
+async fn the_exit_code_of_the_command_is_passed_through() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     let cases =
         [("exit 0", 0), ("exit 7", 7), ("exit 255", 255), ("kill -KILL $$", 137), ("kill -TERM $$", 143)];
@@ -26,14 +26,14 @@ async fn the_exit_code_is_the_commands_own() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_command_that_cannot_be_run_is_126_or_127_and_the_lock_is_let_go() -> Result<()> {
+async fn a_command_that_cannot_be_run_is_126_or_127_and_the_lock_is_released() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     for (command, code) in [("/nonexistent/command", 127), ("no-such-command-here", 127), ("/dev/null", 126)]
     {
         let output = program.output(["run", "--wait", "0", "--", command]).await?;
-        let (_, complaints) = texts(&output);
+        let (_, errors) = texts(&output);
         ensure!(output.status.code() == Some(code), "{command}: {output:?}");
-        ensure!(complaints.starts_with(&format!("holdfast: cannot run {command}: ")), "{complaints}");
+        ensure!(errors.starts_with(&format!("holdfast: cannot run {command}: ")), "{errors}");
     }
     Ok(())
 }
@@ -54,17 +54,14 @@ async fn a_held_lock_is_120_with_the_holder_named_and_the_command_does_not_run()
     ensure!(holder.line().await? == "up");
 
     let output = program.output(["held", "--wait", "0", "--", "echo", "ran"]).await?;
-    let (out, complaints) = texts(&output);
+    let (out, errors) = texts(&output);
     ensure!(output.status.code() == Some(120) && out.is_empty(), "{output:?}");
-    ensure!(complaints.contains("lock held is held by the-holder for "), "{complaints}");
+    ensure!(errors.contains("lock held is held by the-holder for "), "{errors}");
 
     let output = program.output(["held", "--wait", "300ms", "--", "echo", "ran"]).await?;
-    let (out, complaints) = texts(&output);
+    let (out, errors) = texts(&output);
     ensure!(output.status.code() == Some(120) && out.is_empty(), "{output:?}");
-    ensure!(
-        complaints.contains("was not granted within 300ms: position 1, held by the-holder"),
-        "{complaints}"
-    );
+    ensure!(errors.contains("was not granted within 300ms: position 1, held by the-holder"), "{errors}");
 
     holder.signal(Signal::TERM)?;
     ensure!(holder.exit_code().await? == 143);
@@ -74,7 +71,7 @@ async fn a_held_lock_is_120_with_the_holder_named_and_the_command_does_not_run()
 }
 
 #[tokio::test]
-async fn a_lock_that_is_taken_away_is_121_and_the_command_is_dead() -> Result<()> {
+async fn a_force_released_lock_is_121_and_the_command_is_dead() -> Result<()> {
     let (cluster, program) = one_node().await?;
     let mut run = program.start([
         "lost",
@@ -87,22 +84,23 @@ async fn a_lock_that_is_taken_away_is_121_and_the_command_is_dead() -> Result<()
     ])?;
     let line = run.line().await?;
     let (pid, token) = line.split_once(' ').context("two words")?;
-    let mut command = Watched::new(pid)?;
+    let mut command = WatchedProcess::new(pid)?;
     let request = ForceReleaseRequest { fencing_token: token.parse()?, reason: "test".to_owned() };
     Client::new(cluster.endpoints())?.force_release("default", "lost", &request).await?;
     ensure!(run.exit_code().await? == 121);
     command.died_at().await?;
-    run.complaint("lost lock lost: it was released by another client; the command was terminated").await?;
-    run.complaint("`holdfast lock get lost` shows the current holder").await?;
+    run.stderr_line("lost lock lost: it was released by another client; the command was terminated").await?;
+    run.stderr_line("`holdfast lock get lost` shows the current holder").await?;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_cluster_that_does_not_answer_is_122() -> Result<()> {
+async fn an_unavailable_cluster_is_122() -> Result<()> {
     let nobody = PortReservation::take(1)?.release()?;
     let waiting = Cluster::launch(1, &NodeOptions::default()).await?;
-    let unreachable = Program::asking(&nobody.iter().map(ToString::to_string).collect::<Vec<_>>())?;
-    let leaderless = Program::asking(&waiting.endpoints())?;
+    let unreachable =
+        LockRunCli::with_endpoints(&nobody.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+    let leaderless = LockRunCli::with_endpoints(&waiting.endpoints())?;
     let (unreachable, leaderless) = tokio::join!(
         unreachable.output(["any", "--", "echo", "ran"]),
         leaderless.output(["any", "--", "echo", "ran"])
@@ -110,10 +108,10 @@ async fn a_cluster_that_does_not_answer_is_122() -> Result<()> {
     for (output, why) in
         [(unreachable?, "no endpoint responded"), (leaderless?, "does not belong to a cluster")]
     {
-        let (out, complaints) = texts(&output);
+        let (out, errors) = texts(&output);
         ensure!(output.status.code() == Some(122) && out.is_empty(), "{output:?}");
-        ensure!(complaints.contains("cannot acquire lock any") && complaints.contains(why), "{complaints}");
-        ensure!(complaints.contains("tried: ") && complaints.contains("next: "), "{complaints}");
+        ensure!(errors.contains("cannot acquire lock any") && errors.contains(why), "{errors}");
+        ensure!(errors.contains("tried: ") && errors.contains("next: "), "{errors}");
     }
     Ok(())
 }
@@ -123,7 +121,7 @@ async fn refusing(code: ErrorCode) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let endpoint = format!("http://{}", listener.local_addr()?);
     let problem = serde_json::to_string(&Problem::new(code, "these credentials do not do"))?;
-    let answer = format!(
+    let response = format!(
         "HTTP/1.1 {} No\r\nContent-Type: application/problem+json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{problem}",
         code.status(),
         problem.len()
@@ -133,7 +131,7 @@ async fn refusing(code: ErrorCode) -> Result<String> {
             let mut request = vec![0; 16 << 10];
             // The requests of this test are short: one read has all of each.
             if connection.read(&mut request).await.is_ok() {
-                let _ = connection.write_all(answer.as_bytes()).await;
+                let _ = connection.write_all(response.as_bytes()).await;
             }
         }
     });
@@ -141,13 +139,13 @@ async fn refusing(code: ErrorCode) -> Result<String> {
 }
 
 #[tokio::test]
-async fn a_caller_that_may_not_is_123() -> Result<()> {
+async fn an_unauthorized_caller_is_123() -> Result<()> {
     for code in [ErrorCode::Unauthenticated, ErrorCode::Forbidden] {
-        let program = Program::asking(&[refusing(code).await?])?;
+        let program = LockRunCli::with_endpoints(&[refusing(code).await?])?;
         let output = program.output(["any", "--", "echo", "ran"]).await?;
-        let (out, complaints) = texts(&output);
+        let (out, errors) = texts(&output);
         ensure!(output.status.code() == Some(123) && out.is_empty(), "{output:?}");
-        ensure!(complaints.contains("these credentials do not do"), "{complaints}");
+        ensure!(errors.contains("these credentials do not do"), "{errors}");
     }
     Ok(())
 }
@@ -156,15 +154,15 @@ async fn a_caller_that_may_not_is_123() -> Result<()> {
 async fn anything_else_is_125() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     let output = program.output(["any", "-n", "nowhere", "--", "echo", "ran"]).await?;
-    let (out, complaints) = texts(&output);
+    let (out, errors) = texts(&output);
     ensure!(output.status.code() == Some(125) && out.is_empty(), "{output:?}");
-    ensure!(complaints.contains("holdfast namespace create"), "{complaints}");
+    ensure!(errors.contains("holdfast namespace create"), "{errors}");
     Ok(())
 }
 
 #[tokio::test]
-async fn a_wrong_command_line_is_2_and_says_what_would_be_right() -> Result<()> {
-    let program = Program::asking(&["127.0.0.1:1".to_owned()])?;
+async fn a_usage_error_is_2_and_suggests_a_fix() -> Result<()> {
+    let program = LockRunCli::with_endpoints(&["127.0.0.1:1".to_owned()])?;
     let cases: [(&[&str], &str); 7] = [
         (&["any", "--ttl", "15", "--", "true"], "missing unit: add one, such as 15s or 15ms"),
         (&["any", "--wait", "30", "--", "true"], "missing unit: add one, such as 30s or 30ms"),
@@ -179,9 +177,9 @@ async fn a_wrong_command_line_is_2_and_says_what_would_be_right() -> Result<()> 
     ];
     for (args, message) in cases {
         let output = program.output(args).await?;
-        let (_, complaints) = texts(&output);
+        let (_, errors) = texts(&output);
         ensure!(output.status.code() == Some(2), "{args:?}: {output:?}");
-        ensure!(complaints.contains(message), "{args:?}: {complaints}");
+        ensure!(errors.contains(message), "{args:?}: {errors}");
     }
     Ok(())
 }
@@ -192,12 +190,12 @@ async fn a_signal_that_comes_while_waiting_ends_the_wait_and_leaves_the_queue() 
     let mut holder = program.start(["busy", "--", "sh", "-c", "echo up; sleep 1000"])?;
     ensure!(holder.line().await? == "up");
     let mut waiter = program.start(["busy", "--wait", "forever", "--", "echo", "ran"])?;
-    waiter.complaint("waiting for lock busy: position 1").await?;
+    waiter.stderr_line("waiting for lock busy: position 1").await?;
     waiter.signal(Signal::TERM)?;
     ensure!(waiter.exit_code().await? == 143);
     // The next one is first in the queue at once: it does not wait for a session to run out.
     let mut next = program.start(["busy", "--wait", "forever", "--", "echo", "ran"])?;
-    next.complaint("waiting for lock busy: position 1").await?;
+    next.stderr_line("waiting for lock busy: position 1").await?;
     holder.signal(Signal::TERM)?;
     ensure!(next.line().await? == "ran");
     ensure!(next.exit_code().await? == 0);

@@ -8,7 +8,7 @@ use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 use serde_json::Value;
 
 /// Bound on a grant that must come.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Makes nodes log every grant.
 pub(super) fn logging_grants() -> NodeOptions {
@@ -20,7 +20,7 @@ pub(super) fn logging_grants() -> NodeOptions {
 
 /// Waits until a claim is granted; the earliest time that any node's log has for it.
 pub(super) async fn granted_at(cluster: &Cluster, claim: &str) -> Result<SystemTime> {
-    poll(&format!("the grant of claim {claim}"), PATIENCE, async || {
+    poll(&format!("the grant of claim {claim}"), TIMEOUT, async || {
         let each = cluster.nodes().iter().map(|node| in_log(node.log(), claim));
         match each.collect::<Result<Vec<_>>>() {
             Ok(times) => match times.into_iter().flatten().min() {
@@ -72,7 +72,7 @@ const fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
 }
 
 #[test]
-fn a_time_of_a_log_is_read_to_the_microsecond() {
+fn a_log_timestamp_is_parsed_to_the_microsecond() {
     let at = |seconds, micros: u32| SystemTime::UNIX_EPOCH + Duration::new(seconds, micros * 1_000);
     assert_eq!(parsed("1970-01-01T00:00:00.000000Z"), Some(at(0, 0)));
     assert_eq!(parsed("2000-02-29T23:59:59.5Z"), Some(at(951_868_799, 500_000)));

@@ -12,11 +12,11 @@ use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
 /// Bound on everything that a test waits for; far above what it takes on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The program, and the cluster that it asks.
 #[derive(Debug, Clone)]
-pub(super) struct Program {
+pub(super) struct LockRunCli {
     binary: Binary,
     endpoints: String,
     env: Vec<(String, String)>,
@@ -24,9 +24,9 @@ pub(super) struct Program {
     group: &'static str,
 }
 
-impl Program {
+impl LockRunCli {
     /// The binary under test and these endpoints.
-    pub(super) fn asking(endpoints: &[String]) -> Result<Self> {
+    pub(super) fn with_endpoints(endpoints: &[String]) -> Result<Self> {
         Ok(Self::of(Binary::locate()?, endpoints))
     }
 
@@ -66,31 +66,31 @@ impl Program {
 
     /// Runs it to its end.
     pub(super) async fn output<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Result<Output> {
-        let ended = timeout(PATIENCE, self.command(args).output()).await;
+        let ended = timeout(TIMEOUT, self.command(args).output()).await;
         Ok(ended.context("it does not end")??)
     }
 
     /// Starts it.
-    pub(super) fn start<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Result<Running> {
-        Running::start(self.command(args))
+    pub(super) fn start<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Result<LockRunProcess> {
+        LockRunProcess::start(self.command(args))
     }
 }
 
 /// One run under way. Dropping it kills it, and the guard then kills its command.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct LockRunProcess {
     child: Child,
     out: Lines<BufReader<ChildStdout>>,
-    complaints: Lines<BufReader<ChildStderr>>,
+    errors: Lines<BufReader<ChildStderr>>,
 }
 
-impl Running {
+impl LockRunProcess {
     pub(super) fn start(mut command: Command) -> Result<Self> {
         let mut child = command.spawn().context("start holdfast lock run")?;
         let out = child.stdout.take().context("its output")?;
-        let complaints = child.stderr.take().context("its standard error")?;
-        let (out, complaints) = (BufReader::new(out).lines(), BufReader::new(complaints).lines());
-        Ok(Self { child, out, complaints })
+        let errors = child.stderr.take().context("its standard error")?;
+        let (out, errors) = (BufReader::new(out).lines(), BufReader::new(errors).lines());
+        Ok(Self { child, out, errors })
     }
 
     /// Its process id.
@@ -107,13 +107,13 @@ impl Running {
     pub(super) async fn line(&mut self) -> Result<String> {
         match next_line(&mut self.out).await? {
             Some(line) => Ok(line),
-            None => bail!("the command printed nothing more; {}", self.last_words().await),
+            None => bail!("the command printed nothing more; {}", self.remaining_stderr().await),
         }
     }
 
     /// The next line on standard error that contains this.
-    pub(super) async fn complaint(&mut self, with: &str) -> Result<String> {
-        while let Some(line) = next_line(&mut self.complaints).await? {
+    pub(super) async fn stderr_line(&mut self, with: &str) -> Result<String> {
+        while let Some(line) = next_line(&mut self.errors).await? {
             if line.contains(with) {
                 return Ok(line);
             }
@@ -123,13 +123,13 @@ impl Running {
 
     /// Its exit code, once it has ended.
     pub(super) async fn exit_code(&mut self) -> Result<i32> {
-        let status = timeout(PATIENCE, self.child.wait()).await.context("it does not end")??;
+        let status = timeout(TIMEOUT, self.child.wait()).await.context("it does not end")??;
         status.code().with_context(|| format!("it has no exit code: {status}"))
     }
 
-    async fn last_words(&mut self) -> String {
+    async fn remaining_stderr(&mut self) -> String {
         let mut words = Vec::new();
-        while let Ok(Some(line)) = next_line(&mut self.complaints).await {
+        while let Ok(Some(line)) = next_line(&mut self.errors).await {
             words.push(line);
         }
         words.join("\n")
@@ -137,13 +137,13 @@ impl Running {
 }
 
 async fn next_line<R: AsyncRead + Unpin>(lines: &mut Lines<BufReader<R>>) -> Result<Option<String>> {
-    Ok(timeout(PATIENCE, lines.next_line()).await.context("no further line")??)
+    Ok(timeout(TIMEOUT, lines.next_line()).await.context("no further line")??)
 }
 
 /// One node and the program that asks it.
-pub(super) async fn one_node() -> Result<(Cluster, Program)> {
+pub(super) async fn one_node() -> Result<(Cluster, LockRunCli)> {
     let cluster = Cluster::start_with(1, &NodeOptions::default()).await?;
-    let program = Program::asking(&cluster.endpoints())?;
+    let program = LockRunCli::with_endpoints(&cluster.endpoints())?;
     Ok((cluster, program))
 }
 

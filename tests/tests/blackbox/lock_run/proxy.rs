@@ -11,13 +11,13 @@ use tokio::task::JoinSet;
 
 /// A proxy in front of one address.
 #[derive(Debug)]
-pub(super) struct Proxy {
+pub(super) struct BlackholeProxy {
     address: SocketAddr,
     cut: watch::Sender<bool>,
     accepting: tokio::task::JoinHandle<()>,
 }
 
-impl Proxy {
+impl BlackholeProxy {
     /// Passes everything on to `target` until it is cut.
     pub(super) async fn start(target: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen for the proxy")?;
@@ -45,7 +45,7 @@ impl Proxy {
     }
 }
 
-impl Drop for Proxy {
+impl Drop for BlackholeProxy {
     fn drop(&mut self) {
         self.accepting.abort();
     }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use tokio::process::Command;
 
-use crate::lock_run::program::{Running, one_node};
+use crate::lock_run::program::{LockRunProcess, one_node};
 
 const RELAYED: [(&str, Signal); 7] = [
     ("HUP", Signal::HUP),
@@ -28,7 +28,7 @@ fn is_ignored_here(signal: Signal) -> Result<bool> {
 }
 
 #[tokio::test]
-async fn each_signal_reaches_the_command_and_its_answer_is_its_own() -> Result<()> {
+async fn each_signal_reaches_the_command_which_decides_the_exit_code() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     let mut run = program.start(["signals", "--", "sh", "-c", LISTENER])?;
     ensure!(run.line().await? == "up");
@@ -47,7 +47,7 @@ async fn each_signal_reaches_the_command_and_its_answer_is_its_own() -> Result<(
 }
 
 #[tokio::test]
-async fn a_signal_reaches_what_the_command_has_started_too() -> Result<()> {
+async fn a_signal_also_reaches_the_children_of_the_command() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     // The outer one listens before the inner one says that it is up.
     let script = "trap 'wait; echo outer; exit 5' USR1; \
@@ -71,7 +71,7 @@ async fn a_signal_that_the_caller_ignores_is_ignored_all_the_way_down() -> Resul
     command.env("HOLDFAST_ENDPOINT", program.endpoints()).kill_on_drop(true);
     command.stdin(std::process::Stdio::null()).stdout(std::process::Stdio::piped());
     command.stderr(std::process::Stdio::piped());
-    let mut run = Running::start(command)?;
+    let mut run = LockRunProcess::start(command)?;
     ensure!(run.line().await? == "up");
     run.signal(Signal::HUP)?;
     run.signal(Signal::USR1)?;

@@ -11,16 +11,16 @@ use holdfast_tests::harness::Scratch;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use crate::lock_run::program::{Program, one_node};
+use crate::lock_run::program::{LockRunCli, one_node};
 
 /// Bound on what must appear on the terminal.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Ctrl-C and Ctrl-Z as they are typed.
 const CTRL_C: &str = "\u{3}";
 const CTRL_Z: &str = "\u{1a}";
 
 /// A shell with jobs on a terminal.
-struct Session {
+struct TerminalSession {
     child: Child,
     keyboard: ChildStdin,
     screen: ChildStdout,
@@ -29,9 +29,9 @@ struct Session {
     _scratch: Scratch,
 }
 
-impl Session {
+impl TerminalSession {
     /// Runs a shell script in which `$RUN` stands for `holdfast lock run`.
-    fn start(program: &Program, script: &str) -> Result<Self> {
+    fn start(program: &LockRunCli, script: &str) -> Result<Self> {
         let scratch = Scratch::new()?;
         let file = scratch.path().join("session.sh");
         std::fs::write(&file, format!("set -m\n{script}\n"))?;
@@ -55,8 +55,8 @@ impl Session {
     }
 
     /// Waits until this appears after what was waited for before.
-    async fn sees(&mut self, text: &str) -> Result<()> {
-        let seen = tokio::time::timeout(PATIENCE, async {
+    async fn wait_for_text(&mut self, text: &str) -> Result<()> {
+        let seen = tokio::time::timeout(TIMEOUT, async {
             loop {
                 if let Some(at) = self.unread.find(text) {
                     self.unread.drain(..at + text.len());
@@ -73,8 +73,8 @@ impl Session {
         outcome.with_context(|| format!("wait for {text:?}, on the terminal: {:?}", self.unread))
     }
 
-    async fn ends_well(mut self) -> Result<()> {
-        let status = tokio::time::timeout(PATIENCE, self.child.wait()).await.context("it does not end")??;
+    async fn expect_success(mut self) -> Result<()> {
+        let status = tokio::time::timeout(TIMEOUT, self.child.wait()).await.context("it does not end")??;
         ensure!(status.success(), "the session ended with {status}");
         Ok(())
     }
@@ -91,31 +91,31 @@ async fn the_command_reads_from_the_terminal_and_gives_it_back() -> Result<()> {
         $RUN tty -- sh -c 'echo up; read line; echo "command has $line"'
         echo "ended $?"
         read line; echo "shell has $line""#;
-    let mut session = Session::start(&program, script)?;
-    session.sees("up").await?;
+    let mut session = TerminalSession::start(&program, script)?;
+    session.wait_for_text("up").await?;
     session.type_in("one\n").await?;
-    session.sees("command has one").await?;
-    session.sees("ended 0").await?;
+    session.wait_for_text("command has one").await?;
+    session.wait_for_text("ended 0").await?;
     session.type_in("two\n").await?;
-    session.sees("shell has two").await?;
-    session.ends_well().await
+    session.wait_for_text("shell has two").await?;
+    session.expect_success().await
 }
 
 #[tokio::test]
-async fn a_shell_without_jobs_gets_the_terminal_back_too() -> Result<()> {
+async fn a_shell_without_job_control_gets_the_terminal_back() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     // Without jobs nobody but the program itself can put this shell in the foreground again.
     let script = r#"
         set +m
         sh -c '$RUN tty -- sh -c "echo up; read line; echo command has \$line"; echo "ended $?"; read line; echo "shell has $line"'"#;
-    let mut session = Session::start(&program, script)?;
-    session.sees("up").await?;
+    let mut session = TerminalSession::start(&program, script)?;
+    session.wait_for_text("up").await?;
     session.type_in("one\n").await?;
-    session.sees("command has one").await?;
-    session.sees("ended 0").await?;
+    session.wait_for_text("command has one").await?;
+    session.wait_for_text("ended 0").await?;
     session.type_in("two\n").await?;
-    session.sees("shell has two").await?;
-    session.ends_well().await
+    session.wait_for_text("shell has two").await?;
+    session.expect_success().await
 }
 
 #[tokio::test]
@@ -124,16 +124,16 @@ async fn in_a_pipeline_the_command_gets_the_terminal_only_when_it_reads_from_it(
     let script = r#"
         $RUN tty -- sh -c 'echo up; read line </dev/tty; echo "command has $line"' | cat
         echo "ended $?""#;
-    let mut session = Session::start(&program, script)?;
-    session.sees("up").await?;
+    let mut session = TerminalSession::start(&program, script)?;
+    session.wait_for_text("up").await?;
     session.type_in("one\n").await?;
-    session.sees("command has one").await?;
-    session.sees("ended 0").await?;
-    session.ends_well().await
+    session.wait_for_text("command has one").await?;
+    session.wait_for_text("ended 0").await?;
+    session.expect_success().await
 }
 
 #[tokio::test]
-async fn ctrl_c_ends_the_command_whoever_has_the_terminal() -> Result<()> {
+async fn ctrl_c_ends_the_command_whichever_process_is_in_the_foreground() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     // With output that goes elsewhere the terminal stays with the program, which then passes the signal on. `exec`, because
     // some shells lose a signal that comes while they start a program.
@@ -142,18 +142,18 @@ async fn ctrl_c_ends_the_command_whoever_has_the_terminal() -> Result<()> {
         echo "ended $?"
         $RUN tty -- sh -c 'echo up >&2; exec sleep 1000' >/dev/null
         echo "over $?""#;
-    let mut session = Session::start(&program, script)?;
-    session.sees("up").await?;
+    let mut session = TerminalSession::start(&program, script)?;
+    session.wait_for_text("up").await?;
     session.type_in(CTRL_C).await?;
-    session.sees("ended 130").await?;
-    session.sees("up").await?;
+    session.wait_for_text("ended 130").await?;
+    session.wait_for_text("up").await?;
     session.type_in(CTRL_C).await?;
-    session.sees("over 130").await?;
-    session.ends_well().await
+    session.wait_for_text("over 130").await?;
+    session.expect_success().await
 }
 
 #[tokio::test]
-async fn ctrl_z_stops_the_job_and_it_goes_on_in_the_foreground() -> Result<()> {
+async fn ctrl_z_stops_the_job_and_fg_resumes_it() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     let script = r#"
         $RUN tty -- sh -c 'echo up; read line; echo "command has $line"'
@@ -161,16 +161,16 @@ async fn ctrl_z_stops_the_job_and_it_goes_on_in_the_foreground() -> Result<()> {
         read line; echo "shell has $line"
         fg >/dev/null
         echo "ended $?""#;
-    let mut session = Session::start(&program, script)?;
-    session.sees("up").await?;
+    let mut session = TerminalSession::start(&program, script)?;
+    session.wait_for_text("up").await?;
     session.type_in(CTRL_Z).await?;
-    session.sees("shell is back").await?;
+    session.wait_for_text("shell is back").await?;
     session.type_in("one\n").await?;
-    session.sees("shell has one").await?;
+    session.wait_for_text("shell has one").await?;
     session.type_in("two\n").await?;
-    session.sees("command has two").await?;
-    session.sees("ended 0").await?;
-    session.ends_well().await
+    session.wait_for_text("command has two").await?;
+    session.wait_for_text("ended 0").await?;
+    session.expect_success().await
 }
 
 #[tokio::test]
@@ -182,12 +182,12 @@ async fn a_job_that_stays_stopped_loses_the_lock_and_its_command() -> Result<()>
         $RUN tty -- echo "next one"
         fg >/dev/null
         echo "ended $?""#;
-    let mut session = Session::start(&program, script)?;
-    session.sees("up").await?;
+    let mut session = TerminalSession::start(&program, script)?;
+    session.wait_for_text("up").await?;
     session.type_in(CTRL_Z).await?;
-    session.sees("shell is back").await?;
-    session.sees("next one").await?;
-    session.sees("lost lock tty").await?;
-    session.sees("ended 121").await?;
-    session.ends_well().await
+    session.wait_for_text("shell is back").await?;
+    session.wait_for_text("next one").await?;
+    session.wait_for_text("lost lock tty").await?;
+    session.wait_for_text("ended 121").await?;
+    session.expect_success().await
 }

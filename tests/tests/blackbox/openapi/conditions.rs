@@ -3,8 +3,8 @@
 use holdfast_tests::harness::openapi::{SampleRequest, document};
 
 use super::request;
-use crate::rest::fixture::Fixture;
-use crate::rest::wire::ask;
+use crate::rest::fixture::RestFixture;
+use crate::rest::wire::raw_request;
 
 const CONDITIONS: [(&str, &str); 9] = [
     ("If-Match", "\"1\""),
@@ -27,7 +27,7 @@ const READ_SHORTCUTS: [(&str, &str); 4] = [
 
 #[tokio::test]
 async fn no_route_ignores_a_condition() {
-    let fixture = Fixture::alone().await;
+    let fixture = RestFixture::alone().await;
     for node in fixture.both().await {
         let before = node.revision().await;
         for operation in &document().operations {
@@ -39,16 +39,16 @@ async fn no_route_ignores_a_condition() {
                 }
                 let response = node.send(request(&sample).header(name, *value)).await;
                 assert_eq!(response.status, 400, "{} with {name}: {}", operation.name(), response.shown());
-                let detail = response.refused(400, "invalid-header")["detail"].to_string();
+                let detail = response.rejected(400, "invalid-header")["detail"].to_string();
                 assert!(detail.contains(&name.to_lowercase()), "{}: {detail}", operation.name());
             }
             if sample.body.is_some() {
                 let compressed = request(&sample).header("Content-Encoding", "gzip");
-                node.send(compressed).await.refused(415, "unsupported-media-type");
+                node.send(compressed).await.rejected(415, "unsupported-media-type");
             } else if operation.path.starts_with("/v1/") {
                 let is_keepalive = operation.path.ends_with("/keepalive");
                 let (status, code) = if is_keepalive { (413, "too-large") } else { (400, "invalid-field") };
-                node.send(request(&sample).json_text(r#"{"fencing_token":1}"#)).await.refused(status, code);
+                node.send(request(&sample).json_text(r#"{"fencing_token":1}"#)).await.rejected(status, code);
             }
         }
         assert_eq!(node.revision().await, before);
@@ -56,11 +56,11 @@ async fn no_route_ignores_a_condition() {
 }
 
 #[tokio::test]
-async fn a_read_responds_completely_to_an_offer_to_shorten_it() {
-    let fixture = Fixture::shared().await;
+async fn a_read_ignores_range_and_cache_conditions() {
+    let fixture = RestFixture::shared().await;
     for node in fixture.both().await {
         for (name, value) in READ_SHORTCUTS {
-            let read = ask("GET", "/v1/namespaces/default").header(name, value);
+            let read = raw_request("GET", "/v1/namespaces/default").header(name, value);
             assert_eq!(node.send(read).await.expect(200).value()["name"], "default");
         }
     }

@@ -3,54 +3,82 @@
 use holdfast_tests::harness::openapi::SampleRequest;
 use serde_json::{Value, json};
 
-use super::{refusing, request};
-use crate::rest::fixture::{Door, Fixture};
-use crate::rest::wire::{answer_to_head, ask};
+use super::{request, routes_with_error};
+use crate::rest::fixture::{NodeClient, RestFixture};
+use crate::rest::wire::{raw_request, response_to_head};
 
 /// Above every revision that there is.
 const FUTURE: u64 = (1 << 53) - 1;
 /// A namespace for what these requests change.
 const NAMESPACE: &str = "described";
 /// More than any body may have.
-const BYTES_TOO_MANY: usize = 8 << 20;
+const OVERSIZED_BYTES: usize = 8 << 20;
 
 /// A refusal, and what makes a request deserve it.
-struct Fault {
+struct InputDefect {
     status: u16,
     code: &'static str,
-    spoil: fn(&mut SampleRequest<'_>),
+    corrupt: fn(&mut SampleRequest<'_>),
 }
 
-const FAULTS: [Fault; 17] = [
-    Fault {
+const DEFECTS: [InputDefect; 17] = [
+    InputDefect {
         status: 400,
         code: "invalid-field",
-        spoil: |sample| sample.query.push("no-such-parameter=1".to_owned()),
+        corrupt: |sample| sample.query.push("no-such-parameter=1".to_owned()),
     },
-    Fault { status: 400, code: "invalid-name", spoil: break_name },
-    Fault { status: 400, code: "invalid-header", spoil: break_header },
-    Fault { status: 400, code: "invalid-json", spoil: |sample| set_text(sample, "application/json", "{") },
-    Fault { status: 400, code: "future-revision", spoil: ask_for_the_future },
-    Fault {
+    InputDefect { status: 400, code: "invalid-name", corrupt: break_name },
+    InputDefect { status: 400, code: "invalid-header", corrupt: break_header },
+    InputDefect {
+        status: 400,
+        code: "invalid-json",
+        corrupt: |sample| set_text(sample, "application/json", "{"),
+    },
+    InputDefect { status: 400, code: "future-revision", corrupt: set_future_revision },
+    InputDefect {
         status: 404,
         code: "namespace-not-found",
-        spoil: |sample| set_path(sample, "namespace", "nowhere"),
+        corrupt: |sample| set_path(sample, "namespace", "nowhere"),
     },
-    Fault { status: 404, code: "session-not-found", spoil: |sample| name_session(sample, "never-there") },
-    Fault { status: 404, code: "claim-not-found", spoil: |sample| set_path(sample, "claim", "never-seen") },
-    Fault { status: 404, code: "key-not-found", spoil: |sample| set_path(sample, "key", "never/written") },
-    Fault { status: 404, code: "route-not-found", spoil: |sample| set_last(sample, "no-such-page") },
-    Fault { status: 410, code: "session-expired", spoil: |sample| name_session(sample, "described-ended") },
-    Fault {
+    InputDefect {
+        status: 404,
+        code: "session-not-found",
+        corrupt: |sample| name_session(sample, "never-there"),
+    },
+    InputDefect {
+        status: 404,
+        code: "claim-not-found",
+        corrupt: |sample| set_path(sample, "claim", "never-seen"),
+    },
+    InputDefect {
+        status: 404,
+        code: "key-not-found",
+        corrupt: |sample| set_path(sample, "key", "never/written"),
+    },
+    InputDefect { status: 404, code: "route-not-found", corrupt: |sample| set_last(sample, "no-such-page") },
+    InputDefect {
+        status: 410,
+        code: "session-expired",
+        corrupt: |sample| name_session(sample, "described-ended"),
+    },
+    InputDefect {
         status: 410,
         code: "history-changed",
-        spoil: |sample| set_header(sample, "Last-Event-ID", "1-1"),
+        corrupt: |sample| set_header(sample, "Last-Event-ID", "1-1"),
     },
-    Fault { status: 412, code: "revision-mismatch", spoil: |sample| set_header(sample, "If-Match", "\"1\"") },
-    Fault { status: 412, code: "stale-token", spoil: guard_by_nothing },
-    Fault { status: 412, code: "token-mismatch", spoil: |sample| set_path(sample, "lock", "never-taken") },
-    Fault { status: 415, code: "unsupported-media-type", spoil: mislabel_body },
-    Fault { status: 422, code: "out-of-range", spoil: leave_the_range },
+    InputDefect {
+        status: 412,
+        code: "revision-mismatch",
+        corrupt: |sample| set_header(sample, "If-Match", "\"1\""),
+    },
+    InputDefect { status: 412, code: "stale-token", corrupt: set_stale_guard },
+    InputDefect {
+        status: 412,
+        code: "token-mismatch",
+        corrupt: |sample| set_path(sample, "lock", "never-taken"),
+    },
+    InputDefect { status: 415, code: "unsupported-media-type", corrupt: mislabel_body },
+    InputDefect { status: 422, code: "out-of-range", corrupt: set_out_of_range },
 ];
 
 fn set_path(sample: &mut SampleRequest<'_>, name: &str, value: &str) {
@@ -108,7 +136,7 @@ fn break_header(sample: &mut SampleRequest<'_>) {
     sample.headers.extend([(name.to_owned(), "*".to_owned()), (name.to_owned(), "*".to_owned())]);
 }
 
-fn ask_for_the_future(sample: &mut SampleRequest<'_>) {
+fn set_future_revision(sample: &mut SampleRequest<'_>) {
     for name in ["at_revision", "from_revision", "from"] {
         if sample.takes("query", name) {
             sample.query = vec![format!("{name}={FUTURE}")];
@@ -138,14 +166,14 @@ fn name_session(sample: &mut SampleRequest<'_>, session: &str) {
     }
 }
 
-fn guard_by_nothing(sample: &mut SampleRequest<'_>) {
+fn set_stale_guard(sample: &mut SampleRequest<'_>) {
     // What only a leader may do is shown with the token of one that is not there.
     if !sample.headers.iter().any(|(name, _)| name == "Holdfast-Guard") {
         set_header(sample, "Holdfast-Guard", "lock=never-taken; token=1");
     }
 }
 
-fn leave_the_range(sample: &mut SampleRequest<'_>) {
+fn set_out_of_range(sample: &mut SampleRequest<'_>) {
     let path = sample.operation.path.as_str();
     if sample.takes("query", "limit") {
         sample.query.push("limit=0".to_owned());
@@ -160,98 +188,98 @@ fn leave_the_range(sample: &mut SampleRequest<'_>) {
 }
 
 /// What the requests refer to: a namespace, an item that can be read, and a session that is over, made in both ways.
-async fn prepare(door: &Door) {
-    let made = door.send(ask("PUT", format!("/v1/namespaces/{NAMESPACE}"))).await;
+async fn prepare(node: &NodeClient) {
+    let made = node.send(raw_request("PUT", format!("/v1/namespaces/{NAMESPACE}"))).await;
     assert!([200, 201].contains(&made.status), "{}", made.shown());
     let item = format!("/v1/namespaces/{NAMESPACE}/config/app/settings");
-    let written = door.send(ask("PUT", item).body("blue")).await;
+    let written = node.send(raw_request("PUT", item).body("blue")).await;
     assert!([200, 201].contains(&written.status), "{}", written.shown());
-    door.send(ask("DELETE", "/v1/sessions/described-ended")).await.expect(204);
-    let keyed = ask("POST", "/v1/sessions").header("Idempotency-Key", "described-ended");
-    let made = door.send(keyed.json(&json!({ "ttl_ms": 15_000 }))).await;
+    node.send(raw_request("DELETE", "/v1/sessions/described-ended")).await.expect(204);
+    let keyed = raw_request("POST", "/v1/sessions").header("Idempotency-Key", "described-ended");
+    let made = node.send(keyed.json(&json!({ "ttl_ms": 15_000 }))).await;
     if let Some(location) = made.header("Location") {
-        door.send(ask("DELETE", location)).await.expect(204);
+        node.send(raw_request("DELETE", location)).await.expect(204);
     }
 }
 
 #[tokio::test]
-async fn a_request_that_is_spoilt_in_one_place_is_refused_for_just_that() {
-    let fixture = Fixture::alone().await;
-    for door in fixture.both().await {
-        prepare(&door).await;
-        for Fault { status, code, spoil } in &FAULTS {
-            for operation in refusing(code) {
+async fn a_request_with_one_defect_gets_the_matching_error() {
+    let fixture = RestFixture::alone().await;
+    for node in fixture.both().await {
+        prepare(&node).await;
+        for InputDefect { status, code, corrupt } in &DEFECTS {
+            for operation in routes_with_error(code) {
                 let mut sample = SampleRequest::of(operation);
                 set_path(&mut sample, "namespace", NAMESPACE);
-                spoil(&mut sample);
-                let answer = door.send(request(&sample)).await;
-                let shown = format!("{} spoilt for {code}: {}", operation.name(), answer.shown());
-                assert_eq!(answer.status, *status, "{shown}");
-                assert_eq!(answer.value()["code"], *code, "{shown}");
+                corrupt(&mut sample);
+                let response = node.send(request(&sample)).await;
+                let shown = format!("{} spoilt for {code}: {}", operation.name(), response.shown());
+                assert_eq!(response.status, *status, "{shown}");
+                assert_eq!(response.value()["code"], *code, "{shown}");
             }
         }
     }
 }
 
 #[tokio::test]
-async fn a_body_that_is_too_large_is_refused_before_it_comes() {
-    let fixture = Fixture::shared().await;
+async fn an_oversized_body_is_rejected_before_it_is_sent() {
+    let fixture = RestFixture::shared().await;
     let [follower, _] = fixture.both().await;
-    for operation in refusing("too-large") {
+    for operation in routes_with_error("too-large") {
         let mut sample = SampleRequest::of(operation);
-        sample.headers.push(("Content-Length".to_owned(), BYTES_TOO_MANY.to_string()));
-        let answer = answer_to_head(follower.api(), &request(&sample)).await;
-        answer.refused(413, "too-large");
+        sample.headers.push(("Content-Length".to_owned(), OVERSIZED_BYTES.to_string()));
+        let response = response_to_head(follower.api(), &request(&sample)).await;
+        response.rejected(413, "too-large");
     }
 }
 
 #[tokio::test]
-async fn a_key_that_comes_back_with_another_request_is_refused() {
-    let fixture = Fixture::alone().await;
-    for door in fixture.both().await {
-        prepare(&door).await;
-        for (number, operation) in refusing("idempotency-key-reused").into_iter().enumerate() {
+async fn an_idempotency_key_reused_for_another_request_is_rejected() {
+    let fixture = RestFixture::alone().await;
+    for node in fixture.both().await {
+        prepare(&node).await;
+        for (number, operation) in routes_with_error("idempotency-key-reused").into_iter().enumerate() {
             let mut sample = SampleRequest::of(operation);
             set_path(&mut sample, "namespace", NAMESPACE);
-            set_path(&mut sample, "lock", &format!("reused-{}-{number}", door.via));
+            set_path(&mut sample, "lock", &format!("reused-{}-{number}", node.via));
             if !operation.path.ends_with("/value") {
-                set_path(&mut sample, "election", &format!("reused-{}-{number}", door.via));
+                set_path(&mut sample, "election", &format!("reused-{}-{number}", node.via));
             }
-            set_header(&mut sample, "Idempotency-Key", &format!("reused-{}-{number}", door.via));
+            set_header(&mut sample, "Idempotency-Key", &format!("reused-{}-{number}", node.via));
             // Whatever became of it, the key belongs to it.
-            door.send(request(&sample)).await;
+            node.send(request(&sample)).await;
             set_header(&mut sample, "Holdfast-Managed-By", "somebody-else");
             let body = sample.body.as_ref().and_then(|(_, body)| serde_json::from_slice::<Value>(body).ok());
             if let Some(mut body) = body.filter(|body| body["ttl_ms"].is_number()) {
                 body["ttl_ms"] = json!(60_000);
                 set_json(&mut sample, &body);
             }
-            let answer = door.send(request(&sample)).await;
+            let response = node.send(request(&sample)).await;
             assert_eq!(
-                answer.value()["code"],
+                response.value()["code"],
                 "idempotency-key-reused",
                 "{}: {}",
                 operation.name(),
-                answer.shown()
+                response.shown()
             );
         }
     }
 }
 
 #[tokio::test]
-async fn a_read_that_wants_a_revision_that_does_not_come_says_so() {
-    let fixture = Fixture::shared().await;
+async fn a_read_of_a_revision_that_is_never_reached_fails() {
+    let fixture = RestFixture::shared().await;
     let [follower, _] = fixture.both().await;
     let mut reads = tokio::task::JoinSet::new();
-    for operation in refusing("revision-not-reached") {
+    for operation in routes_with_error("revision-not-reached") {
         let mut sample = SampleRequest::of(operation);
         if !sample.takes("query", "min_revision") {
             // A stream waits for what the leader has, not for what the caller names.
             continue;
         }
         sample.query.push(format!("min_revision={FUTURE}"));
-        let (door, request) = (follower.clone(), request(&sample));
-        reads.spawn(async move { door.send(request).await.refused(503, "revision-not-reached") });
+        let (node, request) = (follower.clone(), request(&sample));
+        reads.spawn(async move { node.send(request).await.rejected(503, "revision-not-reached") });
     }
     assert!(!reads.join_all().await.is_empty());
 }

@@ -9,32 +9,32 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use super::{all_refused, refusing, request};
-use crate::rest::wire::{Ask, Reply, ask, connect, exchange, read_reply};
+use super::{all_rejected, request, routes_with_error};
+use crate::rest::wire::{RawRequest, RawResponse, connect, exchange, raw_request, read_response};
 
 fn api(cluster: &Cluster, index: usize) -> SocketAddr {
     cluster.nodes()[index].addresses().api
 }
 
 #[tokio::test]
-async fn a_node_without_a_cluster_says_so_on_every_route() {
+async fn a_node_without_a_cluster_returns_not_bootstrapped_on_every_route() {
     let cluster = Cluster::launch(1, &NodeOptions::default()).await;
     let cluster = cluster.unwrap_or_else(|error| panic!("{error:#}"));
-    all_refused(api(&cluster, 0), refusing("not-bootstrapped"), 503, "not-bootstrapped").await;
+    all_rejected(api(&cluster, 0), routes_with_error("not-bootstrapped"), 503, "not-bootstrapped").await;
 }
 
 #[tokio::test]
-async fn a_lost_answer_and_a_lost_leader_are_told_apart_on_every_route() {
+async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
     let mut cluster = Cluster::start(3).await.unwrap_or_else(|error| panic!("{error:#}"));
     let leader = cluster.wait_leader().await.unwrap_or_else(|error| panic!("{error:#}"));
     let (asked, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
     // The leader takes what is passed on to it, and never answers: nobody knows what it did before.
     cluster.node_mut(leader).pause().unwrap_or_else(|error| panic!("{error:#}"));
-    all_refused(api(&cluster, asked), refusing("outcome-unknown"), 504, "outcome-unknown").await;
+    all_rejected(api(&cluster, asked), routes_with_error("outcome-unknown"), 504, "outcome-unknown").await;
     // Nobody takes anything from here on, and that is certain.
     cluster.node_mut(leader).kill().unwrap_or_else(|error| panic!("{error:#}"));
-    all_refused(api(&cluster, asked), refusing("no-leader"), 503, "no-leader").await;
+    all_rejected(api(&cluster, asked), routes_with_error("no-leader"), 503, "no-leader").await;
 }
 
 /// Connections to an address, and the bytes on them that their server has not read, as proc_net_tcp(5) tells them.
@@ -51,12 +51,12 @@ fn unread(address: SocketAddr) -> (usize, u64) {
 }
 
 #[tokio::test]
-async fn a_node_that_ends_takes_no_new_request_on_any_route() {
+async fn a_node_that_shuts_down_rejects_new_requests_on_every_route() {
     let mut cluster = Cluster::start(1).await.unwrap_or_else(|error| panic!("{error:#}"));
     let api = api(&cluster, 0);
     // Their heads have begun, so the node answers them; it has not seen what they want.
     let mut begun = Vec::new();
-    for operation in refusing("shutting-down") {
+    for operation in routes_with_error("shutting-down") {
         let bytes = request(&SampleRequest::of(operation)).bytes();
         let mut stream = connect(api).await;
         stream.write_all(&bytes[..4]).await.expect("it goes out");
@@ -77,11 +77,11 @@ async fn a_node_that_ends_takes_no_new_request_on_any_route() {
     closed.await.unwrap_or_else(|error| panic!("{error:#}"));
     for (operation, mut stream, bytes) in begun {
         stream.write_all(&bytes[4..]).await.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));
-        let answer = read_reply(&mut stream).await;
-        let answer = answer.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));
-        answer.validate_response(&operation.method, &SampleRequest::of(operation).target());
-        answer.refused(503, "shutting-down");
-        assert!(answer.header("Retry-After").is_some(), "{}", answer.shown());
+        let response = read_response(&mut stream).await;
+        let response = response.unwrap_or_else(|error| panic!("{}: {error}", operation.name()));
+        response.validate_response(&operation.method, &SampleRequest::of(operation).target());
+        response.rejected(503, "shutting-down");
+        assert!(response.header("Retry-After").is_some(), "{}", response.shown());
     }
     let ended = cluster.node_mut(0).wait_exit(Duration::from_secs(30)).await;
     assert!(ended.unwrap_or_else(|error| panic!("{error:#}")).success());
@@ -90,13 +90,13 @@ async fn a_node_that_ends_takes_no_new_request_on_any_route() {
 /// Where others reach the node that they lose sight of. All of 127.0.0.0/8 is this machine.
 const OTHER_HOST: &str = "127.0.0.2";
 
-async fn sent(address: SocketAddr, request: Ask) -> Reply {
-    let answer = exchange(address, &request.bytes()).await;
-    answer.unwrap_or_else(|error| panic!("{} {}: {error}", request.method, request.target))
+async fn sent(address: SocketAddr, request: RawRequest) -> RawResponse {
+    let response = exchange(address, &request.bytes()).await;
+    response.unwrap_or_else(|error| panic!("{} {}: {error}", request.method, request.target))
 }
 
 #[tokio::test]
-async fn a_stream_on_a_node_that_hears_nothing_new_does_not_begin() {
+async fn a_stream_does_not_start_on_a_node_that_cannot_catch_up() {
     let cluster = Cluster::start(1).await.unwrap_or_else(|error| panic!("{error:#}"));
     let leader = api(&cluster, 0);
     let scratch = Scratch::durable().unwrap_or_else(|error| panic!("{error:#}"));
@@ -108,35 +108,37 @@ async fn a_stream_on_a_node_that_hears_nothing_new_does_not_begin() {
     node.start().unwrap_or_else(|error| panic!("{error:#}"));
     let near = node.addresses();
     let seen_at = SocketAddr::new(OTHER_HOST.parse().expect("an address"), near.peer.port());
-    let line = Relay::start(seen_at, near.peer).await.unwrap_or_else(|error| panic!("{error:#}"));
+    let relay = Relay::start(seen_at, near.peer).await.unwrap_or_else(|error| panic!("{error:#}"));
 
     let up = poll("the node to answer", Duration::from_secs(20), async || {
-        match exchange(near.api, &ask("GET", "/v1/cluster").bytes()).await {
-            Ok(answer) => Polled::Ready(answer.value()["self"].clone()),
+        match exchange(near.api, &raw_request("GET", "/v1/cluster").bytes()).await {
+            Ok(response) => Polled::Ready(response.value()["self"].clone()),
             Err(error) => Polled::NotYet(error.to_string()),
         }
     });
     let own = up.await.unwrap_or_else(|error| panic!("{error:#}"));
-    let view = sent(leader, ask("GET", "/v1/cluster")).await.value();
+    let view = sent(leader, raw_request("GET", "/v1/cluster")).await.value();
     let body = json!({
         "id": own["id"], "name": own["name"], "api": own["api"], "peer": own["peer"], "gossip": own["gossip"],
         "role": "voter", "expected_membership_log_id": view["membership_log_id"],
     });
-    sent(leader, ask("POST", "/v1/cluster/members").json(&body)).await.expect(200);
-    sent(leader, ask("PUT", "/v1/sessions/worker-7").json(&json!({ "ttl_ms": 600_000 }))).await.expect(201);
+    sent(leader, raw_request("POST", "/v1/cluster/members").json(&body)).await.expect(200);
+    sent(leader, raw_request("PUT", "/v1/sessions/worker-7").json(&json!({ "ttl_ms": 600_000 })))
+        .await
+        .expect(201);
     let revision = |view: &Value| view["revision"].as_u64().unwrap_or_default();
-    let newest = revision(&sent(leader, ask("GET", "/v1/cluster")).await.value());
+    let newest = revision(&sent(leader, raw_request("GET", "/v1/cluster")).await.value());
     let joined = poll("the node to have everything", Duration::from_secs(20), async || {
-        let view = sent(near.api, ask("GET", "/v1/cluster")).await.value();
+        let view = sent(near.api, raw_request("GET", "/v1/cluster")).await.value();
         if newest <= revision(&view) { Polled::Ready(()) } else { Polled::NotYet(view.to_string()) }
     });
     joined.await.unwrap_or_else(|error| panic!("{error:#}"));
 
     // The leader no longer reaches the node; the node still reaches the leader, and learns that there is more.
-    drop(line);
-    sent(leader, ask("PUT", "/v1/namespaces/default/config/news").body("x")).await.expect(201);
-    let streams = refusing("revision-not-reached").into_iter();
+    drop(relay);
+    sent(leader, raw_request("PUT", "/v1/namespaces/default/config/news").body("x")).await.expect(201);
+    let streams = routes_with_error("revision-not-reached").into_iter();
     let streams =
         streams.filter(|operation| !SampleRequest::of(operation).takes("query", "min_revision")).collect();
-    all_refused(near.api, streams, 503, "revision-not-reached").await;
+    all_rejected(near.api, streams, 503, "revision-not-reached").await;
 }

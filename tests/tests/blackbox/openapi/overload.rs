@@ -9,12 +9,12 @@ use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Polled, cpu, poll, 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
-use super::{all_refused, refusing, request};
-use crate::rest::wire::{ask, connect, exchange};
+use super::{all_rejected, request, routes_with_error};
+use crate::rest::wire::{connect, exchange, raw_request};
 
 /// The places of a node for new work, and for administrative requests.
-const WORK_PLACES: usize = 512;
-const URGENT_PLACES: usize = 512;
+const WORK_PERMITS: usize = 512;
+const URGENT_PERMITS: usize = 512;
 /// More requests than there are places, of each kind: one that gives up leaves its place to the next.
 const SPARE: usize = 128;
 
@@ -23,30 +23,30 @@ fn is_stream(operation: &ApiOperation) -> bool {
 }
 
 /// Repeats a request on a connection of its own, whatever is answered.
-async fn insist(mut stream: tokio::net::TcpStream, request: Vec<u8>) {
-    let mut answer = [0; 4_096];
+async fn repeat_forever(mut stream: tokio::net::TcpStream, request: Vec<u8>) {
+    let mut response = [0; 4_096];
     while stream.write_all(&request).await.is_ok() {
         // All of these answers are short, and nobody wants to know them.
-        if stream.read(&mut answer).await.is_ok_and(|count| count == 0) {
+        if stream.read(&mut response).await.is_ok_and(|count| count == 0) {
             return;
         }
     }
 }
 
 /// Asks until it is refused for being too much: when places become free, this request may be the one that gets one.
-async fn overloaded_in_the_end(api: SocketAddr, operation: &'static ApiOperation) {
-    let refused = poll("it to be refused", Duration::from_secs(40), async || {
+async fn wait_overloaded(api: SocketAddr, operation: &'static ApiOperation) {
+    let rejected = poll("it to be refused", Duration::from_secs(40), async || {
         match exchange(api, &request(&SampleRequest::of(operation)).bytes()).await {
-            Ok(answer) if answer.status == 429 => Polled::Ready(answer),
+            Ok(response) if response.status == 429 => Polled::Ready(response),
             other => Polled::NotYet(format!("{other:?}")),
         }
     });
-    let refused = refused.await.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));
-    refused.refused(429, "overloaded");
+    let rejected = rejected.await.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));
+    rejected.rejected(429, "overloaded");
 }
 
 #[tokio::test]
-async fn a_node_without_a_free_place_refuses_everything_but_keepalives_and_releases() {
+async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_releases() {
     raise_open_files();
     let _cpu = cpu::half().await;
     // A leader that misses its followers stays in office for three of these: long enough to ask it everything.
@@ -60,13 +60,13 @@ async fn a_node_without_a_free_place_refuses_everything_but_keepalives_and_relea
     let keep_alive = |bytes: Vec<u8>| {
         String::from_utf8(bytes).expect("it is text").replace("Connection: close\r\n", "").into_bytes()
     };
-    let (writes, releases) = (WORK_PLACES + SPARE, URGENT_PLACES + SPARE);
+    let (writes, releases) = (WORK_PERMITS + SPARE, URGENT_PERMITS + SPARE);
     let mut connections = Vec::with_capacity(writes + releases);
     for number in 0..writes + releases {
         let request = if number < writes {
-            ask("PUT", format!("/v1/namespaces/default/config/flood-{number}")).body("x")
+            raw_request("PUT", format!("/v1/namespaces/default/config/flood-{number}")).body("x")
         } else {
-            ask("POST", "/v1/namespaces/default/locks/flood/force-release")
+            raw_request("POST", "/v1/namespaces/default/locks/flood/force-release")
                 .json(&serde_json::json!({ "fencing_token": 1, "reason": "flood" }))
         };
         connections.push((connect(api).await, keep_alive(request.bytes())));
@@ -75,27 +75,27 @@ async fn a_node_without_a_free_place_refuses_everything_but_keepalives_and_relea
     cluster.node_mut(1 - leader).pause().unwrap_or_else(|error| panic!("{error:#}"));
     let mut flood = JoinSet::new();
     for (connection, request) in connections {
-        flood.spawn(insist(connection, request));
+        flood.spawn(repeat_forever(connection, request));
     }
     let (http, ops) = (cluster.http().clone(), cluster.nodes()[leader].ops_url());
-    let places = f64::from(u32::try_from(WORK_PLACES + URGENT_PLACES).expect("they are few"));
+    let permits = f64::from(u32::try_from(WORK_PERMITS + URGENT_PERMITS).expect("they are few"));
     let full = poll("all places to be taken", Duration::from_secs(30), async || {
         match Metrics::scrape(&http, &ops).await {
             Ok(metrics) => match metrics.value("holdfast_raft_proposals_pending", &[]) {
-                Some(pending) if pending == places => Polled::Ready(()),
-                pending => Polled::NotYet(format!("{pending:?} of {places}")),
+                Some(pending) if pending == permits => Polled::Ready(()),
+                pending => Polled::NotYet(format!("{pending:?} of {permits}")),
             },
             Err(error) => Polled::NotYet(format!("{error:#}")),
         }
     });
     full.await.unwrap_or_else(|error| panic!("{error:#}"));
-    let operations = refusing("overloaded").into_iter();
-    join_all(operations.map(|operation| overloaded_in_the_end(api, operation))).await;
+    let operations = routes_with_error("overloaded").into_iter();
+    join_all(operations.map(|operation| wait_overloaded(api, operation))).await;
     // More releases than the leader takes other writes are admitted all the same, and wait for the quorum.
     const RELEASES: u32 = 5_200;
     for number in 0..RELEASES {
-        let release = ask("DELETE", format!("/v1/namespaces/default/locks/flood/claims/c{number}"));
-        flood.spawn(insist(connect(api).await, keep_alive(release.bytes())));
+        let release = raw_request("DELETE", format!("/v1/namespaces/default/locks/flood/claims/c{number}"));
+        flood.spawn(repeat_forever(connect(api).await, keep_alive(release.bytes())));
     }
     let (pending, limit) = ("holdfast_raft_proposals_pending", Duration::from_secs(30));
     let admitted = cluster.wait_metric_above(leader, pending, RELEASES.into(), limit);
@@ -103,20 +103,24 @@ async fn a_node_without_a_free_place_refuses_everything_but_keepalives_and_relea
 }
 
 #[tokio::test]
-async fn a_node_with_too_many_streams_refuses_every_further_one() {
+async fn a_node_at_its_stream_limit_rejects_new_streams() {
     let options = NodeOptions { args: ["--streams-max", "2"].map(str::to_owned).to_vec(), env: vec![] };
     let cluster = Cluster::start_with(1, &options).await.unwrap_or_else(|error| panic!("{error:#}"));
     let api = cluster.nodes()[0].addresses().api;
     let mut streams = Vec::new();
     for _ in 0..2 {
         let mut stream = connect(api).await;
-        stream.write_all(&ask("GET", "/v1/namespaces/default/watch").bytes()).await.expect("it goes out");
+        stream
+            .write_all(&raw_request("GET", "/v1/namespaces/default/watch").bytes())
+            .await
+            .expect("it goes out");
         let mut first = [0; 12];
         stream.read_exact(&mut first).await.expect("it begins");
         assert_eq!(&first, b"HTTP/1.1 200");
         streams.push(stream);
     }
-    let further = refusing("overloaded").into_iter().filter(|operation| is_stream(operation)).collect();
-    all_refused(api, further, 429, "overloaded").await;
+    let further =
+        routes_with_error("overloaded").into_iter().filter(|operation| is_stream(operation)).collect();
+    all_rejected(api, further, 429, "overloaded").await;
     drop(streams);
 }

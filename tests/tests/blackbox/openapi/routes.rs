@@ -8,12 +8,12 @@ use std::time::Duration;
 use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest, document};
 use holdfast_tests::harness::{Binary, EventStream};
 
-use crate::rest::fixture::Fixture;
-use crate::rest::wire::{Reply, ask};
+use crate::rest::fixture::RestFixture;
+use crate::rest::wire::{RawResponse, raw_request};
 
 #[tokio::test]
-async fn every_path_takes_the_methods_that_the_description_has() {
-    let fixture = Fixture::shared().await;
+async fn every_path_allows_exactly_the_documented_methods() {
+    let fixture = RestFixture::shared().await;
     let mut paths: BTreeMap<&str, (String, BTreeSet<String>)> = BTreeMap::new();
     for operation in &document().operations {
         let target = SampleRequest::of(operation).target();
@@ -24,22 +24,22 @@ async fn every_path_takes_the_methods_that_the_description_has() {
             methods.insert("HEAD".to_owned());
         }
     }
-    let doors = fixture.doors().await;
+    let nodes = fixture.nodes().await;
     for (template, (path, methods)) in &paths {
-        let answer = doors[0].send(ask("PATCH", path)).await;
-        answer.refused(405, "method-not-allowed");
+        let response = nodes[0].send(raw_request("PATCH", path)).await;
+        response.rejected(405, "method-not-allowed");
         let allowed =
-            answer.header("Allow").unwrap_or_default().split(',').map(|method| method.trim().to_owned());
+            response.header("Allow").unwrap_or_default().split(',').map(|method| method.trim().to_owned());
         assert_eq!(&allowed.collect::<BTreeSet<_>>(), methods, "{template}");
     }
 }
 
 #[tokio::test]
-async fn every_node_serves_the_description_and_the_command_line_prints_it() {
-    let fixture = Fixture::shared().await;
+async fn every_node_serves_the_openapi_document_and_the_cli_prints_it() {
+    let fixture = RestFixture::shared().await;
     let mut texts = BTreeSet::new();
-    for door in fixture.doors().await {
-        texts.insert(door.send(ask("GET", "/openapi.json")).await.expect(200).text());
+    for node in fixture.nodes().await {
+        texts.insert(node.send(raw_request("GET", "/openapi.json")).await.expect(200).text());
     }
     let binary = Binary::locate().unwrap_or_else(|error| panic!("{error:#}"));
     let printed = Command::new(binary.path()).arg("openapi").output().expect("it runs");
@@ -51,14 +51,14 @@ async fn every_node_serves_the_description_and_the_command_line_prints_it() {
 }
 
 #[tokio::test]
-async fn every_stream_begins_with_an_event_that_is_described() {
-    let fixture = Fixture::shared().await;
+async fn every_stream_starts_with_a_documented_event() {
+    let fixture = RestFixture::shared().await;
     let http = reqwest::Client::builder().no_proxy().build().expect("a client");
     let is_stream =
         |operation: &&ApiOperation| operation.path.ends_with("/events") || operation.path.ends_with("/watch");
-    for door in fixture.both().await {
-        let session = format!("streamed-{}", door.via);
-        door.session(&session).await;
+    for node in fixture.both().await {
+        let session = format!("streamed-{}", node.via);
+        node.session(&session).await;
         for operation in document().operations.iter().filter(is_stream) {
             let mut sample = SampleRequest::of(operation);
             if let Some(parameter) = sample.path.get_mut("session") {
@@ -66,15 +66,16 @@ async fn every_stream_begins_with_an_event_that_is_described() {
             }
             for query in ["", "initial=state"] {
                 sample.query = vec![query.to_owned()];
-                let url = format!("http://{}{}", door.api(), sample.target());
+                let url = format!("http://{}{}", node.api(), sample.target());
                 let stream = EventStream::open(&http, &url, None).await;
                 let stream = stream.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));
-                let mut stream = stream.unwrap_or_else(|refused| panic!("{}: {refused:?}", operation.name()));
+                let mut stream =
+                    stream.unwrap_or_else(|rejected| panic!("{}: {rejected:?}", operation.name()));
                 let event = stream.next_within(Duration::from_secs(20)).await;
                 event.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));
             }
         }
-        door.send(ask("DELETE", format!("/v1/sessions/{session}"))).await.expect(204);
+        node.send(raw_request("DELETE", format!("/v1/sessions/{session}"))).await.expect(204);
     }
 }
 
@@ -85,22 +86,25 @@ fn loaded(page: &str) -> Vec<&str> {
 }
 
 /// What a file of the page says, which is sent compressed.
-fn unpacked(answer: &Reply) -> String {
-    if answer.header("Content-Encoding") != Some("gzip") {
-        return answer.text();
+fn unpacked(response: &RawResponse) -> String {
+    if response.header("Content-Encoding") != Some("gzip") {
+        return response.text();
     }
     let mut packed = tempfile::tempfile().expect("a file");
-    packed.write_all(&answer.body).and_then(|()| packed.rewind()).expect("it is written");
+    packed.write_all(&response.body).and_then(|()| packed.rewind()).expect("it is written");
     let output = Command::new("gzip").arg("-dc").stdin(packed).output().expect("gzip runs");
     String::from_utf8(output.stdout).expect("it is text")
 }
 
 #[tokio::test]
-async fn the_page_is_there_as_a_whole_without_any_other_network() {
-    let fixture = Fixture::shared().await;
-    for door in fixture.both().await {
-        assert_eq!(door.send(ask("GET", "/docs")).await.expect(308).header("Location"), Some("docs/"));
-        let page = door.send(ask("GET", "/docs/")).await.expect(200);
+async fn the_api_explorer_loads_nothing_from_other_hosts() {
+    let fixture = RestFixture::shared().await;
+    for node in fixture.both().await {
+        assert_eq!(
+            node.send(raw_request("GET", "/docs")).await.expect(308).header("Location"),
+            Some("docs/")
+        );
+        let page = node.send(raw_request("GET", "/docs/")).await.expect(200);
         let policy = page.header("Content-Security-Policy").unwrap_or_default();
         assert!(policy.starts_with("default-src 'self';"), "{policy}");
         let text = unpacked(&page);
@@ -109,11 +113,12 @@ async fn the_page_is_there_as_a_whole_without_any_other_network() {
         for file in files {
             assert!(!file.contains("//"), "{file} is elsewhere");
             let target = format!("/docs/{}", file.trim_start_matches("./"));
-            let loaded = door.send(ask("GET", target)).await.expect(200);
+            let loaded = node.send(raw_request("GET", target)).await.expect(200);
             assert!(!loaded.body.is_empty(), "{file}");
         }
-        let start = unpacked(&door.send(ask("GET", "/docs/swagger-initializer.js")).await.expect(200));
+        let start =
+            unpacked(&node.send(raw_request("GET", "/docs/swagger-initializer.js")).await.expect(200));
         assert!(start.contains("\"../openapi.json\"") && !start.contains("://"), "{start}");
-        door.send(ask("GET", "/docs/no-such-file")).await.refused(404, "route-not-found");
+        node.send(raw_request("GET", "/docs/no-such-file")).await.rejected(404, "route-not-found");
     }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::rest::wire::{ask, connect, exchange};
+use crate::rest::wire::{connect, exchange, raw_request};
 
 /// Files that the node may open.
 const FILES: usize = 400;
@@ -17,37 +17,37 @@ const FILES: usize = 400;
 const CONNECTIONS: usize = FILES / 4;
 /// And those for one request each: a quarter of that.
 const SPARE: usize = CONNECTIONS / 4;
-const SETTLE_LIMIT: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn beyond_its_connections_a_node_still_keeps_sessions_and_later_serves_all_again() -> Result<()> {
+async fn at_the_connection_limit_keepalives_work_and_the_node_recovers() -> Result<()> {
     let scratch = Scratch::new()?;
     let binary = Binary::locate()?.prepared(scratch.path(), &format!("ulimit -n {FILES}"))?;
     let cluster = Cluster::start_binary(&binary, 1, &NodeOptions::default()).await?;
     let api = cluster.nodes()[0].addresses().api;
-    let session = ask("PUT", "/v1/sessions/kept").json(&json!({ "ttl_ms": 60_000 }));
+    let session = raw_request("PUT", "/v1/sessions/kept").json(&json!({ "ttl_ms": 60_000 }));
     exchange(api, &session.bytes()).await?.expect(201);
 
-    let read = ask("GET", "/v1/namespaces/default");
+    let read = raw_request("GET", "/v1/namespaces/default");
     let mut busy = Vec::new();
     // The harness has connections of its own, so the first refusal comes a little earlier.
-    let refused = loop {
+    let rejected = loop {
         busy.push(half_sent(api, busy.len()).await?);
         ensure!(busy.len() <= CONNECTIONS, "a node takes more connections than it may");
         if CONNECTIONS - 10 < busy.len() {
-            let answer = exchange(api, &read.bytes()).await?;
-            if answer.status != 200 {
-                break answer;
+            let response = exchange(api, &read.bytes()).await?;
+            if response.status != 200 {
+                break response;
             }
         }
     };
-    refused.refused(429, "overloaded");
-    ensure!(refused.header("Retry-After").is_some() && refused.header("Connection") == Some("close"));
-    exchange(api, &ask("POST", "/v1/sessions/kept/keepalive").bytes()).await?.expect(200);
-    exchange(api, &ask("GET", "/v1/cluster").bytes()).await?.expect(200);
+    rejected.rejected(429, "overloaded");
+    ensure!(rejected.header("Retry-After").is_some() && rejected.header("Connection") == Some("close"));
+    exchange(api, &raw_request("POST", "/v1/sessions/kept/keepalive").bytes()).await?.expect(200);
+    exchange(api, &raw_request("GET", "/v1/cluster").bytes()).await?.expect(200);
 
     // Clients that stall at any step take all overflow connections, several times over.
-    let keepalive = ask("POST", "/v1/sessions/kept/keepalive");
+    let keepalive = raw_request("POST", "/v1/sessions/kept/keepalive");
     let no_body_yet = keepalive.clone().header("Transfer-Encoding", "chunked").head();
     let mut spare = Vec::new();
     for sent in [no_body_yet.as_slice(), b"POST /v1/sess", b""] {
@@ -58,10 +58,10 @@ async fn beyond_its_connections_a_node_still_keeps_sessions_and_later_serves_all
         }
     }
     exchange(api, &keepalive.bytes()).await?.expect(200);
-    exchange(api, &ask("DELETE", "/v1/sessions/kept").bytes()).await?.expect(204);
+    exchange(api, &raw_request("DELETE", "/v1/sessions/kept").bytes()).await?.expect(204);
     let last = spare.last_mut().expect("there are some");
     let mut nothing = [0; 1];
-    let closed = tokio::time::timeout(SETTLE_LIMIT, last.read(&mut nothing)).await?;
+    let closed = tokio::time::timeout(SETTLE_TIMEOUT, last.read(&mut nothing)).await?;
     ensure!(matches!(closed, Ok(0) | Err(_)), "a silent overflow connection is closed");
 
     drop((busy, spare));
@@ -69,7 +69,7 @@ async fn beyond_its_connections_a_node_still_keeps_sessions_and_later_serves_all
 }
 
 #[tokio::test]
-async fn who_connects_and_says_nothing_makes_room_for_who_does() -> Result<()> {
+async fn idle_connections_are_closed_to_admit_active_clients() -> Result<()> {
     let scratch = Scratch::new()?;
     let binary = Binary::locate()?.prepared(scratch.path(), &format!("ulimit -n {FILES}"))?;
     let cluster = Cluster::start_binary(&binary, 1, &NodeOptions::default()).await?;
@@ -85,10 +85,10 @@ async fn who_connects_and_says_nothing_makes_room_for_who_does() -> Result<()> {
 
 /// Waits until a new client gets what it asks for.
 async fn wait_served(api: SocketAddr) -> Result<()> {
-    let read = ask("GET", "/v1/namespaces/default");
-    poll("a new client to be served", SETTLE_LIMIT, async || match exchange(api, &read.bytes()).await {
-        Ok(answer) if answer.status == 200 => Polled::Ready(()),
-        Ok(answer) => Polled::NotYet(answer.shown()),
+    let read = raw_request("GET", "/v1/namespaces/default");
+    poll("a new client to be served", SETTLE_TIMEOUT, async || match exchange(api, &read.bytes()).await {
+        Ok(response) if response.status == 200 => Polled::Ready(()),
+        Ok(response) => Polled::NotYet(response.shown()),
         Err(error) => Polled::NotYet(error.to_string()),
     })
     .await
@@ -97,7 +97,7 @@ async fn wait_served(api: SocketAddr) -> Result<()> {
 /// A connection that is in the middle of a request, so that the node does not close it for silence.
 async fn half_sent(api: SocketAddr, number: usize) -> Result<TcpStream> {
     let mut stream = connect(api).await;
-    let request = ask("PUT", format!("/v1/namespaces/default/config/half/{number}"));
+    let request = raw_request("PUT", format!("/v1/namespaces/default/config/half/{number}"));
     stream.write_all(&request.header("Content-Length", "10").head()).await?;
     stream.write_all(b"12345").await?;
     Ok(stream)

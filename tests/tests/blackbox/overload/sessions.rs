@@ -15,12 +15,12 @@ const RENEWAL: Duration = Duration::from_secs(2);
 
 /// Sessions with a lock each. They are renewed on a thread of their own, because the crowd takes all of this program's
 /// others.
-pub(super) struct Sessions {
+pub(super) struct RenewedSessions {
     stop: oneshot::Sender<()>,
     thread: std::thread::JoinHandle<Result<usize>>,
 }
 
-impl Sessions {
+impl RenewedSessions {
     /// Opens sessions and takes their locks; each is kept through one of the endpoints.
     pub(super) async fn open(endpoints: Vec<String>, number: usize) -> Result<Self> {
         let (stop, stopped) = oneshot::channel();
@@ -32,8 +32,8 @@ impl Sessions {
                 let mut kept = JoinSet::new();
                 for session in 0..number {
                     let endpoint = endpoints[session % endpoints.len()].clone();
-                    take(&http, &endpoint, session).await?;
-                    kept.spawn(keep(http.clone(), endpoint, session));
+                    open_and_acquire(&http, &endpoint, session).await?;
+                    kept.spawn(renew(http.clone(), endpoint, session));
                 }
                 // Whoever waits may have given up.
                 let _ = ready.send(());
@@ -67,7 +67,7 @@ async fn ended(thread: std::thread::JoinHandle<Result<usize>>) -> Result<usize> 
     joined.map_err(|_| anyhow!("the sessions' thread panicked"))?
 }
 
-async fn take(http: &Client, endpoint: &str, session: usize) -> Result<()> {
+async fn open_and_acquire(http: &Client, endpoint: &str, session: usize) -> Result<()> {
     let opened =
         http.put(format!("{endpoint}/v1/sessions/kept-{session}")).json(&json!({ "ttl_ms": TTL_MS }));
     ensure!(send(opened).await?.status == StatusCode::CREATED, "session {session} was not opened");
@@ -79,18 +79,18 @@ async fn take(http: &Client, endpoint: &str, session: usize) -> Result<()> {
 
 /// Renews a session until it is lost. A keepalive that was not answered, or with a 503 or 504, is repeated, as by any
 /// client; 429 is for others.
-async fn keep(http: Client, endpoint: String, session: usize) -> Result<()> {
+async fn renew(http: Client, endpoint: String, session: usize) -> Result<()> {
     let mut ticks = tokio::time::interval(RENEWAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let sent = send(http.post(format!("{endpoint}/v1/sessions/kept-{session}/keepalive"))).await;
-        let Ok(answer) = sent else { continue };
-        let status = answer.status;
+        let Ok(response) = sent else { continue };
+        let status = response.status;
         ensure!(
             status == StatusCode::OK || status.is_server_error(),
             "the keepalive of session {session} was answered {status}: {}",
-            answer.text()
+            response.text()
         );
     }
 }

@@ -10,9 +10,9 @@ use reqwest::{Client, StatusCode};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use crate::overload::crowd;
-use crate::overload::sessions::Sessions;
-use crate::rest::wire::{ask, connect};
+use crate::overload::flood;
+use crate::overload::sessions::RenewedSessions;
+use crate::rest::wire::{connect, raw_request};
 
 const SESSIONS: usize = 60;
 const WRITERS: usize = 1_500;
@@ -26,7 +26,7 @@ const MEMORY_MIB_MAX: u64 = 700;
 const SERVED_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_has_too_much_to_do_refuses_work_and_keeps_every_session() -> Result<()> {
+async fn an_overloaded_cluster_sheds_work_and_keeps_every_session() -> Result<()> {
     let _cpu = cpu::all().await;
     let cluster = Cluster::start(3).await?;
     let result = overload(&cluster).await;
@@ -36,27 +36,27 @@ async fn a_cluster_that_has_too_much_to_do_refuses_work_and_keeps_every_session(
 async fn overload(cluster: &Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     let before = cluster.status(leader).await?;
-    let sessions = Sessions::open(cluster.endpoints(), SESSIONS).await?;
+    let sessions = RenewedSessions::open(cluster.endpoints(), SESSIONS).await?;
 
     let half_sent = send_halves(cluster.nodes()[leader].addresses().api).await?;
     let endpoints = cluster.endpoints();
-    let (told, large, memory) = tokio::join!(
-        crowd::write(&endpoints, WRITERS, LENGTH),
+    let (outcomes, large, memory) = tokio::join!(
+        flood::write(&endpoints, WRITERS, LENGTH),
         large_writes(&endpoints[leader]),
         largest_memory_mib(cluster),
     );
     drop(half_sent);
-    let (told, memory) = (told?, memory?);
+    let (outcomes, memory) = (outcomes?, memory?);
     large?;
 
     // Not a moment to recover: what was refused is over, and what was let in is little.
     let http = Client::builder().no_proxy().timeout(SERVED_WITHIN).build()?;
     for (number, endpoint) in endpoints.iter().enumerate() {
-        let written = crowd::put(&http, endpoint, &format!("after/{number}"), vec![b'x'; 100]).await?;
+        let written = flood::put(&http, endpoint, &format!("after/{number}"), vec![b'x'; 100]).await?;
         ensure!(written, "node {number} refuses a write after the overload");
     }
     let large = poll("room for a large value", SERVED_WITHIN, async || {
-        match crowd::put(&http, &endpoints[leader], "after/large", vec![b'x'; LARGE_BYTES]).await {
+        match flood::put(&http, &endpoints[leader], "after/large", vec![b'x'; LARGE_BYTES]).await {
             Ok(true) => Polled::Ready(()),
             other => Polled::NotYet(format!("{other:?}")),
         }
@@ -75,15 +75,15 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     ensure!(memory < MEMORY_MIB_MAX, "a node took {memory} MiB");
 
     let http = Client::builder().no_proxy().build()?;
-    let stored = crowd::stored(&http, &endpoints[leader]).await?;
-    let lost = told.written.difference(&stored).next();
+    let stored = flood::stored(&http, &endpoints[leader]).await?;
+    let lost = outcomes.written.difference(&stored).next();
     ensure!(lost.is_none(), "{lost:?} was acknowledged and is not there");
-    let applied = told.refused.intersection(&stored).next();
+    let applied = outcomes.rejected.intersection(&stored).next();
     ensure!(applied.is_none(), "{applied:?} was refused and is there");
-    ensure!(WRITERS < told.written.len(), "only {} writes were served", told.written.len());
+    ensure!(WRITERS < outcomes.written.len(), "only {} writes were served", outcomes.written.len());
     let metrics = Metrics::scrape(&http, &cluster.nodes()[leader].ops_url()).await?;
-    let refused = metrics.sum("holdfast_http_requests_refused", &[]).context("refusals are counted")?;
-    ensure!(1.0 <= refused, "nothing was refused");
+    let rejected = metrics.sum("holdfast_http_requests_refused", &[]).context("refusals are counted")?;
+    ensure!(1.0 <= rejected, "nothing was refused");
     Ok(())
 }
 
@@ -91,7 +91,7 @@ async fn overload(cluster: &Cluster) -> Result<()> {
 pub(super) async fn send_halves(api: SocketAddr) -> Result<Vec<TcpStream>> {
     let mut streams = Vec::new();
     for number in 0..HALF_SENT {
-        let request = ask("PUT", format!("/v1/namespaces/default/config/half/{number}"));
+        let request = raw_request("PUT", format!("/v1/namespaces/default/config/half/{number}"));
         let mut stream = connect(api).await;
         stream.write_all(&request.header("Content-Length", LARGE_BYTES.to_string()).head()).await?;
         stream.write_all(&[b'x'; 1_000]).await?;
@@ -107,7 +107,7 @@ async fn large_writes(endpoint: &str) -> Result<()> {
     let http = Client::builder().no_proxy().timeout(Duration::from_secs(30)).build()?;
     for number in 0..LARGE_WRITES {
         let written =
-            crowd::put(&http, endpoint, &format!("large/{number}"), vec![b'x'; LARGE_BYTES]).await?;
+            flood::put(&http, endpoint, &format!("large/{number}"), vec![b'x'; LARGE_BYTES]).await?;
         ensure!(!written, "a node takes more bytes than it may");
     }
     Ok(())

@@ -17,7 +17,7 @@ use holdfast_tests::history::{
 use reqwest::StatusCode;
 use tokio::task::JoinSet;
 
-use crate::partitions::scene::{FAILOVER_MAX, Scene, play, play_seeded};
+use crate::partitions::scenario::{FAILOVER_MAX, PartitionedCluster, run_scenario, run_seeded};
 
 /// The names of the clients' sessions and claims.
 const HOLDER: &str = "holder";
@@ -29,23 +29,25 @@ const KEEPALIVE_PAUSE: Duration = Duration::from_millis(100);
 /// The rival's session lives longer than the scenario, without any.
 const RIVAL_TTL_MS: u64 = 120_000;
 /// Bound on every change that is waited for.
-const CHANGE_LIMIT: Duration = Duration::from_secs(20);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// What "at once" may take on a busy machine; a request that waits for a leader takes five times as long.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_leader_that_is_cut_off_refuses_and_its_clients_lose_their_locks_only_with_their_leases() -> Result<()> {
-    play("a leader that is cut off", 3, async |scene: &Scene| -> Result<()> {
-        let parted = part(scene).await?;
-        refuses_at_once(scene, parted.old).await?;
-        parted.take_over(scene).await
+fn a_partitioned_leader_rejects_requests_and_its_clients_keep_locks_until_expiry() -> Result<()> {
+    run_scenario("a leader that is cut off", 3, async |fixture: &PartitionedCluster| -> Result<()> {
+        let isolated = isolate_leader(fixture).await?;
+        rejects_at_once(fixture, isolated.old).await?;
+        isolated.take_over(fixture).await
     })
 }
 
 #[test]
-fn a_leader_that_does_not_ask_whether_it_still_leads_is_caught() -> Result<()> {
-    let scenario = async |scene: &Scene| -> Result<()> { part(scene).await?.take_over(scene).await };
-    play_seeded("leadership-unconfirmed", 3, scenario, |recording: &Recording| -> Result<()> {
+fn a_leader_that_does_not_confirm_its_leadership_is_caught() -> Result<()> {
+    let scenario = async |fixture: &PartitionedCluster| -> Result<()> {
+        isolate_leader(fixture).await?.take_over(fixture).await
+    };
+    run_seeded("leadership-unconfirmed", 3, scenario, |recording: &Recording| -> Result<()> {
         let report = check(recording, Budget::default());
         let broken = report.broken_rules();
         // It read what others had overwritten, and told a client that it holds what another one was granted.
@@ -61,7 +63,7 @@ fn lock() -> LockName {
 }
 
 /// A leader on its own with the client of a lock, and two nodes that have another leader.
-struct Parted {
+struct IsolatedLeader {
     old: usize,
     /// One of the others.
     other: usize,
@@ -70,19 +72,19 @@ struct Parted {
 }
 
 /// Lets a client take a lock, cuts the leader off, and waits until the others serve.
-async fn part(scene: &Scene) -> Result<Parted> {
-    let old = scene.cluster.wait_leader().await?;
+async fn isolate_leader(fixture: &PartitionedCluster) -> Result<IsolatedLeader> {
+    let old = fixture.cluster.wait_leader().await?;
     // The old leader has something to show later.
-    scene.pulse.goes_on(Instant::now(), CHANGE_LIMIT).await?;
-    let api = scene.cluster.nodes()[old].api_url();
-    let client = scene.client(0)?;
+    fixture.probe.wait_write(Instant::now(), CHANGE_TIMEOUT).await?;
+    let api = fixture.cluster.nodes()[old].api_url();
+    let client = fixture.client(0)?;
     acquire(&client, &api, HOLDER, TTL_MS).await?;
     let mut holder = JoinSet::new();
     holder.spawn(keep_alive(client, api));
 
-    let cut = scene.cut(|from, to| (from == old) != (to == old))?;
-    scene.pulse.goes_on(cut, FAILOVER_MAX).await?;
-    Ok(Parted { old, other: (old + 1) % 3, holder })
+    let cut = fixture.cut(|from, to| (from == old) != (to == old))?;
+    fixture.probe.wait_write(cut, FAILOVER_MAX).await?;
+    Ok(IsolatedLeader { old, other: (old + 1) % 3, holder })
 }
 
 async fn keep_alive(client: CallClient, api: String) -> Result<()> {
@@ -97,13 +99,13 @@ async fn keep_alive(client: CallClient, api: String) -> Result<()> {
 }
 
 /// Sends a call until it ends in a way that is enough.
-async fn insist(
+async fn retry_until(
     client: &CallClient,
     api: &str,
     mut call: impl FnMut() -> Call,
     is_enough: fn(&Outcome) -> bool,
 ) -> Result<()> {
-    poll("an answer that is enough", CHANGE_LIMIT, async || match client.send(api, call()).await {
+    poll("an answer that is enough", CHANGE_TIMEOUT, async || match client.send(api, call()).await {
         Ok(outcome) if is_enough(&outcome) => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     })
@@ -122,16 +124,16 @@ fn is_known(outcome: &Outcome) -> bool {
 async fn acquire(client: &CallClient, api: &str, name: &str, ttl_ms: u64) -> Result<()> {
     let session = SessionName::new(name);
     let open = Call::OpenSession { session: session.clone(), ttl_ms };
-    insist(client, api, || open.clone(), is_done).await?;
+    retry_until(client, api, || open.clone(), is_done).await?;
     let claim = Call::Acquire { lock: lock(), claim: ClaimName::new(name), session, wait_ms: 0 };
-    insist(client, api, || claim.clone(), is_done).await
+    retry_until(client, api, || claim.clone(), is_done).await
 }
 
-impl Parted {
+impl IsolatedLeader {
     /// Lets a rival take the lock from the others, asks the old leader about what it does not know, and brings all together.
-    async fn take_over(mut self, scene: &Scene) -> Result<()> {
-        let [old, other] = [self.old, self.other].map(|index| scene.cluster.nodes()[index].api_url());
-        let client = scene.client(1)?;
+    async fn take_over(mut self, fixture: &PartitionedCluster) -> Result<()> {
+        let [old, other] = [self.old, self.other].map(|index| fixture.cluster.nodes()[index].api_url());
+        let client = fixture.client(1)?;
         acquire(&client, &other, RIVAL, RIVAL_TTL_MS).await?;
         // Values are unique in a history, and the upper half of the workload's values is the id of its client.
         let (key, mut values) = (Key::new("news"), u64::from(u32::MAX) << 32);
@@ -140,32 +142,33 @@ impl Parted {
             let (key, value) = (key.clone(), ValueId(values));
             Call::Write { key, value, condition: Condition::Always, guard: None }
         };
-        insist(&client, &other, write, is_done).await?;
+        retry_until(&client, &other, write, is_done).await?;
         // Whatever it answers is judged with all else.
-        insist(&client, &old, || Call::Read { key: key.clone() }, is_known).await?;
-        insist(&client, &old, || Call::LookAtLock { lock: lock() }, is_known).await?;
+        retry_until(&client, &old, || Call::Read { key: key.clone() }, is_known).await?;
+        retry_until(&client, &old, || Call::LookAtLock { lock: lock() }, is_known).await?;
 
-        scene.heal().await?;
-        let told = tokio::time::timeout(CHANGE_LIMIT, self.holder.join_next()).await;
-        told.context("the holder is not told that its session is over")?.context("it is one task")??
+        fixture.heal().await?;
+        let ended = tokio::time::timeout(CHANGE_TIMEOUT, self.holder.join_next()).await;
+        ended.context("the holder is not told that its session is over")?.context("it is one task")??
     }
 }
 
 /// A leader without a majority says so, answers no more than what it has, and takes no write.
-async fn refuses_at_once(scene: &Scene, old: usize) -> Result<()> {
-    let alone = poll("the leader to notice", CHANGE_LIMIT, async || match scene.cluster.status(old).await {
-        Ok(status) if status.phase == "no-quorum" => Polled::Ready(()),
-        other => Polled::NotYet(format!("{other:?}")),
-    });
+async fn rejects_at_once(fixture: &PartitionedCluster, old: usize) -> Result<()> {
+    let alone =
+        poll("the leader to notice", CHANGE_TIMEOUT, async || match fixture.cluster.status(old).await {
+            Ok(status) if status.phase == "no-quorum" => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
+        });
     alone.await?;
-    let http = scene.cluster.http();
-    let url = format!("{}/v1/namespaces/default/config/pulse", scene.cluster.nodes()[old].api_url());
+    let http = fixture.cluster.http();
+    let url = format!("{}/v1/namespaces/default/config/pulse", fixture.cluster.nodes()[old].api_url());
     for request in [http.put(&url).header("Content-Type", "text/plain").body("lost"), http.get(&url)] {
         let sent = Instant::now();
-        let answer = send(request).await?;
+        let response = send(request).await?;
         let took = sent.elapsed();
-        ensure!(answer.status == StatusCode::SERVICE_UNAVAILABLE, "{}", answer.text());
-        ensure!(answer.text().contains("cannot reach a quorum"), "{}", answer.text());
+        ensure!(response.status == StatusCode::SERVICE_UNAVAILABLE, "{}", response.text());
+        ensure!(response.text().contains("cannot reach a quorum"), "{}", response.text());
         ensure!(took < AT_ONCE, "refused after {took:?}");
     }
     let stale = send(http.get(format!("{url}?consistency=stale"))).await?;

@@ -34,23 +34,23 @@ const CONTINUE_WITHIN: Duration = Duration::from_secs(5);
 /// With a TTL of 10 s, `lock run` stops its command 6.06 s after it sent the last successful keepalive.
 const HOLDER_STOPS_AFTER: Duration = Duration::from_millis(6_200);
 /// Bound on everything that is not measured.
-const SETTLE_LIMIT: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
-enum Fault {
+enum NodeFault {
     Cut,
     Freeze,
     Remove,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Victim {
+enum VictimRole {
     Leader,
     Follower,
 }
 
 /// The tasks of waiters and watchers. Each returns its kind when it has continued.
-type Tasks = JoinSet<Result<&'static str>>;
+type ClientTasks = JoinSet<Result<&'static str>>;
 
 #[test]
 fn no_client_behind_one_address_is_held_up_by_one_failed_node() -> Result<()> {
@@ -58,13 +58,13 @@ fn no_client_behind_one_address_is_held_up_by_one_failed_node() -> Result<()> {
         return Ok(());
     }
     let short = vec![
-        (Fault::Freeze, Victim::Leader),
-        (Fault::Cut, Victim::Leader),
-        (Fault::Remove, Victim::Follower),
+        (NodeFault::Freeze, VictimRole::Leader),
+        (NodeFault::Cut, VictimRole::Leader),
+        (NodeFault::Remove, VictimRole::Follower),
     ];
-    let all = [Fault::Cut, Fault::Freeze, Fault::Remove]
+    let all = [NodeFault::Cut, NodeFault::Freeze, NodeFault::Remove]
         .into_iter()
-        .flat_map(|fault| [Victim::Leader, Victim::Follower].map(|victim| vec![(fault, victim)]));
+        .flat_map(|fault| [VictimRole::Leader, VictimRole::Follower].map(|victim| vec![(fault, victim)]));
     // Each list of cases gets a new cluster.
     for (run, cases) in (0..).zip(soak::amount(vec![short], all.cycle().take(18).collect())) {
         Network::new(3)?.run(async move |network: Network| -> Result<()> {
@@ -81,7 +81,7 @@ fn no_client_behind_one_address_is_held_up_by_one_failed_node() -> Result<()> {
 async fn survive(
     network: &Network,
     cluster: &mut Cluster,
-    cases: &[(Fault, Victim)],
+    cases: &[(NodeFault, VictimRole)],
     seed: u64,
 ) -> Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -93,7 +93,7 @@ async fn survive(
         holders.push(lock_run(&address, &format!("held-{index}"))?);
     }
     for holder in &mut holders {
-        timeout(SETTLE_LIMIT, command_runs(holder)).await.context("a holder does not start")??;
+        timeout(SETTLE_TIMEOUT, command_runs(holder)).await.context("a holder does not start")??;
     }
 
     for (case, &(fault, victim)) in cases.iter().enumerate() {
@@ -101,8 +101,8 @@ async fn survive(
         cluster.wait_serving().await?;
         let leader = cluster.wait_leader().await?;
         let failing = match victim {
-            Victim::Leader => leader,
-            Victim::Follower => (leader + 1) % 3,
+            VictimRole::Leader => leader,
+            VictimRole::Follower => (leader + 1) % 3,
         };
         let healthy = Client::new([cluster.nodes()[(failing + 1) % 3].api_url()])?;
         let gate = format!("gate-{case}");
@@ -111,13 +111,13 @@ async fn survive(
 
         let began = Instant::now();
         match fault {
-            Fault::Cut => network.cut(|from, to| (from == failing) != (to == failing))?,
-            Fault::Freeze => cluster.node_mut(failing).pause()?,
-            Fault::Remove => remove(&healthy, &cluster.status(failing).await?.this.id).await?,
+            NodeFault::Cut => network.cut(|from, to| (from == failing) != (to == failing))?,
+            NodeFault::Freeze => cluster.node_mut(failing).pause()?,
+            NodeFault::Remove => remove(&healthy, &cluster.status(failing).await?.this.id).await?,
         }
         healthy.delete_session(&gate).await?;
         let (opened, mut slowest) = (began.elapsed(), "");
-        while let Some(kind) = timeout(SETTLE_LIMIT, tasks.join_next()).await.context("a client hangs")? {
+        while let Some(kind) = timeout(SETTLE_TIMEOUT, tasks.join_next()).await.context("a client hangs")? {
             slowest = kind??;
         }
         let took = began.elapsed();
@@ -132,7 +132,7 @@ async fn survive(
         for (index, holder) in holders.iter_mut().enumerate() {
             command_runs(holder).await.with_context(|| format!("{figures}: holder {index} lost its lock"))?;
         }
-        if matches!(fault, Fault::Freeze) {
+        if matches!(fault, NodeFault::Freeze) {
             cluster.node_mut(failing).resume()?;
         }
     }
@@ -159,16 +159,16 @@ async fn command_runs(run: &mut Child) -> Result<()> {
 
 /// Lets the command end, and checks that the lock was held until then.
 async fn finish(run: Child) -> Result<()> {
-    let output = timeout(SETTLE_LIMIT, run.wait_with_output()).await.context("lock run does not end")??;
+    let output = timeout(SETTLE_TIMEOUT, run.wait_with_output()).await.context("lock run does not end")??;
     ensure!(output.status.success(), "{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
 /// Creates the gate with its locks, and returns once a waiter is queued for each.
-async fn wait_at_gate(direct: &Client, address: &str, gate: &str) -> Result<Tasks> {
+async fn wait_at_gate(direct: &Client, address: &str, gate: &str) -> Result<ClientTasks> {
     direct.put_session(gate, &SessionRequest { ttl_ms: Some(600_000), ..SessionRequest::default() }).await?;
     let hold = ClaimRequest { session: Some(gate.to_owned()), ..ClaimRequest::default() };
-    let (mut tasks, mut locks, mut elections) = (Tasks::new(), Vec::new(), Vec::new());
+    let (mut tasks, mut locks, mut elections) = (ClientTasks::new(), Vec::new(), Vec::new());
     for index in 0..CLIENTS_PER_KIND {
         let [run, guard, set, election] =
             ["run", "guard", "set", "election"].map(|kind| format!("{gate}-{kind}-{index}"));
@@ -181,7 +181,7 @@ async fn wait_at_gate(direct: &Client, address: &str, gate: &str) -> Result<Task
 
         let mut child = lock_run(address, &run)?;
         tasks.spawn(async move { command_runs(&mut child).await.map(|()| "lock run") });
-        let request = Client::new([address])?.lock(NAMESPACE, guard).wait(SETTLE_LIMIT);
+        let request = Client::new([address])?.lock(NAMESPACE, guard).wait(SETTLE_TIMEOUT);
         tasks.spawn(async move { Ok(request.acquire().await.map(|_| "lock guard")?) });
         let client = Client::new([address])?;
         tasks.spawn(async move {
@@ -200,7 +200,7 @@ async fn wait_at_gate(direct: &Client, address: &str, gate: &str) -> Result<Task
         });
     }
     let read = ReadQuery::default();
-    let queued = poll("all waiters to be queued", SETTLE_LIMIT, async || {
+    let queued = poll("all waiters to be queued", SETTLE_TIMEOUT, async || {
         for lock in &locks {
             if !direct.get_lock(NAMESPACE, lock, &read).await.is_ok_and(|lock| !lock.value.queue.is_empty()) {
                 return Polled::NotYet(format!("no waiter for {lock}"));
@@ -219,7 +219,7 @@ async fn wait_at_gate(direct: &Client, address: &str, gate: &str) -> Result<Task
 }
 
 /// Opens watches of every kind whose next change is the end of the gate.
-async fn watch_gate(address: &str, gate: &str, tasks: &mut Tasks) -> Result<()> {
+async fn watch_gate(address: &str, gate: &str, tasks: &mut ClientTasks) -> Result<()> {
     let client = || Client::new([address]);
     let ephemeral = WriteOptions { session: Some(gate.to_owned()), ..WriteOptions::default() };
     client()?.put_config(NAMESPACE, gate, "closed", "text/plain", &ephemeral).await?;
@@ -235,7 +235,7 @@ async fn watch_gate(address: &str, gate: &str, tasks: &mut Tasks) -> Result<()> 
 }
 
 async fn follow<C: Watched + 'static>(
-    tasks: &mut Tasks,
+    tasks: &mut ClientTasks,
     kind: &'static str,
     mut watch: Watch<C>,
 ) -> Result<()> {
@@ -257,7 +257,7 @@ async fn remove(client: &Client, id: &str) -> Result<()> {
         }
         Ok(is_member)
     };
-    poll("the member to be removed", SETTLE_LIMIT, async || match step().await {
+    poll("the member to be removed", SETTLE_TIMEOUT, async || match step().await {
         Ok(false) => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     })

@@ -6,68 +6,72 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::soak::amount;
 
-use crate::partitions::scene::{FAILOVER_MAX, Scene, play};
+use crate::partitions::scenario::{FAILOVER_MAX, PartitionedCluster, run_scenario};
 
 /// How long a harmless cut lasts at least: longer than a lease and an election timeout.
 const CUT: Duration = Duration::from_secs(2);
 /// The directions between three nodes, each followed by the opposite one. Places are counted from the leader's.
-const DIRECTIONS: [Direction; 6] = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
+const DIRECTIONS: [LinkDirection; 6] = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
 /// Sets of cuts that one cluster suffers: more would make its history long to judge.
 const SETS_PER_CLUSTER: usize = 6;
 
 /// From one place to another.
-type Direction = (usize, usize);
+type LinkDirection = (usize, usize);
 
 #[test]
-fn a_leader_that_is_not_heard_or_does_not_hear_is_replaced() -> Result<()> {
-    play("one direction of the leader is cut", 3, async |scene: &Scene| -> Result<()> {
-        let leader = scene.cluster.wait_leader().await?;
-        let cut = scene.cut(|from, _| from == leader)?;
-        scene.pulse.goes_on(cut, FAILOVER_MAX).await?;
-        scene.pulse.refused_by(leader, cut).await?;
-        scene.heal().await?;
+fn a_leader_that_cannot_send_or_cannot_receive_is_replaced() -> Result<()> {
+    run_scenario(
+        "one direction of the leader is cut",
+        3,
+        async |fixture: &PartitionedCluster| -> Result<()> {
+            let leader = fixture.cluster.wait_leader().await?;
+            let cut = fixture.cut(|from, _| from == leader)?;
+            fixture.probe.wait_write(cut, FAILOVER_MAX).await?;
+            fixture.probe.wait_rejected_by(leader, cut).await?;
+            fixture.heal().await?;
 
-        // It calls itself leader until its lease ends, and the others wait from then on.
-        let leader = scene.cluster.wait_leader().await?;
-        let cut = scene.cut(|_, to| to == leader)?;
-        scene.pulse.goes_on(cut, FAILOVER_MAX).await?;
-        scene.pulse.refused_by(leader, cut).await?;
-        scene.heal().await
-    })
+            // It calls itself leader until its lease ends, and the others wait from then on.
+            let leader = fixture.cluster.wait_leader().await?;
+            let cut = fixture.cut(|_, to| to == leader)?;
+            fixture.probe.wait_write(cut, FAILOVER_MAX).await?;
+            fixture.probe.wait_rejected_by(leader, cut).await?;
+            fixture.heal().await
+        },
+    )
 }
 
 #[test]
-fn a_cut_that_leaves_the_leader_its_majority_disturbs_nobody() -> Result<()> {
-    play("the leader keeps its majority", 3, async |scene: &Scene| -> Result<()> {
-        let leader = scene.cluster.wait_leader().await?;
+fn a_partition_that_leaves_the_leader_a_quorum_causes_no_disruption() -> Result<()> {
+    run_scenario("the leader keeps its majority", 3, async |fixture: &PartitionedCluster| -> Result<()> {
+        let leader = fixture.cluster.wait_leader().await?;
         let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
-        let term = scene.term().await?;
+        let term = fixture.term().await?;
 
-        let cut = scene.cut(|from, to| (from, to) == (other, follower))?;
+        let cut = fixture.cut(|from, to| (from, to) == (other, follower))?;
         tokio::time::sleep(CUT).await;
-        let between_followers = scene.pulse.longest_gap(cut);
+        let between_followers = fixture.probe.longest_gap(cut);
 
-        let unheard = scene.cut(|from, to| (from, to) == (leader, follower))?;
+        let to_follower = fixture.cut(|from, to| (from, to) == (leader, follower))?;
         tokio::time::sleep(CUT).await;
-        let to_a_follower = scene.pulse.longest_gap(unheard);
+        let to_a_follower = fixture.probe.longest_gap(to_follower);
 
-        let cut = scene.cut(|from, to| (from == follower) != (to == follower))?;
-        scene.pulse.refused_by(follower, unheard).await?;
-        let around_a_follower = scene.pulse.longest_gap(cut);
+        let cut = fixture.cut(|from, to| (from == follower) != (to == follower))?;
+        fixture.probe.wait_rejected_by(follower, to_follower).await?;
+        let around_a_follower = fixture.probe.longest_gap(cut);
 
-        scene.heal().await?;
+        fixture.heal().await?;
         for gap in [between_followers, to_a_follower, around_a_follower] {
             ensure!(gap <= FAILOVER_MAX, "no write was acknowledged for {gap:?}");
         }
         // One election may be the machine's; a node that stands for them all the time makes many.
-        let after = scene.term().await?;
+        let after = fixture.term().await?;
         ensure!(after <= term + 1, "harmless cuts led from term {term} to {after}");
         Ok(())
     })
 }
 
 /// All sets of directions that can be cut so that two of three nodes still hear each other.
-fn bearable_cuts() -> Vec<Vec<Direction>> {
+fn tolerable_partitions() -> Vec<Vec<LinkDirection>> {
     let leaves_a_pair = |bits: &u8| [0b11, 0b11 << 2, 0b11 << 4].iter().any(|pair| bits & pair == 0);
     let directions = |bits: u8| {
         let cut = DIRECTIONS.iter().enumerate().filter(|(bit, _)| bits & (1 << bit) != 0);
@@ -77,14 +81,14 @@ fn bearable_cuts() -> Vec<Vec<Direction>> {
 }
 
 #[test]
-fn whichever_directions_are_cut_two_nodes_that_hear_each_other_serve() -> Result<()> {
-    let all = bearable_cuts();
+fn two_connected_nodes_serve_under_any_one_way_partition() -> Result<()> {
+    let all = tolerable_partitions();
     ensure!(all.len() == 36, "{all:?}");
     let tried: Vec<_> = all.into_iter().rev().step_by(usize::try_from(amount(12, 1))?).collect();
     for sets in tried.chunks(SETS_PER_CLUSTER).map(<[_]>::to_vec) {
-        play("any directions are cut", 3, async move |scene: &Scene| -> Result<()> {
+        run_scenario("any directions are cut", 3, async move |fixture: &PartitionedCluster| -> Result<()> {
             for directions in sets {
-                bear(scene, &directions).await.with_context(|| format!("cut {directions:?}"))?;
+                check_partition(fixture, &directions).await.with_context(|| format!("cut {directions:?}"))?;
             }
             Ok(())
         })?;
@@ -92,13 +96,13 @@ fn whichever_directions_are_cut_two_nodes_that_hear_each_other_serve() -> Result
     Ok(())
 }
 
-async fn bear(scene: &Scene, directions: &[Direction]) -> Result<()> {
-    let leader = scene.cluster.wait_leader().await?;
-    let place = |node: usize| (node + 3 - leader) % 3;
-    let cut = scene.cut(|from, to| directions.contains(&(place(from), place(to))))?;
+async fn check_partition(fixture: &PartitionedCluster, directions: &[LinkDirection]) -> Result<()> {
+    let leader = fixture.cluster.wait_leader().await?;
+    let position = |node: usize| (node + 3 - leader) % 3;
+    let cut = fixture.cut(|from, to| directions.contains(&(position(from), position(to))))?;
     // A leader may lose its place only after a while, and the cut must outlast the bound for that to show.
     tokio::time::sleep(CUT + FAILOVER_MAX).await;
-    let gap = scene.pulse.longest_gap(cut);
+    let gap = fixture.probe.longest_gap(cut);
     ensure!(gap <= FAILOVER_MAX, "no write was acknowledged for {gap:?}");
-    scene.heal().await
+    fixture.heal().await
 }

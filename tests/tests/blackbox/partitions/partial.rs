@@ -11,29 +11,34 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::partitions::scene::{FAILOVER_MAX, LEASE, Scene, play};
+use crate::partitions::scenario::{FAILOVER_MAX, LEASE, PartitionedCluster, run_scenario};
 
 const NODES: usize = 5;
 /// The place that connects the others in a bridge and in a star.
 const MIDDLE: usize = 2;
 
 /// What the nodes see of each other. Their places are counted from the leader's.
-struct Sight {
+struct Topology {
     name: &'static str,
     /// Whether the nodes at two places see each other.
     connects: fn(usize, usize) -> bool,
     /// The longest time without a leader that serves.
     outage_max: Duration,
     /// The places of those that see no leader with a majority: they must refuse.
-    blind: &'static [usize],
+    leaderless: &'static [usize],
 }
 
-const SIGHTS: [Sight; 4] = [
-    Sight { name: "split", connects: are_on_one_side, outage_max: FAILOVER_MAX, blind: &[0, 1] },
-    Sight { name: "bridge", connects: is_bridged, outage_max: FAILOVER_MAX, blind: &[3, 4] },
-    Sight { name: "ring", connects: are_neighbours, outage_max: FAILOVER_MAX, blind: &[2, 3] },
+const TOPOLOGIES: [Topology; 4] = [
+    Topology { name: "split", connects: are_on_one_side, outage_max: FAILOVER_MAX, leaderless: &[0, 1] },
+    Topology { name: "bridge", connects: is_bridged, outage_max: FAILOVER_MAX, leaderless: &[3, 4] },
+    Topology { name: "ring", connects: are_neighbours, outage_max: FAILOVER_MAX, leaderless: &[2, 3] },
     // The one in the middle hears the old leader until that one's lease ends, and waits from then on.
-    Sight { name: "star", connects: is_middle, outage_max: LEASE.saturating_add(FAILOVER_MAX), blind: &[] },
+    Topology {
+        name: "star",
+        connects: is_middle,
+        outage_max: LEASE.saturating_add(FAILOVER_MAX),
+        leaderless: &[],
+    },
 ];
 
 fn is_middle(one: usize, other: usize) -> bool {
@@ -53,29 +58,29 @@ fn are_neighbours(one: usize, other: usize) -> bool {
 }
 
 #[test]
-fn nodes_that_see_only_some_of_the_others_have_a_leader_that_serves() -> Result<()> {
-    play("partial sight", NODES, async |scene: &Scene| -> Result<()> {
-        for sight in &SIGHTS {
-            restrict(scene, sight).await.context(sight.name)?;
+fn partially_connected_nodes_have_a_serving_leader() -> Result<()> {
+    run_scenario("partial sight", NODES, async |fixture: &PartitionedCluster| -> Result<()> {
+        for topology in &TOPOLOGIES {
+            restrict(fixture, topology).await.context(topology.name)?;
         }
         Ok(())
     })
 }
 
-async fn restrict(scene: &Scene, sight: &Sight) -> Result<()> {
-    let Sight { connects, outage_max, blind, .. } = sight;
-    let leader = scene.cluster.wait_leader().await?;
-    let place = |node: usize| (node + NODES - leader) % NODES;
-    let cut = scene.cut(|from, to| !connects(place(from), place(to)))?;
-    scene.pulse.goes_on(cut, *outage_max).await?;
-    for place in *blind {
-        scene.pulse.refused_by((leader + place) % NODES, cut).await?;
+async fn restrict(fixture: &PartitionedCluster, topology: &Topology) -> Result<()> {
+    let Topology { connects, outage_max, leaderless, .. } = topology;
+    let leader = fixture.cluster.wait_leader().await?;
+    let position = |node: usize| (node + NODES - leader) % NODES;
+    let cut = fixture.cut(|from, to| !connects(position(from), position(to)))?;
+    fixture.probe.wait_write(cut, *outage_max).await?;
+    for position in *leaderless {
+        fixture.probe.wait_rejected_by((leader + position) % NODES, cut).await?;
     }
-    let gap = scene.pulse.longest_gap(cut);
+    let gap = fixture.probe.longest_gap(cut);
     ensure!(gap <= *outage_max, "no write was acknowledged for {gap:?}");
-    if blind.is_empty() {
-        let successor = scene.cluster.wait_leader().await?;
-        ensure!(place(successor) == MIDDLE, "n{successor} leads after n{leader}, and sees no majority");
+    if leaderless.is_empty() {
+        let successor = fixture.cluster.wait_leader().await?;
+        ensure!(position(successor) == MIDDLE, "n{successor} leads after n{leader}, and sees no majority");
     }
-    scene.heal().await
+    fixture.heal().await
 }

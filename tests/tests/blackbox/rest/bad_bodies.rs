@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::fixture::Fixture;
-use super::wire::{Ask, ask};
+use super::fixture::RestFixture;
+use super::wire::{RawRequest, raw_request};
 
 const LOCK: &str = "/v1/namespaces/default/locks/bad";
 
@@ -26,59 +26,59 @@ fn json_requests() -> Vec<(&'static str, String)> {
 }
 
 #[tokio::test]
-async fn a_body_that_is_not_json_is_refused_everywhere() {
-    let fixture = Fixture::alone().await;
-    for door in fixture.both().await {
-        let before = door.revision().await;
+async fn a_body_that_is_not_json_is_rejected_everywhere() {
+    let fixture = RestFixture::alone().await;
+    for node in fixture.both().await {
+        let before = node.revision().await;
         for (method, target) in json_requests() {
             let deep = "[".repeat(30_000);
             for text in ["{", "{\"ttl_ms\":}", "nul", "{} {}", "{}x", "{\u{feff}}", "'", deep.as_str()] {
-                let answer = door.send(ask(method, &target).json_text(text)).await;
-                let problem = answer.value();
+                let response = node.send(raw_request(method, &target).json_text(text)).await;
+                let problem = response.value();
                 // What follows a complete value, and depth, may be found before or after the types are wrong.
                 let code = problem["code"].as_str().unwrap_or_default().to_owned();
                 assert!(["invalid-json", "invalid-field"].contains(&code.as_str()), "{text:.20}: {problem}");
-                answer.refused(400, &code);
+                response.rejected(400, &code);
             }
-            let invalid_utf8 = door.send(ask(method, &target).json_text(&b"{\"\xff\":1}"[..])).await;
+            let invalid_utf8 = node.send(raw_request(method, &target).json_text(&b"{\"\xff\":1}"[..])).await;
             assert_eq!(invalid_utf8.status, 400, "{}", invalid_utf8.shown());
             for text in ["{", "{\"", "nul", "'"] {
-                door.send(ask(method, &target).json_text(text)).await.refused(400, "invalid-json");
+                node.send(raw_request(method, &target).json_text(text)).await.rejected(400, "invalid-json");
             }
         }
-        assert_eq!(door.revision().await, before);
+        assert_eq!(node.revision().await, before);
     }
     fixture.assert_healthy().await;
 }
 
 #[tokio::test]
 async fn an_unknown_field_is_named() {
-    let fixture = Fixture::alone().await;
-    for door in fixture.both().await {
-        let before = door.revision().await;
+    let fixture = RestFixture::alone().await;
+    for node in fixture.both().await {
+        let before = node.revision().await;
         for (method, target) in json_requests() {
-            let problem = door.send(ask(method, &target).json(&json!({ "sesion": 1 }))).await;
-            let problem = problem.refused(400, "invalid-field");
+            let problem = node.send(raw_request(method, &target).json(&json!({ "sesion": 1 }))).await;
+            let problem = problem.rejected(400, "invalid-field");
             assert!(problem["detail"].as_str().is_some_and(|detail| detail.contains("sesion")), "{problem}");
         }
-        assert_eq!(door.revision().await, before);
+        assert_eq!(node.revision().await, before);
     }
 }
 
 #[tokio::test]
-async fn a_wrong_field_is_pointed_at() {
-    let fixture = Fixture::alone().await;
+async fn an_invalid_field_is_identified_by_a_json_pointer() {
+    let fixture = RestFixture::alone().await;
     let [follower, leader] = fixture.both().await;
-    let claim = || ask("PUT", format!("{LOCK}/claims/bad"));
-    let session = || ask("PUT", "/v1/sessions/bad");
-    let rollback = || ask("POST", "/v1/namespaces/default/rollback/bad");
-    let candidate = || ask("PUT", "/v1/namespaces/default/elections/bad/candidates/bad");
-    let force = || ask("POST", format!("{LOCK}/force-release"));
+    let claim = || raw_request("PUT", format!("{LOCK}/claims/bad"));
+    let session = || raw_request("PUT", "/v1/sessions/bad");
+    let rollback = || raw_request("POST", "/v1/namespaces/default/rollback/bad");
+    let candidate = || raw_request("PUT", "/v1/namespaces/default/elections/bad/candidates/bad");
+    let force = || raw_request("POST", format!("{LOCK}/force-release"));
     let labels: serde_json::Map<String, Value> = (0..33).map(|n| (format!("l{n}"), json!("v"))).collect();
     let long = "x".repeat(257);
-    let set = || ask("PUT", "/v1/namespaces/default/lock-sets/bad");
+    let set = || raw_request("PUT", "/v1/namespaces/default/lock-sets/bad");
     let too_many_locks: Vec<_> = (0..65).map(|n| json!({ "name": format!("l{n}") })).collect();
-    let cases: Vec<(Ask, Value, &str, u16, &str)> = vec![
+    let cases: Vec<(RawRequest, Value, &str, u16, &str)> = vec![
         (session(), json!({ "ttl_ms": "15s" }), "/ttl_ms", 400, "invalid-field"),
         (session(), json!({ "ttl_ms": -1 }), "/ttl_ms", 400, "invalid-field"),
         (session(), json!({ "ttl_ms": 1.5 }), "/ttl_ms", 400, "invalid-field"),
@@ -162,27 +162,27 @@ async fn a_wrong_field_is_pointed_at() {
             "invalid-field",
         ),
     ];
-    for door in [&follower, &leader] {
+    for node in [&follower, &leader] {
         for (request, body, pointer, status, code) in &cases {
-            let before = door.revision().await;
-            let problem = door.send(request.clone().json(body)).await.refused(*status, code);
+            let before = node.revision().await;
+            let problem = node.send(request.clone().json(body)).await.rejected(*status, code);
             assert_eq!(problem["pointer"], *pointer, "{body}: {problem}");
-            assert_eq!(door.revision().await, before, "{body}");
+            assert_eq!(node.revision().await, before, "{body}");
         }
         for missing in ["fencing_token", "reason"] {
             let mut body = json!({ "fencing_token": 1, "reason": "x" });
             body.as_object_mut().expect("an object").remove(missing);
-            let problem = door.send(force().json(&body)).await.refused(400, "invalid-field");
+            let problem = node.send(force().json(&body)).await.rejected(400, "invalid-field");
             assert!(problem["detail"].as_str().is_some_and(|detail| detail.contains(missing)), "{problem}");
         }
         for not_object in [json!(null), json!([]), json!("x"), json!(7), json!(true)] {
-            door.send(session().json(&not_object)).await.refused(400, "invalid-field");
+            node.send(session().json(&not_object)).await.rejected(400, "invalid-field");
         }
         let twice = session().json_text("{\"ttl_ms\":1000,\"ttl_ms\":2000}");
-        door.send(twice).await.refused(400, "invalid-field");
+        node.send(twice).await.rejected(400, "invalid-field");
         let named = claim().json(&json!({ "session": "no good" }));
-        door.send(named).await.refused(400, "invalid-name");
-        door.send(ask("GET", "/v1/sessions/bad")).await.refused(404, "session-not-found");
-        door.send(ask("GET", format!("{LOCK}/claims/bad"))).await.refused(404, "claim-not-found");
+        node.send(named).await.rejected(400, "invalid-name");
+        node.send(raw_request("GET", "/v1/sessions/bad")).await.rejected(404, "session-not-found");
+        node.send(raw_request("GET", format!("{LOCK}/claims/bad"))).await.rejected(404, "claim-not-found");
     }
 }

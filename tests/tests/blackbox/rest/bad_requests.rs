@@ -2,19 +2,19 @@
 
 use serde_json::json;
 
-use super::fixture::{Door, Fixture};
-use super::wire::{Ask, ask};
+use super::fixture::{NodeClient, RestFixture};
+use super::wire::{RawRequest, raw_request};
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 
 /// Sends what must be refused, and fails if the store's revision moved.
-async fn refused(door: &Door, request: Ask, status: u16, code: &str) {
-    let before = door.revision().await;
+async fn rejected(node: &NodeClient, request: RawRequest, status: u16, code: &str) {
+    let before = node.revision().await;
     let shown = format!("{} {} {:?}", request.method, request.target, request.headers);
-    let answer = door.send(request).await;
-    assert_eq!(answer.status, status, "{shown}: {}", answer.shown());
-    answer.refused(status, code);
-    assert_eq!(door.revision().await, before, "{shown}");
+    let response = node.send(request).await;
+    assert_eq!(response.status, status, "{shown}: {}", response.shown());
+    response.rejected(status, code);
+    assert_eq!(node.revision().await, before, "{shown}");
 }
 
 fn claim_body() -> serde_json::Value {
@@ -22,53 +22,65 @@ fn claim_body() -> serde_json::Value {
 }
 
 #[tokio::test]
-async fn a_bad_name_is_refused_wherever_it_stands() {
-    let fixture = Fixture::alone().await;
+async fn a_bad_name_is_rejected_in_every_position() {
+    let fixture = RestFixture::alone().await;
     let long_id = "x".repeat(129);
     let long_label = "x".repeat(64);
     let ids =
         ["%20", "a%20b", "-a", ".a", "_a", "a%2Fb", "a%00", "%C3%B6", "a'b", "..", "%2E", "%2e%2e", &long_id];
     let labels = ["A", "a_b", "-a", "a-", "a.b", "%C3%B6", "a%00", "a%2Fb", "..", &long_label];
-    for door in fixture.both().await {
+    for node in fixture.both().await {
         for id in ids {
             let session = format!("/v1/sessions/{id}");
             for method in ["PUT", "GET", "DELETE"] {
-                refused(&door, ask(method, &session), 400, "invalid-name").await;
+                rejected(&node, raw_request(method, &session), 400, "invalid-name").await;
             }
-            refused(&door, ask("POST", format!("{session}/keepalive")), 400, "invalid-name").await;
+            rejected(&node, raw_request("POST", format!("{session}/keepalive")), 400, "invalid-name").await;
             for claims in ["locks/bad/claims", "elections/bad/candidates"] {
                 let claim = format!("{NAMESPACE}/{claims}/{id}");
-                refused(&door, ask("PUT", &claim).json(&claim_body()), 400, "invalid-name").await;
-                refused(&door, ask("GET", &claim), 400, "invalid-name").await;
-                refused(&door, ask("DELETE", &claim), 400, "invalid-name").await;
+                rejected(&node, raw_request("PUT", &claim).json(&claim_body()), 400, "invalid-name").await;
+                rejected(&node, raw_request("GET", &claim), 400, "invalid-name").await;
+                rejected(&node, raw_request("DELETE", &claim), 400, "invalid-name").await;
             }
         }
         for label in labels {
             let namespace = format!("/v1/namespaces/{label}");
             for method in ["PUT", "GET", "DELETE"] {
-                refused(&door, ask(method, &namespace), 400, "invalid-name").await;
+                rejected(&node, raw_request(method, &namespace), 400, "invalid-name").await;
             }
-            refused(&door, ask("GET", format!("{namespace}/config")), 400, "invalid-name").await;
-            refused(&door, ask("PUT", format!("{namespace}/config/a")).body("x"), 400, "invalid-name").await;
+            rejected(&node, raw_request("GET", format!("{namespace}/config")), 400, "invalid-name").await;
+            rejected(
+                &node,
+                raw_request("PUT", format!("{namespace}/config/a")).body("x"),
+                400,
+                "invalid-name",
+            )
+            .await;
             for place in ["locks/a", "elections/a", "history/a", "diff/a?from=1"] {
-                refused(&door, ask("GET", format!("{namespace}/{place}")), 400, "invalid-name").await;
+                rejected(&node, raw_request("GET", format!("{namespace}/{place}")), 400, "invalid-name")
+                    .await;
             }
-            refused(&door, ask("POST", format!("{namespace}/txn")).json(&json!({})), 400, "invalid-name")
-                .await;
+            rejected(
+                &node,
+                raw_request("POST", format!("{namespace}/txn")).json(&json!({})),
+                400,
+                "invalid-name",
+            )
+            .await;
         }
         for reserved in [
             "/v1/sessions/c-1".to_owned(),
             format!("{NAMESPACE}/locks/bad/claims/c-1"),
             format!("{NAMESPACE}/elections/bad/candidates/c-1"),
         ] {
-            refused(&door, ask("PUT", reserved).json(&claim_body()), 400, "invalid-name").await;
+            rejected(&node, raw_request("PUT", reserved).json(&claim_body()), 400, "invalid-name").await;
         }
     }
 }
 
 #[tokio::test]
-async fn a_bad_lock_name_or_key_is_refused() {
-    let fixture = Fixture::alone().await;
+async fn a_bad_lock_name_or_key_is_rejected() {
+    let fixture = RestFixture::alone().await;
     let long_segment = "x".repeat(129);
     let long_name = format!("{0}%2F{0}", "x".repeat(128));
     let locks = [
@@ -103,38 +115,55 @@ async fn a_bad_lock_name_or_key_is_refused() {
         "a%C2%85b",
         &long_key,
     ];
-    for door in fixture.both().await {
+    for node in fixture.both().await {
         for lock in locks {
             let election = format!("{NAMESPACE}/elections/{lock}");
-            refused(&door, ask("GET", &election), 400, "invalid-name").await;
-            let candidate = ask("PUT", format!("{election}/candidates/a")).json(&claim_body());
-            refused(&door, candidate, 400, "invalid-name").await;
+            rejected(&node, raw_request("GET", &election), 400, "invalid-name").await;
+            let candidate = raw_request("PUT", format!("{election}/candidates/a")).json(&claim_body());
+            rejected(&node, candidate, 400, "invalid-name").await;
             let lock = format!("{NAMESPACE}/locks/{lock}");
-            refused(&door, ask("GET", &lock), 400, "invalid-name").await;
-            refused(&door, ask("PUT", format!("{lock}/claims/a")).json(&claim_body()), 400, "invalid-name")
-                .await;
+            rejected(&node, raw_request("GET", &lock), 400, "invalid-name").await;
+            rejected(
+                &node,
+                raw_request("PUT", format!("{lock}/claims/a")).json(&claim_body()),
+                400,
+                "invalid-name",
+            )
+            .await;
             let force = json!({ "fencing_token": 1, "reason": "x" });
-            refused(&door, ask("POST", format!("{lock}/force-release")).json(&force), 400, "invalid-name")
-                .await;
+            rejected(
+                &node,
+                raw_request("POST", format!("{lock}/force-release")).json(&force),
+                400,
+                "invalid-name",
+            )
+            .await;
         }
         for key in keys {
-            refused(&door, ask("GET", format!("{NAMESPACE}/history/{key}")), 400, "invalid-name").await;
-            refused(&door, ask("GET", format!("{NAMESPACE}/diff/{key}?from=1")), 400, "invalid-name").await;
+            rejected(&node, raw_request("GET", format!("{NAMESPACE}/history/{key}")), 400, "invalid-name")
+                .await;
+            rejected(
+                &node,
+                raw_request("GET", format!("{NAMESPACE}/diff/{key}?from=1")),
+                400,
+                "invalid-name",
+            )
+            .await;
             let rollback =
-                ask("POST", format!("{NAMESPACE}/rollback/{key}")).json(&json!({ "to_revision": 1 }));
-            refused(&door, rollback, 400, "invalid-name").await;
+                raw_request("POST", format!("{NAMESPACE}/rollback/{key}")).json(&json!({ "to_revision": 1 }));
+            rejected(&node, rollback, 400, "invalid-name").await;
             let key = format!("{NAMESPACE}/config/{key}");
-            refused(&door, ask("PUT", &key).body("x"), 400, "invalid-name").await;
-            refused(&door, ask("GET", &key), 400, "invalid-name").await;
-            refused(&door, ask("DELETE", &key), 400, "invalid-name").await;
+            rejected(&node, raw_request("PUT", &key).body("x"), 400, "invalid-name").await;
+            rejected(&node, raw_request("GET", &key), 400, "invalid-name").await;
+            rejected(&node, raw_request("DELETE", &key), 400, "invalid-name").await;
         }
     }
 }
 
 #[tokio::test]
-async fn a_path_that_is_no_text_is_a_bad_name() {
-    let fixture = Fixture::alone().await;
-    for door in fixture.both().await {
+async fn a_path_that_is_not_utf8_is_an_invalid_name() {
+    let fixture = RestFixture::alone().await;
+    for node in fixture.both().await {
         for path in [
             "/v1/sessions/%FF".to_owned(),
             "/v1/namespaces/%C3".to_owned(),
@@ -142,21 +171,21 @@ async fn a_path_that_is_no_text_is_a_bad_name() {
             format!("{NAMESPACE}/locks/a/claims/%C0%AF"),
             format!("{NAMESPACE}/config/a/%FF/b"),
         ] {
-            refused(&door, ask("GET", &path), 400, "invalid-name").await;
+            rejected(&node, raw_request("GET", &path), 400, "invalid-name").await;
             if !path.contains("/locks/a%") {
-                refused(&door, ask("PUT", &path), 400, "invalid-name").await;
+                rejected(&node, raw_request("PUT", &path), 400, "invalid-name").await;
             }
         }
         for path in ["/v1/sessions/a%", "/v1/sessions/a%2", "/v1/sessions/a%zz"] {
-            refused(&door, ask("GET", path), 400, "invalid-name").await;
+            rejected(&node, raw_request("GET", path), 400, "invalid-name").await;
         }
     }
 }
 
 #[tokio::test]
-async fn an_unknown_route_and_a_wrong_method_say_what_there_is() {
-    let fixture = Fixture::alone().await;
-    for door in fixture.both().await {
+async fn an_unknown_route_is_404_and_a_wrong_method_lists_the_allowed_ones() {
+    let fixture = RestFixture::alone().await;
+    for node in fixture.both().await {
         for path in [
             "/",
             "/v1",
@@ -184,7 +213,7 @@ async fn an_unknown_route_and_a_wrong_method_say_what_there_is() {
             "/%2e%2e",
         ] {
             for method in ["GET", "PUT", "BREW"] {
-                refused(&door, ask(method, path), 404, "route-not-found").await;
+                rejected(&node, raw_request(method, path), 404, "route-not-found").await;
             }
         }
         for (path, allowed) in [
@@ -220,29 +249,29 @@ async fn an_unknown_route_and_a_wrong_method_say_what_there_is() {
                 if allowed.contains(&method) {
                     continue;
                 }
-                let before = door.revision().await;
-                let answer = door.send(ask(method, path)).await;
-                let problem = answer.refused(405, "method-not-allowed");
+                let before = node.revision().await;
+                let response = node.send(raw_request(method, path)).await;
+                let problem = response.rejected(405, "method-not-allowed");
                 let detail = problem["detail"].as_str().unwrap_or_default();
                 assert!(allowed.iter().all(|method| detail.contains(method)), "{problem}");
-                let mut told: Vec<&str> =
-                    answer.header("Allow").unwrap_or_default().split(',').map(str::trim).collect();
-                told.retain(|method| *method != "HEAD");
-                told.sort_unstable();
+                let mut reported: Vec<&str> =
+                    response.header("Allow").unwrap_or_default().split(',').map(str::trim).collect();
+                reported.retain(|method| *method != "HEAD");
+                reported.sort_unstable();
                 let mut expected = allowed.clone();
                 expected.sort_unstable();
-                assert_eq!(told, expected, "{method} {path}");
-                assert_eq!(door.revision().await, before);
+                assert_eq!(reported, expected, "{method} {path}");
+                assert_eq!(node.revision().await, before);
             }
         }
     }
 }
 
 #[tokio::test]
-async fn a_query_that_is_not_understood_is_refused() {
-    let fixture = Fixture::alone().await;
-    for door in fixture.both().await {
-        door.send(ask("PUT", format!("{NAMESPACE}/config/queried")).body("x")).await;
+async fn an_invalid_query_is_rejected() {
+    let fixture = RestFixture::alone().await;
+    for node in fixture.both().await {
+        node.send(raw_request("PUT", format!("{NAMESPACE}/config/queried")).body("x")).await;
         let reads =
             ["config/queried", "locks/a", "locks/a/claims/a", "elections/a", "elections/a/candidates/a"];
         for read in reads {
@@ -250,12 +279,17 @@ async fn a_query_that_is_not_understood_is_refused() {
                 ["at_revison=1", "consistency=strong", "min_revision=x", "min_revision=-1", "limit=1"]
             {
                 let target = format!("{NAMESPACE}/{read}?{query}");
-                refused(&door, ask("GET", target), 400, "invalid-field").await;
+                rejected(&node, raw_request("GET", target), 400, "invalid-field").await;
             }
         }
         for read in &reads[1..] {
-            refused(&door, ask("GET", format!("{NAMESPACE}/{read}?at_revision=1")), 400, "invalid-field")
-                .await;
+            rejected(
+                &node,
+                raw_request("GET", format!("{NAMESPACE}/{read}?at_revision=1")),
+                400,
+                "invalid-field",
+            )
+            .await;
         }
         let lists = [
             "/v1/sessions",
@@ -272,17 +306,17 @@ async fn a_query_that_is_not_understood_is_refused() {
                 "cursor=1.",
                 "cursor=99999999999999999999.a",
             ] {
-                refused(&door, ask("GET", format!("{list}?{query}")), 400, "invalid-field").await;
+                rejected(&node, raw_request("GET", format!("{list}?{query}")), 400, "invalid-field").await;
             }
             for query in ["limit=0", "limit=1001"] {
-                refused(&door, ask("GET", format!("{list}?{query}")), 422, "out-of-range").await;
+                rejected(&node, raw_request("GET", format!("{list}?{query}")), 422, "out-of-range").await;
             }
         }
         for list in &lists[..3] {
-            refused(&door, ask("GET", format!("{list}?at_revision=1")), 400, "invalid-field").await;
+            rejected(&node, raw_request("GET", format!("{list}?at_revision=1")), 400, "invalid-field").await;
         }
         let future = format!("{NAMESPACE}/config?cursor={}.a", (1_u64 << 53) - 1);
-        refused(&door, ask("GET", future), 400, "future-revision").await;
+        rejected(&node, raw_request("GET", future), 400, "future-revision").await;
         for (method, target) in [
             ("PUT", format!("{NAMESPACE}/config/queried?sesion=a")),
             ("DELETE", format!("{NAMESPACE}/config/queried?x=1")),
@@ -299,21 +333,21 @@ async fn a_query_that_is_not_understood_is_refused() {
             ("PUT", format!("{NAMESPACE}/elections/queried/candidates/a?x=1")),
             ("GET", "/v1/cluster?x=1".to_owned()),
         ] {
-            let request = ask(method, &target);
+            let request = raw_request(method, &target);
             let request =
                 if target.contains("/claims/a?ttl") { request.json(&claim_body()) } else { request };
-            refused(&door, request, 400, "invalid-field").await;
+            rejected(&node, request, 400, "invalid-field").await;
         }
     }
 }
 
 #[tokio::test]
-async fn a_header_that_is_not_understood_is_refused() {
-    let fixture = Fixture::alone().await;
+async fn an_invalid_header_is_rejected() {
+    let fixture = RestFixture::alone().await;
     let long_key = "k".repeat(257);
-    for door in fixture.both().await {
-        let key = format!("{NAMESPACE}/config/headed-{}", door.via);
-        let put = || ask("PUT", &key).body("x");
+    for node in fixture.both().await {
+        let key = format!("{NAMESPACE}/config/headed-{}", node.via);
+        let put = || raw_request("PUT", &key).body("x");
         for (name, value) in [
             ("If-Match", "7"),
             ("If-Match", "W/7"),
@@ -332,25 +366,25 @@ async fn a_header_that_is_not_understood_is_refused() {
             ("Idempotency-Key", "\"\""),
             ("Idempotency-Key", &long_key),
         ] {
-            refused(&door, put().header(name, value), 400, "invalid-header").await;
+            rejected(&node, put().header(name, value), 400, "invalid-header").await;
         }
-        refused(&door, put().header("Holdfast-Guard", "lock=a b; token=1"), 400, "invalid-name").await;
+        rejected(&node, put().header("Holdfast-Guard", "lock=a b; token=1"), 400, "invalid-name").await;
         let compressed =
-            ask("PUT", &key).header("Transfer-Encoding", "gzip, chunked").body("1\r\nx\r\n0\r\n\r\n");
-        refused(&door, compressed, 400, "invalid-header").await;
+            raw_request("PUT", &key).header("Transfer-Encoding", "gzip, chunked").body("1\r\nx\r\n0\r\n\r\n");
+        rejected(&node, compressed, 400, "invalid-header").await;
         let long_type = format!("text/{}", "x".repeat(256));
-        refused(&door, put().header("Content-Type", long_type), 400, "invalid-header").await;
+        rejected(&node, put().header("Content-Type", long_type), 400, "invalid-header").await;
         let both = put().header("If-Match", "\"1\"").header("If-None-Match", "*");
-        refused(&door, both, 400, "invalid-header").await;
-        refused(&door, put().header("Holdfast-Guard", "election=a b; token=1"), 400, "invalid-name").await;
+        rejected(&node, both, 400, "invalid-header").await;
+        rejected(&node, put().header("Holdfast-Guard", "election=a b; token=1"), 400, "invalid-name").await;
         for name in ["If-Match", "Holdfast-Guard", "Holdfast-Managed-By", "Idempotency-Key", "Content-Type"] {
             let value = match name {
                 "If-Match" => "*",
                 "Holdfast-Guard" => "lock=a; token=1",
                 _ => "text/plain",
             };
-            refused(&door, put().header(name, value).header(name, value), 400, "invalid-header").await;
+            rejected(&node, put().header(name, value).header(name, value), 400, "invalid-header").await;
         }
-        door.send(ask("GET", &key)).await.refused(404, "key-not-found");
+        node.send(raw_request("GET", &key)).await.rejected(404, "key-not-found");
     }
 }

@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::wire::{Ask, Reply, ask, unchecked};
+use super::wire::{RawRequest, RawResponse, raw_request, unchecked};
 
 /// Segments of keys, as they appear in the request line. URL libraries rewrite most of them.
 const KEY_SEGMENTS: [&str; 30] = [
@@ -48,23 +48,23 @@ const KEY_SEGMENTS: [&str; 30] = [
     "a;b=c",
 ];
 /// Endings that leave the path, or break the request line.
-const ENDINGS: [&str; 5] = ["?", "#a", "?a#b", "/", " a"];
+const SUFFIXES: [&str; 5] = ["?", "#a", "?a#b", "/", " a"];
 const LOCKS: [&str; 10] = ["a", "b", "a%2Fb", "a%2fb", "a/b", "%61", "a:b", "a%2Fclaims", "a\\b", "a/../b"];
 const PREFIXES: [&str; 8] = ["", "a", "a+b", "a%2Bb", "a\\", "{a}", "a'b", "%C3%A9"];
 /// Fields that depend on a clock.
 const TIMES: [&str; 4] = ["remaining_ms", "held_ms", "waiting_ms", "age_ms"];
 
-struct Generator {
+struct RequestGenerator {
     rng: StdRng,
     /// The path and entity tag of each successful write.
     written: Vec<(String, u64)>,
     /// Guards that were valid at some time.
     guards: Vec<String>,
     /// Writes with an idempotency key.
-    keyed: Vec<Ask>,
+    keyed: Vec<RawRequest>,
 }
 
-impl Generator {
+impl RequestGenerator {
     fn pick(&mut self, from: &[&'static str]) -> &'static str {
         from.choose(&mut self.rng).expect("the tables are not empty")
     }
@@ -80,7 +80,7 @@ impl Generator {
         (segments.join("/"), 2)
     }
 
-    fn request(&mut self, number: usize) -> Ask {
+    fn request(&mut self, number: usize) -> RawRequest {
         if self.rng.random_bool(0.08)
             && let Some(earlier) = self.keyed.choose(&mut self.rng)
         {
@@ -89,7 +89,7 @@ impl Generator {
         let (key, revision) = self.key();
         let mut request = self.operation(number, &key, revision).header("Request-Id", number.to_string());
         if self.rng.random_bool(0.04) {
-            request.target.push_str(self.pick(&ENDINGS));
+            request.target.push_str(self.pick(&SUFFIXES));
         }
         if self.rng.random_bool(0.25) {
             let guard = self.guards.choose(&mut self.rng).expect("there is a first guard").clone();
@@ -114,14 +114,14 @@ impl Generator {
         request
     }
 
-    fn operation(&mut self, number: usize, key: &str, revision: u64) -> Ask {
+    fn operation(&mut self, number: usize, key: &str, revision: u64) -> RawRequest {
         let namespace =
             format!("/v1/namespaces/{}", self.pick(&["default", "default", "default", "%6Fther"]));
         let (lock, prefix) = (self.pick(&LOCKS), self.pick(&PREFIXES));
         let (kind, claims) =
             if self.rng.random_bool(0.7) { ("locks", "claims") } else { ("elections", "candidates") };
         let id = format!("i{}", number / 40 + self.rng.random_range(0..2));
-        let at = |method: &str, rest: String| ask(method, format!("{namespace}/{rest}"));
+        let at = |method: &str, rest: String| raw_request(method, format!("{namespace}/{rest}"));
         let ttl = r#"{"ttl_ms":3600000.0}"#;
         let read = self.pick(&["GET", "GET", "HEAD"]);
         match self.rng.random_range(0..24) {
@@ -152,15 +152,15 @@ impl Generator {
             19 if read == "HEAD" => at(self.pick(&["GET", "DELETE"]), format!("lock-sets/{id}")),
             19 => at("PUT", format!("lock-sets/{id}"))
                 .json(&json!({ "session": id, "locks": [{ "name": format!("set/{id}") }] })),
-            20 => ask("PUT", format!("/v1/sessions/{id}")).body(ttl),
-            21 => ask(self.pick(&["GET", "DELETE"]), format!("/v1/sessions/{id}")),
-            22 => ask("POST", format!("/v1/sessions/{id}/keepalive")),
-            _ => ask(self.pick(&["PUT", "PUT", "GET", "DELETE"]), namespace.clone()),
+            20 => raw_request("PUT", format!("/v1/sessions/{id}")).body(ttl),
+            21 => raw_request(self.pick(&["GET", "DELETE"]), format!("/v1/sessions/{id}")),
+            22 => raw_request("POST", format!("/v1/sessions/{id}/keepalive")),
+            _ => raw_request(self.pick(&["PUT", "PUT", "GET", "DELETE"]), namespace.clone()),
         }
     }
 
     /// Remembers what later requests can refer to.
-    fn learn(&mut self, request: &Ask, response: &Reply) {
+    fn learn(&mut self, request: &RawRequest, response: &RawResponse) {
         if response.status != 201 {
             return;
         }
@@ -185,7 +185,7 @@ fn remove_times(value: &mut Value) {
 }
 
 /// Returns a response without the parts that identify a node or depend on a clock.
-fn comparable(response: &Reply) -> (u16, BTreeMap<String, String>, Value) {
+fn comparable(response: &RawResponse) -> (u16, BTreeMap<String, String>, Value) {
     let mut headers: BTreeMap<_, _> = response.headers.iter().cloned().collect();
     headers.retain(|name, _| !["date", "served-by", "cluster-id"].contains(&name.as_str()));
     if 400 <= response.status {
@@ -207,12 +207,12 @@ async fn random_requests_have_the_same_effect_and_response_at_leader_and_followe
     let leader = single.nodes()[0].addresses().api;
     let follower_index = 1 - pair.wait_leader().await?;
     let follower = pair.nodes()[follower_index].addresses().api;
-    let compare = async |request: &Ask| {
+    let compare = async |request: &RawRequest| {
         let (direct, forwarded) = tokio::join!(unchecked(leader, request), unchecked(follower, request));
         assert_eq!(comparable(&direct), comparable(&forwarded), "seed {seed}: {request:?}");
         direct
     };
-    let mut generator = Generator {
+    let mut generator = RequestGenerator {
         rng: StdRng::seed_from_u64(seed),
         written: Vec::new(),
         guards: vec!["lock=a; token=1".to_owned()],
@@ -231,7 +231,7 @@ async fn random_requests_have_the_same_effect_and_response_at_leader_and_followe
             ["config?values=true", "locks"].map(|list| format!("namespaces/{namespace}/{list}"))
         }),
     ) {
-        compare(&ask("GET", format!("/v1/{list}")).header("Request-Id", "list")).await;
+        compare(&raw_request("GET", format!("/v1/{list}")).header("Request-Id", "list")).await;
     }
     ensure!(pair.wait_leader().await? != follower_index, "the follower became the leader");
     ensure!(count / 3 <= successes, "only {successes} of {count} requests succeeded");

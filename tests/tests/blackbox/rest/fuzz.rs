@@ -6,8 +6,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::fixture::{Door, Fixture};
-use super::wire::{Ask, NoReply, Reply, ask};
+use super::fixture::{NodeClient, RestFixture};
+use super::wire::{NoResponse, RawRequest, RawResponse, raw_request};
 
 const SEED: u64 = 0x0001_dfa5;
 /// Requests in all; fewer prove little.
@@ -133,7 +133,7 @@ fn pick<'a>(rng: &mut StdRng, from: &[&'a str]) -> &'a str {
     from.choose(rng).copied().expect("the tables are not empty")
 }
 
-fn random_request(rng: &mut StdRng) -> Ask {
+fn random_request(rng: &mut StdRng) -> RawRequest {
     let mut target = if rng.random_bool(0.7) {
         pick(rng, &ROUTES).to_owned()
     } else {
@@ -147,7 +147,7 @@ fn random_request(rng: &mut StdRng) -> Ask {
         target.push('?');
         target.push_str(pick(rng, &QUERIES));
     }
-    let mut request = ask(pick(rng, &METHODS), target);
+    let mut request = raw_request(pick(rng, &METHODS), target);
     let mut has_type = false;
     for _ in 0..rng.random_range(0..4) {
         let (name, value) = HEADERS.choose(rng).copied().expect("the table is not empty");
@@ -169,14 +169,14 @@ fn random_request(rng: &mut StdRng) -> Ask {
 }
 
 /// Fails unless the answer is one that the API has.
-fn check(request: &Ask, reply: &Reply, door: &Door) {
+fn check(request: &RawRequest, reply: &RawResponse, node: &NodeClient) {
     let shown = || format!("{request:?}: {}", reply.shown());
-    door.check_headers(reply);
+    node.check_headers(reply);
     match reply.status {
         200 | 201 | 202 | 204 | 304 => {}
         400..=499 => {
             let code = reply.value()["code"].as_str().unwrap_or_else(|| panic!("{}", shown())).to_owned();
-            reply.refused(reply.status, &code);
+            reply.rejected(reply.status, &code);
         }
         503 | 504 => {
             let code = reply.value()["code"].as_str().unwrap_or_default().to_owned();
@@ -188,54 +188,54 @@ fn check(request: &Ask, reply: &Reply, door: &Door) {
     }
 }
 
-async fn sender(doors: Vec<Door>, seed: u64, deadline: Instant) -> usize {
+async fn sender(nodes: Vec<NodeClient>, seed: u64, deadline: Instant) -> usize {
     let mut rng = StdRng::seed_from_u64(seed);
     for made in 0..REQUESTS / usize::try_from(SENDERS).expect("a small number") {
         if deadline <= Instant::now() {
             return made;
         }
-        let door = doors.choose(&mut rng).expect("there are nodes");
+        let node = nodes.choose(&mut rng).expect("there are nodes");
         let request = random_request(&mut rng);
-        run(door, &request).await;
+        run(node, &request).await;
     }
     REQUESTS / usize::try_from(SENDERS).expect("a small number")
 }
 
-async fn run(door: &Door, request: &Ask) {
-    match door.try_send(request).await {
-        Ok(reply) => check(request, &reply, door),
+async fn run(node: &NodeClient, request: &RawRequest) {
+    match node.try_send(request).await {
+        Ok(reply) => check(request, &reply, node),
         // What is not HTTP is closed without an answer.
-        Err(NoReply::Closed(got)) => assert!(got.is_empty(), "{request:?}: {got:?}"),
+        Err(NoResponse::Closed(got)) => assert!(got.is_empty(), "{request:?}: {got:?}"),
         Err(error) => panic!("{request:?}: {error}"),
     }
 }
 
 /// Ends all sessions, because what expires later would move the revision under the next test.
-async fn end_sessions(door: &Door) {
+async fn end_sessions(node: &NodeClient) {
     loop {
-        let list = door.send(ask("GET", "/v1/sessions")).await.expect(200).value();
+        let list = node.send(raw_request("GET", "/v1/sessions")).await.expect(200).value();
         let ids = list["items"].as_array().expect("items");
         if ids.is_empty() {
             return;
         }
         for id in ids {
             let session = format!("/v1/sessions/{}", id["id"].as_str().expect("an id"));
-            door.send(ask("DELETE", session)).await.expect(204);
+            node.send(raw_request("DELETE", session)).await.expect(204);
         }
     }
 }
 
 #[tokio::test]
-async fn random_requests_get_answers_that_the_api_has() {
-    let fixture = Fixture::alone().await;
-    let doors = fixture.doors().await;
+async fn random_requests_get_documented_responses() {
+    let fixture = RestFixture::alone().await;
+    let nodes = fixture.nodes().await;
     let deadline = Instant::now() + TIME_MAX;
     let mut senders = tokio::task::JoinSet::new();
     for index in 0..SENDERS {
-        senders.spawn(sender(doors.clone(), SEED + index, deadline));
+        senders.spawn(sender(nodes.clone(), SEED + index, deadline));
     }
     let made: usize = senders.join_all().await.into_iter().sum();
     assert!(REQUESTS_MIN <= made, "only {made} requests were made");
-    end_sessions(&doors[0]).await;
+    end_sessions(&nodes[0]).await;
     fixture.assert_healthy().await;
 }

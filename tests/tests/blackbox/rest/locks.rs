@@ -2,17 +2,18 @@
 
 use serde_json::{Value, json};
 
-use super::fixture::Fixture;
-use super::wire::ask;
+use super::fixture::RestFixture;
+use super::wire::raw_request;
 
 const LOCKS: &str = "/v1/namespaces/default/locks";
 
 #[tokio::test]
-async fn a_lock_that_nobody_used_is_free() {
-    let fixture = Fixture::shared().await;
-    for door in fixture.both().await {
+async fn an_unused_lock_is_free() {
+    let fixture = RestFixture::shared().await;
+    for node in fixture.both().await {
         for query in ["", "?consistency=stale", "?consistency=linearizable", "?min_revision=1"] {
-            let seen = door.send(ask("GET", format!("{LOCKS}/unused{query}"))).await.expect(200).value();
+            let seen =
+                node.send(raw_request("GET", format!("{LOCKS}/unused{query}"))).await.expect(200).value();
             assert_eq!(seen["holders"], json!([]), "{seen}");
             assert_eq!(seen["queue"], json!([]), "{seen}");
             assert_eq!(seen["last_token"], 0, "{seen}");
@@ -21,24 +22,25 @@ async fn a_lock_that_nobody_used_is_free() {
 }
 
 #[tokio::test]
-async fn a_lock_shows_who_holds_it_and_who_waits() {
-    let fixture = Fixture::shared().await;
+async fn a_lock_shows_its_holders_and_its_queue() {
+    let fixture = RestFixture::shared().await;
     let [follower, leader] = fixture.both().await;
-    for (door, other_door) in [(&follower, &leader), (&leader, &follower)] {
-        let lock = format!("{LOCKS}/shown%2F{}", door.via);
-        let session = format!("shown-{}", door.via);
+    for (node, other_node) in [(&follower, &leader), (&leader, &follower)] {
+        let lock = format!("{LOCKS}/shown%2F{}", node.via);
+        let session = format!("shown-{}", node.via);
         let named = json!({ "ttl_ms": 600_000, "name": "a worker" });
-        door.send(ask("PUT", format!("/v1/sessions/{session}")).json(&named)).await.expect(201);
+        node.send(raw_request("PUT", format!("/v1/sessions/{session}")).json(&named)).await.expect(201);
         let body = json!({ "session": session, "label": "mine" });
-        let held = door.send(ask("PUT", format!("{lock}/claims/a")).json(&body)).await.expect(201).value();
+        let held =
+            node.send(raw_request("PUT", format!("{lock}/claims/a")).json(&body)).await.expect(201).value();
         let waits = json!({ "ttl_ms": 600_000, "keep_waiting": true, "label": "next" });
         for claim in ["b", "c"] {
-            door.send(ask("PUT", format!("{lock}/claims/{claim}")).json(&waits)).await.expect(202);
+            node.send(raw_request("PUT", format!("{lock}/claims/{claim}")).json(&waits)).await.expect(202);
         }
-        let seen = other_door.send(ask("GET", &lock)).await.expect(200).value();
+        let seen = other_node.send(raw_request("GET", &lock)).await.expect(200).value();
         assert_eq!(
             (&seen["name"], &seen["mode"]),
-            (&json!(format!("shown/{}", door.via)), &json!("exclusive"))
+            (&json!(format!("shown/{}", node.via)), &json!("exclusive"))
         );
         assert_eq!(seen["last_token"], held["fencing_token"]);
         assert_eq!(seen["holders"].as_array().map(Vec::len), Some(1), "{seen}");
@@ -57,10 +59,10 @@ async fn a_lock_shows_who_holds_it_and_who_waits() {
         );
 
         for claim in ["b", "c"] {
-            door.send(ask("DELETE", format!("{lock}/claims/{claim}"))).await.expect(204);
+            node.send(raw_request("DELETE", format!("{lock}/claims/{claim}"))).await.expect(204);
         }
-        door.send(ask("DELETE", format!("/v1/sessions/{session}"))).await.expect(204);
-        let free = other_door.send(ask("GET", &lock)).await.expect(200).value();
+        node.send(raw_request("DELETE", format!("/v1/sessions/{session}"))).await.expect(204);
+        let free = other_node.send(raw_request("GET", &lock)).await.expect(200).value();
         assert_eq!((&free["holders"], &free["queue"]), (&json!([]), &json!([])));
         assert_eq!(free["last_token"], held["fencing_token"], "nobody was let in at the session's end");
     }
@@ -68,68 +70,69 @@ async fn a_lock_shows_who_holds_it_and_who_waits() {
 
 #[tokio::test]
 async fn a_forced_release_needs_the_token_of_the_hold() {
-    let fixture = Fixture::shared().await;
-    for door in fixture.both().await {
-        let lock = format!("{LOCKS}/forced-{}", door.via);
+    let fixture = RestFixture::shared().await;
+    for node in fixture.both().await {
+        let lock = format!("{LOCKS}/forced-{}", node.via);
         let force = |token: u64| {
             let body = json!({ "fencing_token": token, "reason": "its pod is gone" });
-            ask("POST", format!("{lock}/force-release")).json(&body)
+            raw_request("POST", format!("{lock}/force-release")).json(&body)
         };
-        door.send(force(1)).await.refused(412, "token-mismatch");
+        node.send(force(1)).await.rejected(412, "token-mismatch");
         let claim = format!("{lock}/claims/a");
         let own = json!({ "ttl_ms": 600_000 });
-        let held = door.send(ask("PUT", &claim).json(&own)).await.expect(201).value();
+        let held = node.send(raw_request("PUT", &claim).json(&own)).await.expect(201).value();
         let token = held["fencing_token"].as_u64().expect("a token");
         let heir = format!("{lock}/claims/heir");
-        door.send(ask("PUT", &heir).json(&json!({ "ttl_ms": 600_000, "keep_waiting": true })))
+        node.send(raw_request("PUT", &heir).json(&json!({ "ttl_ms": 600_000, "keep_waiting": true })))
             .await
             .expect(202);
         for wrong in [0, token - 1, token + 1, u64::MAX] {
-            door.send(force(wrong)).await.refused(412, "token-mismatch");
+            node.send(force(wrong)).await.rejected(412, "token-mismatch");
         }
-        assert_eq!(door.send(ask("GET", &claim)).await.value()["state"], "held");
+        assert_eq!(node.send(raw_request("GET", &claim)).await.value()["state"], "held");
 
-        let forced = door.send(force(token)).await.expect(200);
+        let forced = node.send(force(token)).await.expect(200);
         let expected = json!({
             "claim": "a", "session": held["session"], "fencing_token": token, "revision": forced.value()["revision"],
         });
         assert_eq!(forced.value(), expected);
         let lost = json!({ "state": "lost", "claim": "a", "reason": "forced", "fencing_token": token });
-        assert_eq!(door.send(ask("GET", &claim)).await.expect(200).value(), lost);
-        let refused = door.send(ask("PUT", &claim).json(&own)).await.refused(410, "claim-ended");
-        assert_eq!(refused["reason"], "forced");
-        let next = door.send(ask("GET", &heir)).await.expect(200).value();
+        assert_eq!(node.send(raw_request("GET", &claim)).await.expect(200).value(), lost);
+        let rejected = node.send(raw_request("PUT", &claim).json(&own)).await.rejected(410, "claim-ended");
+        assert_eq!(rejected["reason"], "forced");
+        let next = node.send(raw_request("GET", &heir)).await.expect(200).value();
         assert_eq!(next["state"], "held");
         assert!(Some(token) < next["fencing_token"].as_u64(), "{next}");
-        door.send(force(token)).await.refused(412, "token-mismatch");
-        door.send(ask("DELETE", &heir)).await.expect(204);
+        node.send(force(token)).await.rejected(412, "token-mismatch");
+        node.send(raw_request("DELETE", &heir)).await.expect(204);
     }
 }
 
 #[tokio::test]
-async fn a_lock_delay_keeps_a_lost_lock_closed() {
-    let fixture = Fixture::shared().await;
-    for door in fixture.both().await {
-        let lock = format!("{LOCKS}/delayed-{}", door.via);
-        let session = format!("delayed-{}", door.via);
+async fn a_lock_delay_blocks_grants_after_a_loss() {
+    let fixture = RestFixture::shared().await;
+    for node in fixture.both().await {
+        let lock = format!("{LOCKS}/delayed-{}", node.via);
+        let session = format!("delayed-{}", node.via);
         let body = json!({ "ttl_ms": 600_000, "lock_delay_ms": 2_000 });
-        door.send(ask("PUT", format!("/v1/sessions/{session}")).json(&body)).await.expect(201);
-        let held = ask("PUT", format!("{lock}/claims/a")).json(&json!({ "session": session }));
-        let token = door.send(held).await.expect(201).value()["fencing_token"].clone();
+        node.send(raw_request("PUT", format!("/v1/sessions/{session}")).json(&body)).await.expect(201);
+        let held = raw_request("PUT", format!("{lock}/claims/a")).json(&json!({ "session": session }));
+        let token = node.send(held).await.expect(201).value()["fencing_token"].clone();
         let force = json!({ "fencing_token": token, "reason": "a test" });
-        door.send(ask("POST", format!("{lock}/force-release")).json(&force)).await.expect(200);
-        let try_it = ask("PUT", format!("{lock}/claims/b")).json(&json!({ "ttl_ms": 600_000 }));
-        let refused = door.send(try_it).await.refused(409, "lock-held");
-        let left = refused["delay_remaining_ms"].as_u64().unwrap_or_else(|| panic!("{refused}"));
-        assert!((1..=2_000).contains(&left), "{refused}");
-        let seen = door.send(ask("GET", &lock)).await.expect(200).value();
+        node.send(raw_request("POST", format!("{lock}/force-release")).json(&force)).await.expect(200);
+        let try_it = raw_request("PUT", format!("{lock}/claims/b")).json(&json!({ "ttl_ms": 600_000 }));
+        let rejected = node.send(try_it).await.rejected(409, "lock-held");
+        let left = rejected["delay_remaining_ms"].as_u64().unwrap_or_else(|| panic!("{rejected}"));
+        assert!((1..=2_000).contains(&left), "{rejected}");
+        let seen = node.send(raw_request("GET", &lock)).await.expect(200).value();
         assert!((1..=2_000).contains(&seen["delay_remaining_ms"].as_u64().unwrap_or_default()), "{seen}");
         let wait = json!({ "ttl_ms": 600_000, "wait_ms": 20_000 });
         let began = std::time::Instant::now();
-        let granted = door.send(ask("PUT", format!("{lock}/claims/c")).json(&wait)).await.expect(201).value();
+        let granted =
+            node.send(raw_request("PUT", format!("{lock}/claims/c")).json(&wait)).await.expect(201).value();
         assert!(began.elapsed().as_millis() < 10_000, "the end of the delay grants the lock");
         assert!(token.as_u64() < granted["fencing_token"].as_u64());
-        assert_eq!(door.send(ask("GET", &lock)).await.value()["delay_remaining_ms"], Value::Null);
-        door.send(ask("DELETE", format!("{lock}/claims/c"))).await.expect(204);
+        assert_eq!(node.send(raw_request("GET", &lock)).await.value()["delay_remaining_ms"], Value::Null);
+        node.send(raw_request("DELETE", format!("{lock}/claims/c"))).await.expect(204);
     }
 }

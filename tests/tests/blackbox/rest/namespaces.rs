@@ -2,71 +2,77 @@
 
 use serde_json::json;
 
-use super::fixture::Fixture;
-use super::wire::ask;
+use super::fixture::RestFixture;
+use super::wire::raw_request;
 
 #[tokio::test]
 async fn a_namespace_is_created_found_again_and_deleted_once_it_is_empty() {
-    let fixture = Fixture::shared().await;
-    for door in fixture.both().await {
-        let namespace = format!("/v1/namespaces/ns-{}", door.via);
-        door.send(ask("GET", &namespace)).await.refused(404, "namespace-not-found");
-        let created = door.send(ask("PUT", &namespace)).await.expect(201);
-        let view = json!({ "name": format!("ns-{}", door.via), "create_revision": created.revision() });
+    let fixture = RestFixture::shared().await;
+    for node in fixture.both().await {
+        let namespace = format!("/v1/namespaces/ns-{}", node.via);
+        node.send(raw_request("GET", &namespace)).await.rejected(404, "namespace-not-found");
+        let created = node.send(raw_request("PUT", &namespace)).await.expect(201);
+        let view = json!({ "name": format!("ns-{}", node.via), "create_revision": created.revision() });
         assert_eq!(created.value(), view);
         assert_eq!(created.header("Content-Type"), Some("application/json"));
-        let again = door.send(ask("PUT", &namespace).json(&json!({}))).await.expect(200);
+        let again = node.send(raw_request("PUT", &namespace).json(&json!({}))).await.expect(200);
         assert_eq!(again.value(), view);
-        assert_eq!(door.send(ask("GET", &namespace)).await.expect(200).value(), view);
-        let listed = door.send(ask("GET", "/v1/namespaces")).await.expect(200).value();
+        assert_eq!(node.send(raw_request("GET", &namespace)).await.expect(200).value(), view);
+        let listed = node.send(raw_request("GET", "/v1/namespaces")).await.expect(200).value();
         let items = listed["items"].as_array().expect("items");
         assert!(items.contains(&view) && items.iter().any(|item| item["name"] == "default"), "{listed}");
 
         let key = format!("{namespace}/config/a");
-        door.send(ask("PUT", &key).body("1")).await.expect(201);
-        door.send(ask("DELETE", &namespace)).await.refused(409, "namespace-not-empty");
-        door.send(ask("DELETE", &key)).await.expect(204);
+        node.send(raw_request("PUT", &key).body("1")).await.expect(201);
+        node.send(raw_request("DELETE", &namespace)).await.rejected(409, "namespace-not-empty");
+        node.send(raw_request("DELETE", &key)).await.expect(204);
 
         let claim = format!("{namespace}/locks/l/claims/a");
-        door.send(ask("PUT", &claim).json(&json!({ "ttl_ms": 60_000 }))).await.expect(201);
-        door.send(ask("DELETE", &namespace)).await.refused(409, "namespace-not-empty");
-        door.send(ask("DELETE", &claim)).await.expect(204);
+        node.send(raw_request("PUT", &claim).json(&json!({ "ttl_ms": 60_000 }))).await.expect(201);
+        node.send(raw_request("DELETE", &namespace)).await.rejected(409, "namespace-not-empty");
+        node.send(raw_request("DELETE", &claim)).await.expect(204);
 
-        let gone = door.send(ask("DELETE", &namespace)).await.expect(204);
+        let gone = node.send(raw_request("DELETE", &namespace)).await.expect(204);
         assert!(gone.body.is_empty() && created.revision() < gone.revision(), "{}", gone.shown());
-        door.send(ask("DELETE", &namespace)).await.refused(404, "namespace-not-found");
-        door.send(ask("GET", &namespace)).await.refused(404, "namespace-not-found");
-        door.send(ask("PUT", &key).body("1")).await.refused(404, "namespace-not-found");
-        door.send(ask("GET", format!("{namespace}/config"))).await.refused(404, "namespace-not-found");
-        door.send(ask("GET", format!("{namespace}/locks"))).await.refused(404, "namespace-not-found");
-        door.send(ask("GET", format!("{namespace}/locks/l"))).await.refused(404, "namespace-not-found");
-        door.send(ask("GET", &claim)).await.refused(404, "namespace-not-found");
-        door.send(ask("DELETE", &claim)).await.refused(404, "namespace-not-found");
-        door.send(ask("PUT", &claim).json(&json!({ "ttl_ms": 60_000 })))
+        node.send(raw_request("DELETE", &namespace)).await.rejected(404, "namespace-not-found");
+        node.send(raw_request("GET", &namespace)).await.rejected(404, "namespace-not-found");
+        node.send(raw_request("PUT", &key).body("1")).await.rejected(404, "namespace-not-found");
+        node.send(raw_request("GET", format!("{namespace}/config")))
             .await
-            .refused(404, "namespace-not-found");
+            .rejected(404, "namespace-not-found");
+        node.send(raw_request("GET", format!("{namespace}/locks")))
+            .await
+            .rejected(404, "namespace-not-found");
+        node.send(raw_request("GET", format!("{namespace}/locks/l")))
+            .await
+            .rejected(404, "namespace-not-found");
+        node.send(raw_request("GET", &claim)).await.rejected(404, "namespace-not-found");
+        node.send(raw_request("DELETE", &claim)).await.rejected(404, "namespace-not-found");
+        node.send(raw_request("PUT", &claim).json(&json!({ "ttl_ms": 60_000 })))
+            .await
+            .rejected(404, "namespace-not-found");
 
         // A namespace of the same name is another one: the key's history is not its own.
-        let reborn = door.send(ask("PUT", &namespace)).await.expect(201);
+        let reborn = node.send(raw_request("PUT", &namespace)).await.expect(201);
         assert!(gone.revision() < reborn.revision());
-        door.send(ask("GET", format!("{key}?at_revision={}", reborn.revision())))
+        node.send(raw_request("GET", format!("{key}?at_revision={}", reborn.revision())))
             .await
-            .refused(404, "key-not-found");
-        door.send(ask("GET", format!("{key}?at_revision={}", created.revision() + 1)))
+            .rejected(404, "key-not-found");
+        node.send(raw_request("GET", format!("{key}?at_revision={}", created.revision() + 1)))
             .await
-            .refused(404, "key-not-found");
+            .rejected(404, "key-not-found");
         // The id of the claim stays used up.
-        let ended = door.send(ask("PUT", &claim).json(&json!({ "ttl_ms": 60_000 }))).await;
-        assert_eq!(ended.refused(410, "claim-ended")["reason"], "released");
+        let ended = node.send(raw_request("PUT", &claim).json(&json!({ "ttl_ms": 60_000 }))).await;
+        assert_eq!(ended.rejected(410, "claim-ended")["reason"], "released");
     }
 }
 
 #[tokio::test]
-async fn the_default_namespace_stays() {
-    let fixture = Fixture::shared().await;
-    for door in fixture.both().await {
-        door.send(ask("GET", "/v1/namespaces/default")).await.expect(200);
-        door.send(ask("PUT", "/v1/namespaces/default")).await.expect(200);
-        door.send(ask("DELETE", "/v1/namespaces/default")).await.refused(409, "namespace-not-empty");
+async fn the_default_namespace_cannot_be_deleted() {
+    let fixture = RestFixture::shared().await;
+    for node in fixture.both().await {
+        node.send(raw_request("GET", "/v1/namespaces/default")).await.expect(200);
+        node.send(raw_request("PUT", "/v1/namespaces/default")).await.expect(200);
+        node.send(raw_request("DELETE", "/v1/namespaces/default")).await.rejected(409, "namespace-not-empty");
     }
 }

@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 use holdfast_tests::harness::{Cluster, NodeOptions, Scratch};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::fixture::Fixture;
-use super::wire::{Ask, NoReply, Reply, answer_to_head, ask, connect, exchange, read_reply};
+use super::fixture::RestFixture;
+use super::wire::{
+    NoResponse, RawRequest, RawResponse, connect, exchange, raw_request, read_response, response_to_head,
+};
 
 const VALUE_BYTES_MAX: usize = 1 << 20;
 const JSON_BYTES_MAX: usize = 64 << 10;
@@ -20,51 +22,54 @@ const UNBUFFERED_BYTES: usize = 12 << 20;
 
 #[tokio::test]
 async fn oversized_broken_and_slow_requests_are_rejected_and_change_nothing() {
-    let fixture = Fixture::own().await;
-    let doors = fixture.both().await;
-    let before = doors[0].revision().await;
+    let fixture = RestFixture::own().await;
+    let nodes = fixture.both().await;
+    let before = nodes[0].revision().await;
     tokio::join!(
-        Box::pin(a_body_that_says_it_is_too_large_is_refused_before_it_comes(&fixture)),
+        Box::pin(an_oversized_content_length_is_rejected_before_the_body(&fixture)),
         Box::pin(a_body_without_a_length_is_cut_off_at_its_limit(&fixture)),
-        Box::pin(a_body_that_breaks_off_changes_nothing(&fixture)),
-        Box::pin(a_head_that_comes_too_slowly_is_cut_off(&fixture)),
-        Box::pin(garbage_on_any_port_hurts_nobody(&fixture)),
+        Box::pin(a_truncated_body_changes_nothing(&fixture)),
+        Box::pin(slow_request_headers_time_out(&fixture)),
+        Box::pin(garbage_on_any_port_is_harmless(&fixture)),
         Box::pin(an_early_error_reaches_a_client_that_sends_everything_first(&fixture)),
         Box::pin(an_early_error_keeps_the_connection_after_a_short_body(&fixture)),
     );
-    for door in &doors {
-        assert_eq!(door.revision().await, before);
+    for node in &nodes {
+        assert_eq!(node.revision().await, before);
     }
-    for door in &doors {
-        let value = format!("/v1/namespaces/default/config/chunked-{}", door.via);
-        let whole = ask("PUT", &value)
+    for node in &nodes {
+        let value = format!("/v1/namespaces/default/config/chunked-{}", node.via);
+        let whole = raw_request("PUT", &value)
             .header("Transfer-Encoding", "chunked")
             .body("3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n");
-        door.send(whole).await.expect(201);
-        assert_eq!(door.send(ask("GET", &value)).await.text(), "abcde");
-        door.send(ask("DELETE", &value)).await.expect(204);
+        node.send(whole).await.expect(201);
+        assert_eq!(node.send(raw_request("GET", &value)).await.text(), "abcde");
+        node.send(raw_request("DELETE", &value)).await.expect(204);
     }
     fixture.assert_healthy().await;
 }
 
 /// The headers of a request from a client that wants to keep its connection.
-fn persistent_head(request: &Ask) -> Vec<u8> {
+fn persistent_head(request: &RawRequest) -> Vec<u8> {
     String::from_utf8(request.head()).expect("text").replace("Connection: close\r\n", "").into_bytes()
 }
 
 /// Sends a large request as Python's `http.client` does, which gives up when a write fails. The response must announce that the
 /// connection ends.
-pub(crate) async fn send_all_then_read(api: SocketAddr, request: &Ask) -> Result<Reply, NoReply> {
+pub(crate) async fn send_all_then_read(
+    api: SocketAddr,
+    request: &RawRequest,
+) -> Result<RawResponse, NoResponse> {
     let mut stream = connect(api).await;
     stream.write_all(&persistent_head(request)).await?;
     stream.write_all(request.body.as_deref().unwrap_or_default()).await?;
-    let reply = read_reply(&mut stream).await?;
+    let reply = read_response(&mut stream).await?;
     reply.validate_response(&request.method, &request.target);
     assert_eq!(reply.header("Connection"), Some("close"), "{}", reply.shown());
     Ok(reply)
 }
 
-async fn an_early_error_reaches_a_client_that_sends_everything_first(fixture: &Fixture) {
+async fn an_early_error_reaches_a_client_that_sends_everything_first(fixture: &RestFixture) {
     let scratch = Scratch::new().expect("a directory");
     let tokens = scratch.path().join("tokens");
     std::fs::write(&tokens, "an-admin-token-of-this-test\n").expect("a token file");
@@ -73,33 +78,38 @@ async fn an_early_error_reaches_a_client_that_sends_everything_first(fixture: &F
     let [follower, _] = fixture.both().await;
     let (api, key) = (follower.api(), "/v1/namespaces/default/config/early");
     for (api, request, status, code) in [
-        (api, ask("PUT", format!("{key}?unknown=1")), 400, "invalid-field"),
-        (guarded.nodes()[0].addresses().api, ask("POST", "/v1/cluster/members"), 401, "unauthenticated"),
-        (api, ask("PUT", key).header("Sec-Fetch-Site", "cross-site"), 403, "forbidden"),
-        (api, ask("PUT", "/nowhere"), 404, "route-not-found"),
-        (api, ask("PATCH", key), 405, "method-not-allowed"),
-        (api, ask("PUT", key), 413, "too-large"),
-        (api, ask("PUT", key).header("Holdfast-Forwarded-To", "00000000000000ab"), 503, "no-leader"),
+        (api, raw_request("PUT", format!("{key}?unknown=1")), 400, "invalid-field"),
+        (
+            guarded.nodes()[0].addresses().api,
+            raw_request("POST", "/v1/cluster/members"),
+            401,
+            "unauthenticated",
+        ),
+        (api, raw_request("PUT", key).header("Sec-Fetch-Site", "cross-site"), 403, "forbidden"),
+        (api, raw_request("PUT", "/nowhere"), 404, "route-not-found"),
+        (api, raw_request("PATCH", key), 405, "method-not-allowed"),
+        (api, raw_request("PUT", key), 413, "too-large"),
+        (api, raw_request("PUT", key).header("Holdfast-Forwarded-To", "00000000000000ab"), 503, "no-leader"),
     ] {
         let reply = send_all_then_read(api, &request.body(vec![b'x'; UNBUFFERED_BYTES])).await;
-        reply.unwrap_or_else(|error| panic!("{code}: {error}")).refused(status, code);
+        reply.unwrap_or_else(|error| panic!("{code}: {error}")).rejected(status, code);
     }
 }
 
-async fn an_early_error_keeps_the_connection_after_a_short_body(fixture: &Fixture) {
+async fn an_early_error_keeps_the_connection_after_a_short_body(fixture: &RestFixture) {
     let [follower, _] = fixture.both().await;
     let mut stream = connect(follower.api()).await;
     let body = vec![b'x'; 40_000];
-    let request = [persistent_head(&ask("PUT", "/nowhere").body(body.clone())), body].concat();
+    let request = [persistent_head(&raw_request("PUT", "/nowhere").body(body.clone())), body].concat();
     for _ in 0..3 {
         stream.write_all(&request).await.expect("the connection is open");
-        let reply = read_reply(&mut stream).await.expect("a response").expect(404);
+        let reply = read_response(&mut stream).await.expect("a response").expect(404);
         assert_eq!(reply.header("Connection"), None);
     }
 }
 
 /// Sends chunks until the answer comes or the server closes; gives the answer and the bytes that went out before.
-async fn answer_to_chunks(api: SocketAddr, request: &Ask, bytes_max: usize) -> (Reply, usize) {
+async fn response_to_chunks(api: SocketAddr, request: &RawRequest, bytes_max: usize) -> (RawResponse, usize) {
     let (mut read, mut write) = connect(api).await.into_split();
     write.write_all(&request.head()).await.expect("the head goes out");
     let chunk = [b"4000\r\n".as_slice(), &[b'x'; 0x4000], b"\r\n"].concat();
@@ -126,12 +136,12 @@ async fn answer_to_chunks(api: SocketAddr, request: &Ask, bytes_max: usize) -> (
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     let headers = head.split("\r\n").skip(1).filter_map(|line| line.split_once(": "));
     let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    (Reply { status, headers, body: body.as_bytes().to_vec() }, sent)
+    (RawResponse { status, headers, body: body.as_bytes().to_vec() }, sent)
 }
 
-async fn a_body_that_says_it_is_too_large_is_refused_before_it_comes(fixture: &Fixture) {
-    for door in fixture.both().await {
-        let value = format!("/v1/namespaces/default/config/large-{}", door.via);
+async fn an_oversized_content_length_is_rejected_before_the_body(fixture: &RestFixture) {
+    for node in fixture.both().await {
+        let value = format!("/v1/namespaces/default/config/large-{}", node.via);
         for (method, target, bytes_max) in [
             ("PUT", value.as_str(), VALUE_BYTES_MAX),
             ("PUT", "/v1/sessions/large", JSON_BYTES_MAX),
@@ -141,54 +151,54 @@ async fn a_body_that_says_it_is_too_large_is_refused_before_it_comes(fixture: &F
             ("POST", "/v1/sessions/large/keepalive", 256),
         ] {
             for length in [(bytes_max + 1).to_string(), (1_u64 << 40).to_string()] {
-                let request = ask(method, target).header("Content-Type", "application/json");
+                let request = raw_request(method, target).header("Content-Type", "application/json");
                 let request = request.header("Content-Length", length);
-                let answer = answer_to_head(door.api(), &request).await;
-                door.check_headers(&answer);
-                answer.refused(413, "too-large");
-                let expecting = answer_to_head(door.api(), &request.header("Expect", "100-continue")).await;
-                expecting.refused(413, "too-large");
+                let response = response_to_head(node.api(), &request).await;
+                node.check_headers(&response);
+                response.rejected(413, "too-large");
+                let expecting = response_to_head(node.api(), &request.header("Expect", "100-continue")).await;
+                expecting.rejected(413, "too-large");
             }
         }
     }
 }
 
-async fn a_body_without_a_length_is_cut_off_at_its_limit(fixture: &Fixture) {
-    for door in fixture.both().await {
-        let value = format!("/v1/namespaces/default/config/endless-{}", door.via);
+async fn a_body_without_a_length_is_cut_off_at_its_limit(fixture: &RestFixture) {
+    for node in fixture.both().await {
+        let value = format!("/v1/namespaces/default/config/endless-{}", node.via);
         for (target, bytes_max) in [(value.as_str(), VALUE_BYTES_MAX), ("/v1/sessions/large", JSON_BYTES_MAX)]
         {
-            let request = ask("PUT", target).header("Content-Type", "application/json");
+            let request = raw_request("PUT", target).header("Content-Type", "application/json");
             let request = request.header("Transfer-Encoding", "chunked");
-            let (answer, sent) = answer_to_chunks(door.api(), &request, 4 * LINGER_BYTES_MAX).await;
-            answer.refused(413, "too-large");
+            let (response, sent) = response_to_chunks(node.api(), &request, 4 * LINGER_BYTES_MAX).await;
+            response.rejected(413, "too-large");
             // Socket buffers hold some megabytes; beyond its limit the node only lingered.
             assert!(sent < bytes_max + LINGER_BYTES_MAX + (16 << 20), "{sent} bytes were taken");
         }
     }
 }
 
-async fn a_body_that_breaks_off_changes_nothing(fixture: &Fixture) {
-    for door in fixture.both().await {
-        let key = format!("/v1/namespaces/default/config/broken-{}", door.via);
+async fn a_truncated_body_changes_nothing(fixture: &RestFixture) {
+    for node in fixture.both().await {
+        let key = format!("/v1/namespaces/default/config/broken-{}", node.via);
         for request in [
-            ask("PUT", &key).header("Content-Length", "10").body("12345"),
-            ask("PUT", &key).header("Transfer-Encoding", "chunked").body("5\r\n12345\r\n"),
-            ask("PUT", &key).header("Transfer-Encoding", "chunked").body("5\r\n12345\r\nzz\r\n"),
+            raw_request("PUT", &key).header("Content-Length", "10").body("12345"),
+            raw_request("PUT", &key).header("Transfer-Encoding", "chunked").body("5\r\n12345\r\n"),
+            raw_request("PUT", &key).header("Transfer-Encoding", "chunked").body("5\r\n12345\r\nzz\r\n"),
         ] {
-            let mut stream = connect(door.api()).await;
+            let mut stream = connect(node.api()).await;
             stream.write_all(&request.bytes()).await.expect("it goes out");
             stream.shutdown().await.expect("the sending side closes");
-            if let Ok(answer) = read_reply(&mut stream).await {
-                assert!((400..500).contains(&answer.status), "{}", answer.shown());
+            if let Ok(response) = read_response(&mut stream).await {
+                assert!((400..500).contains(&response.status), "{}", response.shown());
             }
         }
-        door.send(ask("GET", &key)).await.refused(404, "key-not-found");
+        node.send(raw_request("GET", &key)).await.rejected(404, "key-not-found");
     }
 }
 
-async fn a_head_that_comes_too_slowly_is_cut_off(fixture: &Fixture) {
-    let doors = fixture.doors().await;
+async fn slow_request_headers_time_out(fixture: &RestFixture) {
+    let nodes = fixture.nodes().await;
     let cut = async |address: SocketAddr| {
         let mut stream = connect(address).await;
         let began = Instant::now();
@@ -213,7 +223,7 @@ async fn a_head_that_comes_too_slowly_is_cut_off(fixture: &Fixture) {
         (began.elapsed(), rest)
     };
     let (api, follower, ops) =
-        tokio::join!(cut(doors[0].addresses.api), cut(doors[1].addresses.api), cut(doors[0].addresses.ops));
+        tokio::join!(cut(nodes[0].addresses.api), cut(nodes[1].addresses.api), cut(nodes[0].addresses.ops));
     for (elapsed, rest) in [api, follower, ops] {
         let seconds = elapsed.as_secs_f64();
         assert!((4.0..12.0).contains(&seconds), "cut after {seconds} s, 5 are documented");
@@ -221,7 +231,7 @@ async fn a_head_that_comes_too_slowly_is_cut_off(fixture: &Fixture) {
     }
 }
 
-async fn garbage_on_any_port_hurts_nobody(fixture: &Fixture) {
+async fn garbage_on_any_port_is_harmless(fixture: &RestFixture) {
     let long_line = [b"GET /".as_slice(), &vec![b'a'; 200 << 10], b" HTTP/1.1\r\n\r\n"].concat();
     let many_headers =
         [b"GET / HTTP/1.1\r\n".to_vec(), b"a: b\r\n".repeat(10_000), b"\r\n".to_vec()].concat();
@@ -241,15 +251,15 @@ async fn garbage_on_any_port_hurts_nobody(fixture: &Fixture) {
         long_line,
         many_headers,
     ];
-    for door in fixture.doors().await {
-        for address in [door.addresses.api, door.addresses.ops, door.addresses.peer] {
+    for node in fixture.nodes().await {
+        for address in [node.addresses.api, node.addresses.ops, node.addresses.peer] {
             for bytes in &garbage {
                 let mut stream = connect(address).await;
                 // The other side may close in the middle.
                 let _ = stream.write_all(bytes).await;
                 let _ = stream.shutdown().await;
-                let mut answer = Vec::new();
-                let read = stream.read_to_end(&mut answer);
+                let mut response = Vec::new();
+                let read = stream.read_to_end(&mut response);
                 // An end or a reset, but not silence.
                 let ended = tokio::time::timeout(Duration::from_secs(20), read).await;
                 assert!(
@@ -257,9 +267,9 @@ async fn garbage_on_any_port_hurts_nobody(fixture: &Fixture) {
                     "{address} keeps {:?} open",
                     String::from_utf8_lossy(&bytes[..bytes.len().min(40)])
                 );
-                assert!(!answer.starts_with(b"HTTP/1.1 5"), "{:?}", String::from_utf8_lossy(&answer));
+                assert!(!response.starts_with(b"HTTP/1.1 5"), "{:?}", String::from_utf8_lossy(&response));
             }
         }
-        exchange(door.addresses.ops, &ask("GET", "/livez").bytes()).await.expect("it lives");
+        exchange(node.addresses.ops, &raw_request("GET", "/livez").bytes()).await.expect("it lives");
     }
 }

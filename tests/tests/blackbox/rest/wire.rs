@@ -9,11 +9,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// No request of these tests may take longer, waits included: then it hangs.
-const HANG_LIMIT: Duration = Duration::from_secs(30);
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request in the making.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct RawRequest {
     pub(crate) method: String,
     pub(crate) target: String,
     pub(crate) headers: Vec<(String, String)>,
@@ -21,11 +21,11 @@ pub(crate) struct Ask {
 }
 
 /// A request with this method and target, both sent as they are.
-pub(crate) fn ask(method: &str, target: impl Into<String>) -> Ask {
-    Ask { method: method.to_owned(), target: target.into(), headers: Vec::new(), body: None }
+pub(crate) fn raw_request(method: &str, target: impl Into<String>) -> RawRequest {
+    RawRequest { method: method.to_owned(), target: target.into(), headers: Vec::new(), body: None }
 }
 
-impl Ask {
+impl RawRequest {
     /// Adds a header line, also a second one of the same name.
     pub(crate) fn header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.push((name.to_owned(), value.into()));
@@ -79,13 +79,13 @@ impl Ask {
 
 /// An answer.
 #[derive(Clone, Debug)]
-pub(crate) struct Reply {
+pub(crate) struct RawResponse {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
 }
 
-impl Reply {
+impl RawResponse {
     /// The header's value, if it is there; fails when it is there twice.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let mut values = self.headers.iter().filter(|(found, _)| found.eq_ignore_ascii_case(name));
@@ -133,7 +133,7 @@ impl Reply {
 
     /// The body of a refusal: a problem document of this status and code that says that nothing was applied.
     #[track_caller]
-    pub(crate) fn refused(&self, status: u16, code: &str) -> Value {
+    pub(crate) fn rejected(&self, status: u16, code: &str) -> Value {
         assert_eq!(self.status, status, "{code} expected: {}", self.shown());
         assert_eq!(self.header("Content-Type"), Some("application/problem+json"), "{}", self.shown());
         let problem = self.value();
@@ -158,12 +158,12 @@ impl Reply {
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoReply {
+pub(crate) enum NoResponse {
     /// The connection was closed without a whole answer.
     #[error("closed after {0:?}")]
     Closed(String),
     /// Nothing came in time.
-    #[error("no answer within {HANG_LIMIT:?}")]
+    #[error("no answer within {HANG_TIMEOUT:?}")]
     Hangs,
     /// The socket failed.
     #[error(transparent)]
@@ -176,11 +176,12 @@ pub(crate) async fn connect(address: SocketAddr) -> TcpStream {
 }
 
 /// Sends bytes on a connection of their own and reads one answer, which must be one that the API has.
-pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<Reply, NoReply> {
+pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<RawResponse, NoResponse> {
     let mut stream = TcpStream::connect(address).await?;
     // A server that refuses early may close its side while we still write: the answer counts, not the write.
-    let _ = tokio::time::timeout(HANG_LIMIT, stream.write_all(bytes)).await.map_err(|_| NoReply::Hangs)?;
-    let reply = read_reply(&mut stream).await?;
+    let _ =
+        tokio::time::timeout(HANG_TIMEOUT, stream.write_all(bytes)).await.map_err(|_| NoResponse::Hangs)?;
+    let reply = read_response(&mut stream).await?;
     let line = bytes.split(|byte| *byte == b'\r').next().map(String::from_utf8_lossy).unwrap_or_default();
     let mut words = line.split(' ');
     if let (Some(method), Some(target)) = (words.next(), words.next()) {
@@ -191,22 +192,22 @@ pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<Reply,
 
 /// Sends any request, `HEAD` included, and reads until the connection closes. The response is not checked against the OpenAPI
 /// document.
-pub(crate) async fn unchecked(address: SocketAddr, request: &Ask) -> Reply {
+pub(crate) async fn unchecked(address: SocketAddr, request: &RawRequest) -> RawResponse {
     let mut stream = connect(address).await;
     stream.write_all(&request.bytes()).await.expect("the request is sent");
     let mut bytes = Vec::new();
     // The connection may be reset after the response.
     let _ =
-        tokio::time::timeout(HANG_LIMIT, stream.read_to_end(&mut bytes)).await.expect("a response in time");
+        tokio::time::timeout(HANG_TIMEOUT, stream.read_to_end(&mut bytes)).await.expect("a response in time");
     let (reply, _, used) = parse_head(&bytes).unwrap_or_else(|| panic!("no response to {request:?}"));
-    Reply { body: bytes.split_off(used), ..reply }
+    RawResponse { body: bytes.split_off(used), ..reply }
 }
 
 /// Sends the head only and waits for the answer.
-pub(crate) async fn answer_to_head(address: SocketAddr, request: &Ask) -> Reply {
+pub(crate) async fn response_to_head(address: SocketAddr, request: &RawRequest) -> RawResponse {
     let mut stream = connect(address).await;
     stream.write_all(&request.head()).await.expect("the head goes out");
-    let reply = read_reply(&mut stream)
+    let reply = read_response(&mut stream)
         .await
         .unwrap_or_else(|error| panic!("{} {}: {error}", request.method, request.target));
     reply.validate_response(&request.method, &request.target);
@@ -214,11 +215,11 @@ pub(crate) async fn answer_to_head(address: SocketAddr, request: &Ask) -> Reply 
 }
 
 /// Reads one final answer; interim ones (1xx) are skipped.
-pub(crate) async fn read_reply(stream: &mut TcpStream) -> Result<Reply, NoReply> {
-    tokio::time::timeout(HANG_LIMIT, read_on(stream)).await.unwrap_or(Err(NoReply::Hangs))
+pub(crate) async fn read_response(stream: &mut TcpStream) -> Result<RawResponse, NoResponse> {
+    tokio::time::timeout(HANG_TIMEOUT, read_on(stream)).await.unwrap_or(Err(NoResponse::Hangs))
 }
 
-async fn read_on(stream: &mut TcpStream) -> Result<Reply, NoReply> {
+async fn read_on(stream: &mut TcpStream) -> Result<RawResponse, NoResponse> {
     let mut bytes = Vec::new();
     loop {
         while let Some((reply, length, used)) = parse_head(&bytes) {
@@ -227,20 +228,20 @@ async fn read_on(stream: &mut TcpStream) -> Result<Reply, NoReply> {
                 continue;
             }
             if used + length <= bytes.len() {
-                return Ok(Reply { body: bytes[used..used + length].to_vec(), ..reply });
+                return Ok(RawResponse { body: bytes[used..used + length].to_vec(), ..reply });
             }
             break;
         }
         let read = stream.read_buf(&mut bytes).await;
         match read {
-            Ok(0) | Err(_) => return Err(NoReply::Closed(String::from_utf8_lossy(&bytes).into_owned())),
+            Ok(0) | Err(_) => return Err(NoResponse::Closed(String::from_utf8_lossy(&bytes).into_owned())),
             Ok(_) => {}
         }
     }
 }
 
 /// The head of an answer, the length of its body and where that begins.
-fn parse_head(bytes: &[u8]) -> Option<(Reply, usize, usize)> {
+fn parse_head(bytes: &[u8]) -> Option<(RawResponse, usize, usize)> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&bytes[..end]).unwrap_or_else(|_| panic!("a head that is not text"));
     let mut lines = head.split("\r\n");
@@ -251,7 +252,7 @@ fn parse_head(bytes: &[u8]) -> Option<(Reply, usize, usize)> {
         .map(|line| line.split_once(':').unwrap_or_else(|| panic!("not a header: {line:?}")))
         .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
         .collect();
-    let reply = Reply { status, headers, body: Vec::new() };
+    let reply = RawResponse { status, headers, body: Vec::new() };
     assert_eq!(reply.header("Transfer-Encoding"), None, "answers have a length");
     let bodiless = status < 200 || status == 204 || status == 304;
     let length = reply.header("Content-Length").map_or(0, |text| text.parse().expect("a length"));

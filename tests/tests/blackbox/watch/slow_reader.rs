@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::watch::node::{Nodes, SOON, data, id_of};
+use crate::watch::fixture::{EVENT_TIMEOUT, WatchFixture, data, id_of};
 
 const WATCH: &str = "/v1/namespaces/default/watch";
 /// Bytes of one value.
@@ -18,15 +18,15 @@ const VALUE_BYTES: usize = 64 << 10;
 /// Writes with and without the slow reader: together far more than the sockets and the queue hold.
 const WRITES: usize = 200;
 /// Bytes that the reader takes at a time while it is slow.
-const SIP_BYTES: usize = 4 << 10;
+const SLOW_READ_BYTES: usize = 4 << 10;
 /// Its pause before each read. The node takes a pause below 100 ms for a burst of writes, and lets the reader catch up.
-const SIP_PAUSE: Duration = Duration::from_millis(250);
+const SLOW_READ_PAUSE: Duration = Duration::from_millis(250);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_reader_is_let_go_with_where_to_resume_and_costs_writers_nothing() -> Result<()> {
+async fn a_slow_reader_is_disconnected_with_a_resume_position_and_does_not_slow_writers() -> Result<()> {
     // A stream that is starved of CPU falls behind, and only a stream that has caught up is ever ended as slow.
     let _cpu = cpu::all().await;
-    let nodes = Nodes::start(1, &[]).await?;
+    let nodes = WatchFixture::start(1, &[]).await?;
     let (_, without) = write(&nodes).await?;
     let address = nodes.cluster.nodes()[0].addresses().api;
     let (stop, stopped) = tokio::sync::oneshot::channel();
@@ -37,7 +37,7 @@ async fn a_slow_reader_is_let_go_with_where_to_resume_and_costs_writers_nothing(
     let _ = stop.send(());
     let sent = reader.await??;
     // It is let go when it comes back for more, which the sockets' buffers may put off until it hurries.
-    let (events, cut) = (events(&sent)?, cuts(&nodes).await?);
+    let (events, cut) = (events(&sent)?, slow_reader_disconnects(&nodes).await?);
 
     let (last, changes) = events.split_last().context("no events")?;
     let problem = data(last, "error")?;
@@ -56,7 +56,7 @@ async fn a_slow_reader_is_let_go_with_where_to_resume_and_costs_writers_nothing(
     let mut resumed = nodes.open_after(0, WATCH, Some(resume)).await?;
     for revision in &written[seen.len()..] {
         ensure!(
-            id_of(&resumed.next_non_progress(SOON).await?)?.revision == *revision,
+            id_of(&resumed.next_non_progress(EVENT_TIMEOUT).await?)?.revision == *revision,
             "{revision} is missing"
         );
     }
@@ -80,13 +80,13 @@ async fn a_slow_reader_is_let_go_with_where_to_resume_and_costs_writers_nothing(
 
 /// How long writes took.
 #[derive(Debug)]
-struct Latency {
+struct WriteLatency {
     median: Duration,
     worst: Duration,
 }
 
 /// Writes large values one after another: their revisions.
-async fn write(nodes: &Nodes) -> Result<(Vec<u64>, Latency)> {
+async fn write(nodes: &WatchFixture) -> Result<(Vec<u64>, WriteLatency)> {
     let (mut revisions, mut took) = (Vec::new(), Vec::new());
     for number in 0..WRITES {
         let began = Instant::now();
@@ -94,10 +94,10 @@ async fn write(nodes: &Nodes) -> Result<(Vec<u64>, Latency)> {
         took.push(began.elapsed());
     }
     took.sort_unstable();
-    Ok((revisions, Latency { median: took[WRITES / 2], worst: took[WRITES - 1] }))
+    Ok((revisions, WriteLatency { median: took[WRITES / 2], worst: took[WRITES - 1] }))
 }
 
-async fn cuts(nodes: &Nodes) -> Result<f64> {
+async fn slow_reader_disconnects(nodes: &WatchFixture) -> Result<f64> {
     let metrics = Metrics::scrape(nodes.cluster.http(), &nodes.cluster.nodes()[0].ops_url()).await?;
     metrics.value("holdfast_watch_ends", &[("reason", "slow_reader")]).context("no such metric")
 }
@@ -111,7 +111,10 @@ async fn connect(address: SocketAddr) -> Result<(TcpStream, Vec<u8>)> {
     stream.write_all(request.as_bytes()).await?;
     let mut sent = Vec::new();
     while !String::from_utf8_lossy(&sent).contains("event: progress") {
-        ensure!(tokio::time::timeout(SOON, stream.read_buf(&mut sent)).await?? > 0, "the watch ended");
+        ensure!(
+            tokio::time::timeout(EVENT_TIMEOUT, stream.read_buf(&mut sent)).await?? > 0,
+            "the watch ended"
+        );
     }
     Ok((stream, sent))
 }
@@ -122,17 +125,19 @@ async fn read_slowly(
     mut sent: Vec<u8>,
     mut hurry: tokio::sync::oneshot::Receiver<()>,
 ) -> Result<Vec<u8>> {
-    let mut sip = vec![0; SIP_BYTES];
+    let mut buffer = vec![0; SLOW_READ_BYTES];
     let mut is_slow = true;
     while is_slow {
         is_slow = hurry.try_recv().is_err();
-        tokio::time::sleep(SIP_PAUSE).await;
-        match stream.read(&mut sip).await? {
+        tokio::time::sleep(SLOW_READ_PAUSE).await;
+        match stream.read(&mut buffer).await? {
             0 => return Ok(sent),
-            bytes => sent.extend_from_slice(&sip[..bytes]),
+            bytes => sent.extend_from_slice(&buffer[..bytes]),
         }
     }
-    tokio::time::timeout(SOON, stream.read_to_end(&mut sent)).await.context("the stream does not end")??;
+    tokio::time::timeout(EVENT_TIMEOUT, stream.read_to_end(&mut sent))
+        .await
+        .context("the stream does not end")??;
     Ok(sent)
 }
 
@@ -158,7 +163,7 @@ fn events(sent: &[u8]) -> Result<Vec<SentEvent>> {
 }
 
 #[test]
-fn the_events_of_an_answer_are_read_across_its_chunks() -> Result<()> {
+fn events_are_parsed_across_chunks() -> Result<()> {
     let sent = b"HTTP/1.1 200 OK\r\n\r\n7\r\nretry: \r\n3\r\n1\n\n\r\n1b\r\nevent: progress\ndata: {\"a\"\r\n6\r\n:1}\n\n\n\r\n0\r\n\r\n";
     let found = events(sent).err();
     ensure!(found.is_some(), "a chunk of the wrong length is taken");

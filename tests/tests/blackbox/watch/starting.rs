@@ -4,15 +4,15 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Metrics, Polled, poll};
 use reqwest::Method;
 
-use crate::watch::node::{Nodes, SOON, beginning, code, id_of};
+use crate::watch::fixture::{EVENT_TIMEOUT, WatchFixture, code, id_of, start_position};
 
 const WATCH: &str = "/v1/namespaces/default/watch";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_that_cannot_begin_says_why() -> Result<()> {
-    let nodes = Nodes::start(1, &[]).await?;
+async fn a_watch_that_cannot_start_reports_the_cause() -> Result<()> {
+    let nodes = WatchFixture::start(1, &[]).await?;
     let revision = nodes.put("a", "1").await?;
-    let history = beginning(&mut nodes.open(WATCH).await?).await?.history_id;
+    let history = start_position(&mut nodes.open(WATCH).await?).await?.history_id;
     let other = format!("{:x}-{revision}", history ^ 1);
     let ahead = format!("{history:x}-{}", revision + 1);
     let from = |revision: u64| format!("{WATCH}?from_revision={revision}");
@@ -33,14 +33,17 @@ async fn a_watch_that_cannot_begin_says_why() -> Result<()> {
         ("/v1/sessions/nothing/events".to_owned(), None, (404, "session-not-found")),
         ("/v1/namespaces/NO/watch".to_owned(), None, (400, "invalid-name")),
     ] {
-        let refused = nodes.refused(&path, id).await?;
-        ensure!(code(&refused) == expected, "{path}, last seen {id:?}: {refused:?}");
+        let rejected = nodes.rejected(&path, id).await?;
+        ensure!(code(&rejected) == expected, "{path}, last seen {id:?}: {rejected:?}");
     }
     // The next revision may be waited for.
     let mut stream = nodes.open(&from(revision + 1)).await?;
-    beginning(&mut stream).await?;
+    start_position(&mut stream).await?;
     let next = nodes.put("a", "2").await?;
-    ensure!(id_of(&stream.next_non_progress(SOON).await?)?.revision == next, "the next revision is missing");
+    ensure!(
+        id_of(&stream.next_non_progress(EVENT_TIMEOUT).await?)?.revision == next,
+        "the next revision is missing"
+    );
     let posted = nodes.send(Method::POST, WATCH, ()).await?;
     ensure!(posted.status == 405, "{posted:?}");
     let head = nodes.send(Method::HEAD, WATCH, ()).await?;
@@ -49,16 +52,16 @@ async fn a_watch_that_cannot_begin_says_why() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_compacted_cannot_be_watched_and_the_oldest_revision_is_named() -> Result<()> {
+async fn a_watch_from_a_compacted_revision_fails_with_the_oldest_revision() -> Result<()> {
     let args = ["--compaction-period-ms", "100", "--found-history-versions", "1", "--found-history-ms", "1"];
-    let nodes = Nodes::start(1, &args).await?;
+    let nodes = WatchFixture::start(1, &args).await?;
     nodes.put("kept", "1").await?;
     let mut newest = 0;
     for _ in 0..5 {
         newest = nodes.put("a", "1").await?;
     }
     let ops = nodes.cluster.nodes()[0].ops_url();
-    poll("the past to be compacted", SOON, async || {
+    poll("the past to be compacted", EVENT_TIMEOUT, async || {
         let metrics = Metrics::scrape(nodes.cluster.http(), &ops).await;
         let compacted =
             metrics.ok().and_then(|metrics| metrics.value("holdfast_config_compacted_revision", &[]));
@@ -68,54 +71,54 @@ async fn what_is_compacted_cannot_be_watched_and_the_oldest_revision_is_named() 
         }
     })
     .await?;
-    let refused = nodes.refused(&format!("{WATCH}?from_revision=1"), None).await?;
-    ensure!(code(&refused) == (410, "revision-compacted"), "{refused:?}");
-    let oldest = refused.problem["revision"].as_u64().context("no revision")?;
-    ensure!(oldest == newest + 1, "{refused:?} at {newest}");
+    let rejected = nodes.rejected(&format!("{WATCH}?from_revision=1"), None).await?;
+    ensure!(code(&rejected) == (410, "revision-compacted"), "{rejected:?}");
+    let oldest = rejected.problem["revision"].as_u64().context("no revision")?;
+    ensure!(oldest == newest + 1, "{rejected:?} at {newest}");
     nodes.open(&format!("{WATCH}?from_revision={oldest}")).await?;
     let mut state = nodes.open(&format!("{WATCH}?initial=state")).await?;
-    ensure!(state.next_within(SOON).await?.data.contains("\"kept\""), "the state is not complete");
+    ensure!(state.next_within(EVENT_TIMEOUT).await?.data.contains("\"kept\""), "the state is not complete");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_through_any_node_begins_after_what_was_answered_before_it() -> Result<()> {
-    let mut nodes = Nodes::start(3, &[]).await?;
+async fn a_watch_on_any_node_starts_after_all_acknowledged_writes() -> Result<()> {
+    let mut nodes = WatchFixture::start(3, &[]).await?;
     for round in 0..30 {
         let written = nodes.put("a", format!("{round}")).await?;
         for node in 0..3 {
             let mut stream = nodes.open_after(node, WATCH, None).await?;
-            let began = beginning(&mut stream).await?.revision;
+            let began = start_position(&mut stream).await?.revision;
             ensure!(written == began, "through {node}: begins at {began}, {written} was answered");
         }
     }
     // A follower that is behind: what its reader has seen elsewhere is waited for, and so is what comes after it.
     let leader = nodes.cluster.wait_leader().await?;
     let behind = (leader + 1) % 3;
-    let mut id = beginning(&mut nodes.open_after(leader, WATCH, None).await?).await?;
+    let mut id = start_position(&mut nodes.open_after(leader, WATCH, None).await?).await?;
     nodes.cluster.node_mut(behind).pause()?;
     let path = "/v1/namespaces/default/config/a";
     let mut missed = 0;
     for round in 0..200 {
-        let body = crate::watch::node::Body::Bytes(format!("{round}").into_bytes());
+        let body = crate::watch::fixture::RequestBody::Bytes(format!("{round}").into_bytes());
         missed = nodes.send_to(leader, Method::PUT, path, body).await?.revision;
     }
     id.revision = missed - 1;
     nodes.cluster.node_mut(behind).resume()?;
     let mut resumed = nodes.open_after(behind, WATCH, Some(&id.to_string())).await?;
     ensure!(
-        id_of(&resumed.next_non_progress(SOON).await?)?.revision == missed,
+        id_of(&resumed.next_non_progress(EVENT_TIMEOUT).await?)?.revision == missed,
         "{missed} is not the next one"
     );
     let mut local = nodes.open_after(behind, &format!("{WATCH}?consistency=stale"), None).await?;
-    beginning(&mut local).await?;
+    start_position(&mut local).await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_goes_on_without_a_leader_from_what_its_node_has() -> Result<()> {
-    let mut nodes = Nodes::start(3, &[]).await?;
-    let mut id = beginning(&mut nodes.open(WATCH).await?).await?;
+async fn a_stream_resumes_from_local_state_without_a_leader() -> Result<()> {
+    let mut nodes = WatchFixture::start(3, &[]).await?;
+    let mut id = start_position(&mut nodes.open(WATCH).await?).await?;
     let written = nodes.put("a", "1").await?;
     nodes.cluster.wait_serving().await?;
     nodes.open_after(1, &format!("{WATCH}?from_revision={}", written + 1), None).await?;
@@ -123,8 +126,11 @@ async fn a_stream_goes_on_without_a_leader_from_what_its_node_has() -> Result<()
     nodes.cluster.node_mut(2).kill()?;
     id.revision = written - 1;
     let mut stream = nodes.open_after(1, WATCH, Some(&id.to_string())).await?;
-    ensure!(id_of(&stream.next_non_progress(SOON).await?)?.revision == written, "the write is missing");
+    ensure!(
+        id_of(&stream.next_non_progress(EVENT_TIMEOUT).await?)?.revision == written,
+        "the write is missing"
+    );
     let mut stale = nodes.open_after(1, &format!("{WATCH}?initial=state&consistency=stale"), None).await?;
-    ensure!(stale.next_within(SOON).await?.kind == "state", "no state without a leader");
+    ensure!(stale.next_within(EVENT_TIMEOUT).await?.kind == "state", "no state without a leader");
     Ok(())
 }

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Scratch, Shell, write_program};
 
-use super::{CONFLICT, REFUSED, node, put, text};
+use super::{CONFLICT, FAILED, node, put, text};
 
 /// A user whose editor is this program of the shell, with `$1` for the file.
 fn editing(shell: &Shell, scratch: &Scratch, editor: &str) -> Result<Shell> {
@@ -26,7 +26,7 @@ fn drafts(scratch: &Scratch) -> Result<Vec<std::path::PathBuf>> {
 }
 
 #[tokio::test]
-async fn what_is_saved_in_the_editor_is_written() -> Result<()> {
+async fn the_text_saved_in_the_editor_is_written() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let scratch = Scratch::new()?;
     shell.text(&["config", "put", "app/page", "<p>", "--content-type", "text/html"])?;
@@ -62,8 +62,8 @@ async fn nothing_is_sent_when_nothing_is_changed_or_the_editor_fails() -> Result
         ensure!(screen == format!("{key} unchanged; nothing was written\n"), "{screen}");
     }
     let failing = editing(&shell, &scratch, "echo red > \"$1\"; exit 3")?;
-    let complaint = failing.refusal(REFUSED, &["config", "edit", "app/color"])?;
-    ensure!(complaint.contains("nothing was changed"), "{complaint}");
+    let stderr = failing.refusal(FAILED, &["config", "edit", "app/color"])?;
+    ensure!(stderr.contains("nothing was changed"), "{stderr}");
     let list = shell.json(&["config", "list"])?;
     ensure!(list["items"][0]["mod_revision"] == revision && list["items"][1].is_null(), "{list}");
     ensure!(drafts(&scratch)?.is_empty(), "{:?}", drafts(&scratch)?);
@@ -71,16 +71,16 @@ async fn nothing_is_sent_when_nothing_is_changed_or_the_editor_fails() -> Result
 }
 
 #[tokio::test]
-async fn a_text_that_comes_too_late_is_kept() -> Result<()> {
+async fn a_conflicting_edit_is_kept_in_a_file() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let scratch = Scratch::new()?;
     put(&shell, "app/color", "blue")?;
     let editor = "\"$HOLDFAST\" config put app/color red >&2; printf green > \"$1\"";
     let late = editing(&shell, &scratch, editor)?;
-    let complaint = late.refusal(CONFLICT, &["config", "edit", "app/color"])?;
+    let stderr = late.refusal(CONFLICT, &["config", "edit", "app/color"])?;
     ensure!(shell.text(&["config", "get", "app/color"])? == "red");
     let kept = drafts(&scratch)?;
-    ensure!(kept.len() == 1 && complaint.contains(text(&kept[0])?), "{kept:?}: {complaint}");
+    ensure!(kept.len() == 1 && stderr.contains(text(&kept[0])?), "{kept:?}: {stderr}");
     ensure!(std::fs::read_to_string(&kept[0])? == "green");
     // What the complaint says helps.
     shell.text(&["config", "put", "app/color", "-f", text(&kept[0])?])?;
@@ -94,10 +94,10 @@ async fn sigterm_ends_the_editor_and_its_children_and_keeps_the_text() -> Result
     let scratch = Scratch::new()?;
     put(&shell, "app/color", "blue")?;
     let editor = "setsid sleep 1000 & printf $! > \"$1\"; kill $PPID; wait";
-    let complaint = editing(&shell, &scratch, editor)?.refusal(REFUSED, &["config", "edit", "app/color"])?;
+    let stderr = editing(&shell, &scratch, editor)?.refusal(FAILED, &["config", "edit", "app/color"])?;
     ensure!(shell.text(&["config", "get", "app/color"])? == "blue");
     let kept = drafts(&scratch)?;
-    ensure!(kept.len() == 1 && complaint.contains(text(&kept[0])?), "{kept:?}: {complaint}");
+    ensure!(kept.len() == 1 && stderr.contains(text(&kept[0])?), "{kept:?}: {stderr}");
     let child = format!("/proc/{}", std::fs::read_to_string(&kept[0])?);
     ensure!(!std::fs::exists(&child)?, "{child} outlives the edit");
     Ok(())

@@ -28,8 +28,8 @@ async fn a_value_comes_back_byte_for_byte() -> Result<()> {
 
     // A key is not its own prefix's neighbour.
     put(&shell, "app/icon2", "x")?;
-    let complaint = shell.refusal(NOT_FOUND, &["config", "get", "app/ico", "-o", "json"])?;
-    ensure!(complaint.contains("app/ico") && complaint.contains("config list"), "{complaint}");
+    let stderr = shell.refusal(NOT_FOUND, &["config", "get", "app/ico", "-o", "json"])?;
+    ensure!(stderr.contains("app/ico") && stderr.contains("config list"), "{stderr}");
     shell.refusal(NOT_FOUND, &["config", "get", "app/ico"])?;
     Ok(())
 }
@@ -46,7 +46,7 @@ async fn an_earlier_value_can_be_read() -> Result<()> {
     ensure!(item["value"] == "blue" && item["mod_revision"] == blue, "{item}");
     let list = shell.json(&["config", "list", "--values", "--at", &then])?;
     ensure!(list["revision"] == blue && list["items"][0]["value"] == "blue", "{list}");
-    shell.refusal(super::REFUSED, &["config", "get", "app/color", "--at", "999999999"])?;
+    shell.refusal(super::FAILED, &["config", "get", "app/color", "--at", "999999999"])?;
     Ok(())
 }
 
@@ -54,8 +54,8 @@ async fn an_earlier_value_can_be_read() -> Result<()> {
 async fn a_write_happens_only_under_its_conditions() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let first = put(&shell, "app/color", "blue")?.to_string();
-    let complaint = shell.refusal(CONFLICT, &["config", "put", "app/color", "red", "--create"])?;
-    ensure!(complaint.contains("revision-mismatch"), "{complaint}");
+    let stderr = shell.refusal(CONFLICT, &["config", "put", "app/color", "red", "--create"])?;
+    ensure!(stderr.contains("revision-mismatch"), "{stderr}");
     let second = shell.json(&["config", "put", "app/color", "red", "--if-match", &first])?;
     ensure!(second["created"] == false, "{second}");
     shell.refusal(CONFLICT, &["config", "put", "app/color", "green", "--if-match", &first])?;
@@ -86,7 +86,7 @@ async fn a_write_happens_only_under_its_conditions() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_list_shows_keys_and_with_values_what_they_are() -> Result<()> {
+async fn list_shows_keys_and_optionally_values() -> Result<()> {
     let (_cluster, shell) = node().await?;
     put(&shell, "app/color", "blue\u{1b}[31m")?;
     put(&shell, "app/text", "first\nsecond")?;
@@ -106,7 +106,7 @@ async fn a_list_shows_keys_and_with_values_what_they_are() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_key_says_who_manages_it_until_the_next_write() -> Result<()> {
+async fn managed_by_lasts_until_the_next_write() -> Result<()> {
     let (_cluster, shell) = node().await?;
     shell.text(&["config", "put", "app/color", "blue", "--managed-by", "git"])?;
     ensure!(shell.json(&["config", "get", "app/color"])?["managed_by"] == "git");
@@ -118,7 +118,7 @@ async fn a_key_says_who_manages_it_until_the_next_write() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_key_of_a_session_goes_with_it() -> Result<()> {
+async fn an_ephemeral_key_is_deleted_with_its_session() -> Result<()> {
     let (cluster, shell) = node().await?;
     let client = holdfast_api::client::Client::new(cluster.endpoints())?;
     let request = holdfast_api::sessions::SessionRequest { ttl_ms: Some(600_000), ..Default::default() };
@@ -147,8 +147,8 @@ async fn a_wrong_command_line_writes_nothing() -> Result<()> {
         (&["config", "watch", "--", "true"], "--exec"),
         (&["config", "watch", "--initial", "--from", "1"], "cannot be used with"),
     ] {
-        let complaint = shell.refusal(USAGE, args)?;
-        ensure!(complaint.contains(explanation), "{args:?}: {complaint}");
+        let stderr = shell.refusal(USAGE, args)?;
+        ensure!(stderr.contains(explanation), "{args:?}: {stderr}");
     }
     let large = vec![b'x'; (1 << 20) + 1];
     let output = with_input(&shell, &["config", "put", "a", "-"], &large)?;

@@ -116,16 +116,16 @@ async fn a_malformed_file_writes_nothing() -> Result<()> {
     ];
     for (text, place) in cases {
         let output = with_input(&shell, &["config", "import", "-n", "copy"], text.as_bytes())?;
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.code() == Some(USAGE) && complaint.contains(place), "{place}: {complaint}");
-        ensure!(complaint.contains("nothing was written"), "{complaint}");
+        let message = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.code() == Some(USAGE) && message.contains(place), "{place}: {message}");
+        ensure!(message.contains("nothing was written"), "{message}");
     }
     ensure!(store(&shell, "copy")?.is_empty());
     Ok(())
 }
 
 #[tokio::test]
-async fn keys_of_sessions_are_left_out_unless_they_are_to_stay() -> Result<()> {
+async fn ephemeral_keys_are_skipped_unless_imported_as_permanent() -> Result<()> {
     let (cluster, shell) = node().await?;
     let scratch = Scratch::new()?;
     let client = holdfast_api::client::Client::new(cluster.endpoints())?;
@@ -137,10 +137,10 @@ async fn keys_of_sessions_are_left_out_unless_they_are_to_stay() -> Result<()> {
     ensure!(std::fs::read_to_string(&file)?.contains("\"session\":\"alice\""));
     let args = ["config", "import", text(&file)?, "-n", "copy"];
     let output = shell.run(&args)?;
-    let (told, notice) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    let (expected, notice) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
     ensure!(
-        told.contains("1 skipped") && notice.contains("up/alice belonged to a session"),
-        "{told}{notice}"
+        expected.contains("1 skipped") && notice.contains("up/alice belonged to a session"),
+        "{expected}{notice}"
     );
     ensure!(store(&shell, "copy")?.is_empty());
     shell.text(&[&args[..], &["--ephemeral", "permanent"]].concat())?;

@@ -10,18 +10,18 @@ use holdfast_tests::harness::{Scratch, Shell, write_program};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::{REFUSED, node, put, text};
+use super::{FAILED, node, put, text};
 
 /// How long a line may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A watch that runs, and the lines that it prints.
-struct Watching {
+struct WatchProcess {
     child: Child,
     lines: Receiver<String>,
 }
 
-impl Watching {
+impl WatchProcess {
     fn start(shell: &Shell, args: &[&str]) -> Result<Self> {
         let mut child = shell.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let output = child.stdout.take().context("the output is piped")?;
@@ -36,7 +36,7 @@ impl Watching {
     }
 
     fn line(&self) -> Result<String> {
-        self.lines.recv_timeout(PATIENCE).context("the watch prints a line")
+        self.lines.recv_timeout(TIMEOUT).context("the watch prints a line")
     }
 
     fn json(&self) -> Result<Value> {
@@ -59,8 +59,8 @@ async fn changes_are_printed_as_they_happen() -> Result<()> {
     let (_cluster, shell) = node().await?;
     put(&shell, "app/a", "1")?;
     put(&shell, "jobs/a", "1")?;
-    let watching = Watching::start(&shell, &["config", "watch", "app/", "--initial", "-o", "json"])?;
-    let table = Watching::start(&shell, &["config", "watch", "app/", "jobs/", "--initial"])?;
+    let watching = WatchProcess::start(&shell, &["config", "watch", "app/", "--initial", "-o", "json"])?;
+    let table = WatchProcess::start(&shell, &["config", "watch", "app/", "jobs/", "--initial"])?;
     let state = watching.json()?;
     ensure!(super::keys(&state) == ["app/a"] && state["more"] == false, "{state}");
     let shown = [table.line()?, table.line()?];
@@ -90,40 +90,40 @@ async fn a_command_runs_once_for_each_change_in_their_order() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let scratch = Scratch::new()?;
     let handler = scratch.path().join("handler");
-    let told = r#"printf '%s %s %s %s %s [%s]\n' "$1" "$HOLDFAST_OP" "$HOLDFAST_KEY" "$HOLDFAST_REVISION" "$HOLDFAST_NAMESPACE" "$(cat)""#;
-    write_program(&handler, &format!("{told}\n[ \"$HOLDFAST_KEY\" != app/bad ]"))?;
+    let expected = r#"printf '%s %s %s %s %s [%s]\n' "$1" "$HOLDFAST_OP" "$HOLDFAST_KEY" "$HOLDFAST_REVISION" "$HOLDFAST_NAMESPACE" "$(cat)""#;
+    write_program(&handler, &format!("{expected}\n[ \"$HOLDFAST_KEY\" != app/bad ]"))?;
     let first = put(&shell, "app/a b", "it's\n$HOME")?;
     let bad = put(&shell, "app/bad", "2")?;
     let from = first.to_string();
     let args = ["config", "watch", "app/", "--from", &from, "--exec", "--", text(&handler)?, "one word"];
-    let watching = Watching::start(&shell, &args)?;
+    let watching = WatchProcess::start(&shell, &args)?;
     ensure!(watching.line()? == format!("one word put app/a b {first} default [it's"));
     ensure!(watching.line()? == "$HOME]");
     ensure!(watching.line()? == format!("one word put app/bad {bad} default [2]"));
     shell.text(&["config", "rm", "app/a b"])?;
     ensure!(watching.line()?.starts_with("one word delete app/a b "));
-    let complaint = watching.stop(Signal::TERM)?;
-    ensure!(complaint.contains("app/bad") && complaint.contains("exit status: 1"), "{complaint}");
-    ensure!(complaint.lines().count() == 1, "{complaint}");
+    let message = watching.stop(Signal::TERM)?;
+    ensure!(message.contains("app/bad") && message.contains("exit status: 1"), "{message}");
+    ensure!(message.lines().count() == 1, "{message}");
 
     let first_failure = [&args[..5], &["--exec", "--exit-on-error", "--", text(&handler)?, "x"]].concat();
     let screen = shell.terminal(&first_failure)?;
-    ensure!(screen.code == Some(REFUSED) && screen.text.contains("app/bad"), "{screen:?}");
+    ensure!(screen.code == Some(FAILED) && screen.text.contains("app/bad"), "{screen:?}");
     ensure!(!screen.text.contains("delete"), "nothing runs after the failure: {screen:?}");
     Ok(())
 }
 
 #[tokio::test]
-async fn a_command_that_takes_no_input_and_one_that_is_told_to_end_do_not_hang() -> Result<()> {
+async fn a_command_that_ignores_its_input_or_is_terminated_does_not_hang() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let large = "x".repeat(1 << 20);
     super::with_input(&shell, &["config", "put", "app/large", "-"], large.as_bytes())?;
     let args = ["config", "watch", "--initial", "--exec", "--", "sh", "-c", "echo ready; exec sleep 600"];
-    let watching = Watching::start(&shell, &args)?;
+    let watching = WatchProcess::start(&shell, &args)?;
     ensure!(watching.line()? == "ready");
     watching.stop(Signal::TERM)?;
     let args = ["config", "watch", "--initial", "--exec", "--", "echo", "done"];
-    let watching = Watching::start(&shell, &args)?;
+    let watching = WatchProcess::start(&shell, &args)?;
     ensure!(watching.line()? == "done");
     ensure!(watching.stop(Signal::TERM)?.is_empty(), "not reading the input is no failure");
     Ok(())
@@ -136,7 +136,8 @@ async fn descendants_of_a_command_get_sigterm_and_then_sigkill_when_the_watch_en
     // The command exits at once. Its child, in another session, survives SIGTERM.
     let child = "trap 'echo got TERM' TERM; echo $$; while :; do sleep 0.05 & wait $!; done";
     let args = ["config", "watch", "--initial", "--exec", "--kill-after", "1s", "--"];
-    let watching = Watching::start(&shell, &[&args[..], &["setsid", "--fork", "sh", "-c", child]].concat())?;
+    let watching =
+        WatchProcess::start(&shell, &[&args[..], &["setsid", "--fork", "sh", "-c", child]].concat())?;
     let process = format!("/proc/{}", watching.line()?);
     kill_process(Pid::from_child(&watching.child), Signal::TERM)?;
     ensure!(watching.line()? == "got TERM");
@@ -146,11 +147,11 @@ async fn descendants_of_a_command_get_sigterm_and_then_sigkill_when_the_watch_en
 }
 
 #[tokio::test]
-async fn a_watch_that_cannot_begin_says_why() -> Result<()> {
+async fn a_watch_that_cannot_start_reports_the_cause() -> Result<()> {
     let (_cluster, shell) = node().await?;
-    let complaint = shell.refusal(super::NOT_FOUND, &["config", "watch", "-n", "nowhere"])?;
-    ensure!(complaint.contains("nowhere"), "{complaint}");
-    let complaint = shell.refusal(REFUSED, &["config", "watch", "--from", "999999999"])?;
-    ensure!(complaint.contains("future-revision"), "{complaint}");
+    let message = shell.refusal(super::NOT_FOUND, &["config", "watch", "-n", "nowhere"])?;
+    ensure!(message.contains("nowhere"), "{message}");
+    let message = shell.refusal(FAILED, &["config", "watch", "--from", "999999999"])?;
+    ensure!(message.contains("future-revision"), "{message}");
     Ok(())
 }

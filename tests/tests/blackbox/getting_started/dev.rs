@@ -1,0 +1,282 @@
+//! `holdfast dev` as its user sees it: the printed lines are run by `sh`, and the process is stopped by Ctrl-C.
+
+use std::fs::File;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use holdfast_tests::harness::{Binary, Polled, PortReservation, Scratch, poll};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use super::readme::{GETTING_STARTED, page};
+use crate::rest::wire::{exchange, raw_request};
+
+/// Bound on a start on a loaded machine.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// What the command promises for its stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Ranges of ports tried, should another process take one in between.
+const START_ATTEMPTS: usize = 5;
+/// The exit code of an address in use.
+const ADDRESS_IN_USE: i32 = 15;
+/// The last line of the banner.
+const BANNER_END: &str = "Ctrl-C stops all nodes.";
+/// The ports of three nodes above the first one.
+const PORTS: [u16; 12] = [0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23];
+
+/// A `holdfast dev` that serves. Dropping it kills it.
+struct DevProcess {
+    child: Child,
+    base_port: u16,
+    banner: String,
+    errors: PathBuf,
+}
+
+impl DevProcess {
+    /// Starts it on free ports and waits for the end of its banner.
+    async fn start(dir: &Path, args: &[&str]) -> Result<Self> {
+        for _ in 0..START_ATTEMPTS {
+            if let Some(dev) = Self::start_at(free_base_port()?, dir, args).await? {
+                return Ok(dev);
+            }
+        }
+        bail!("{START_ATTEMPTS} ranges of ports were taken by others")
+    }
+
+    /// Starts it, unless a port is taken.
+    async fn start_at(base_port: u16, dir: &Path, args: &[&str]) -> Result<Option<Self>> {
+        let (output, errors) = (dir.join("dev.out"), dir.join("dev.err"));
+        let child = dev_command(base_port, args)?
+            // A test that fails kills the process, and then nobody else removes its temporary directory.
+            .env("TMPDIR", dir)
+            .stdout(File::create(&output)?)
+            .stderr(File::create(&errors)?)
+            .spawn()
+            .context("start holdfast dev")?;
+        let mut dev = Self { child, base_port, banner: String::new(), errors };
+        let started = poll("the banner", START_TIMEOUT, async || {
+            let text = std::fs::read_to_string(&output).unwrap_or_default();
+            match dev.child.try_wait() {
+                Ok(Some(status)) => Polled::Ready((text, Some(status))),
+                Ok(None) if text.contains(BANNER_END) => Polled::Ready((text, None)),
+                Ok(None) => Polled::NotYet(text),
+                Err(error) => Polled::NotYet(error.to_string()),
+            }
+        });
+        match started.await? {
+            (banner, None) => {
+                dev.banner = banner;
+                Ok(Some(dev))
+            }
+            (_, Some(status)) if status.code() == Some(ADDRESS_IN_USE) => Ok(None),
+            (text, Some(status)) => bail!("holdfast dev ended with {status}: {text}{}", dev.stderr_text()),
+        }
+    }
+
+    fn stderr_text(&self) -> String {
+        std::fs::read_to_string(&self.errors).unwrap_or_default()
+    }
+
+    /// The printed lines for the shell.
+    fn lines(&self) -> Vec<String> {
+        curl_lines(&self.banner)
+    }
+
+    fn cluster_id(&self) -> Result<String> {
+        let line = self.banner.lines().find_map(|line| line.trim().strip_prefix("cluster "));
+        Ok(line.context("the banner names the cluster")?.trim().to_owned())
+    }
+
+    fn leader(&self) -> Result<&str> {
+        let leads = self.banner.lines().next().and_then(|line| line.strip_suffix(" is the leader."));
+        leads.and_then(|line| line.rsplit(' ').next()).context("the banner names the leader")
+    }
+
+    async fn stop(mut self, signal: Signal) -> Result<ExitStatus> {
+        kill_process(Pid::from_child(&self.child), signal)?;
+        let child = &mut self.child;
+        poll("the end of holdfast dev", STOP_TIMEOUT, async || match child.try_wait() {
+            Ok(Some(status)) => Polled::Ready(status),
+            Ok(None) => Polled::NotYet("it runs".to_owned()),
+            Err(error) => Polled::NotYet(error.to_string()),
+        })
+        .await
+    }
+}
+
+impl Drop for DevProcess {
+    fn drop(&mut self) {
+        // Both fail only when the process is gone already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn dev_command(base_port: u16, args: &[&str]) -> Result<Command> {
+    let mut command = Command::new(Binary::locate()?.path());
+    command.args(["dev", "--base-port", &base_port.to_string()]).args(args).stdin(Stdio::null());
+    Ok(command)
+}
+
+/// A port at which a range of free ones begins.
+fn free_base_port() -> Result<u16> {
+    for _ in 0..100 {
+        let [base] = PortReservation::take(1)?.release()?[..] else { bail!("asked for one port") };
+        let is_free = |offset: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, base.port() + offset)).is_ok();
+        if PORTS.iter().all(is_free) {
+            return Ok(base.port());
+        }
+    }
+    bail!("no range of free ports")
+}
+
+pub(super) fn curl_lines(text: &str) -> Vec<String> {
+    let lines = text.lines().map(|line| line.trim_start_matches("$ "));
+    lines.filter(|line| line.starts_with("curl ")).map(ToOwned::to_owned).collect()
+}
+
+/// Runs a line as somebody who pastes it does, and splits what it prints into body and status.
+fn paste(line: &str) -> Result<(String, u16)> {
+    let output = Command::new("sh").args(["-c", line]).stdin(Stdio::null()).output().context("run sh")?;
+    let printed = String::from_utf8(output.stdout)?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && message.is_empty(), "{line}\n{}: {message}", output.status);
+    let (body, status) = printed.trim_end().rsplit_once(' ').with_context(|| format!("{line}: {printed}"))?;
+    Ok((body.to_owned(), status.parse().with_context(|| format!("{line}: {printed}"))?))
+}
+
+/// Runs the whole list once and checks every answer. Gives the token that was granted.
+pub(super) fn run_tour(lines: &[String], stored_before: bool) -> Result<u64> {
+    let [take, take_again, write, read, release, get_lock] = lines else {
+        bail!("the banner has other lines: {lines:#?}");
+    };
+    let (body, status) = paste(take)?;
+    ensure!(status == 201, "{take}: {status} {body}");
+    let held: Value = serde_json::from_str(&body)?;
+    ensure!(held["state"] == "held", "{body}");
+    let token = held["fencing_token"].as_u64().context("a fencing token")?;
+
+    let (body, status) = paste(take_again)?;
+    ensure!(status == 409, "{take_again}: {status} {body}");
+    let problem: Value = serde_json::from_str(&body)?;
+    ensure!(problem["code"] == "lock-held", "{body}");
+    ensure!(problem["holders"][0]["fencing_token"] == token, "the refusal names another holder: {body}");
+
+    let (body, status) = paste(write)?;
+    ensure!(status == if stored_before { 200 } else { 201 }, "{write}: {status} {body}");
+    let (body, status) = paste(read)?;
+    ensure!((status, body.as_str()) == (200, r#"{"hello":"world"}"#), "{read}: {status} {body}");
+
+    let (body, status) = paste(release)?;
+    ensure!((status, body.as_str()) == (204, ""), "{release}: {status} {body}");
+    let (body, status) = paste(get_lock)?;
+    let lock: Value = serde_json::from_str(&body)?;
+    ensure!(status == 200 && lock["holders"] == Value::Array(vec![]), "{get_lock}: {status} {body}");
+    ensure!(lock["last_token"] == token, "{get_lock}: {body}");
+    Ok(token)
+}
+
+#[tokio::test]
+async fn the_banner_commands_work_twice_and_after_a_restart() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let data = scratch.path().join("data");
+    let args = ["--data-dir", data.to_str().context("a path in UTF-8")?];
+    let dev = DevProcess::start(scratch.path(), &args).await?;
+    ensure!(dev.banner.contains("Trusted network only"), "{}", dev.banner);
+    ensure!(dev.banner.contains(args[1]) && !dev.banner.contains("temporary"), "{}", dev.banner);
+    ensure!(["n1", "n2", "n3"].contains(&dev.leader()?), "{}", dev.banner);
+    let first = run_tour(&dev.lines(), false)?;
+    let second = run_tour(&dev.lines(), true)?;
+    ensure!(first < second, "the second grant has token {second} after {first}");
+    let (cluster_id, base_port) = (dev.cluster_id()?, dev.base_port);
+    ensure!(dev.stderr_text().is_empty(), "a healthy cluster is quiet: {}", dev.stderr_text());
+    ensure!(dev.stop(Signal::INT).await?.success());
+
+    let resumed =
+        DevProcess::start_at(base_port, scratch.path(), &args).await?.context("the same ports again")?;
+    ensure!(resumed.cluster_id()? == cluster_id, "{}", resumed.banner);
+    let (body, status) = paste(&resumed.lines()[3])?;
+    ensure!((status, body.as_str()) == (200, r#"{"hello":"world"}"#), "resumed: {status} {body}");
+    let third = run_tour(&resumed.lines(), true)?;
+    ensure!(second < third, "the grant after the resumption has token {third} after {second}");
+    ensure!(resumed.stop(Signal::TERM).await?.success());
+
+    // The cluster stays the one that it is: neither smaller nor elsewhere.
+    let smaller = dev_command(base_port, &["--nodes", "1", args[0], args[1]])?.output()?;
+    let message = String::from_utf8_lossy(&smaller.stderr);
+    ensure!(smaller.status.code() == Some(2) && message.contains("--nodes 3"), "{message}");
+    let elsewhere = dev_command(free_base_port()?, &args)?.output()?;
+    let message = String::from_utf8_lossy(&elsewhere.stderr);
+    let advice = format!("--base-port {base_port}");
+    ensure!(elsewhere.status.code() == Some(12) && message.contains(&advice), "{message}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_documented_tour_matches_the_banner() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let dev = DevProcess::start(scratch.path(), &[]).await?;
+    let page = page(GETTING_STARTED)?;
+    let port = |index: u16| format!(":{}/", dev.base_port + 10 * index);
+    let as_printed = |line: String| {
+        line.replace(":7700/", &port(0)).replace(":7710/", &port(1)).replace(":7720/", &port(2))
+    };
+    let expected: Vec<String> = curl_lines(&page).into_iter().map(as_printed).collect();
+    ensure!(expected == dev.lines(), "{GETTING_STARTED} has {expected:#?}, the banner {:#?}", dev.lines());
+    ensure!(dev.stop(Signal::INT).await?.success());
+    Ok(())
+}
+
+#[tokio::test]
+async fn without_a_data_directory_the_data_is_temporary_and_removed_on_exit() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let dev = DevProcess::start(scratch.path(), &["--nodes", "1"]).await?;
+    let line = dev.banner.lines().find_map(|line| line.trim().strip_prefix("data "));
+    let (path, _) = line.and_then(|line| line.split_once(" (temporary")).context("a temporary directory")?;
+    let path = PathBuf::from(path.trim());
+    ensure!(path.join("n1").is_dir(), "{} holds no node", path.display());
+    run_tour(&dev.lines(), false)?;
+    ensure!(dev.stop(Signal::INT).await?.success());
+    ensure!(!path.exists(), "{} is left", path.display());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_busy_port_is_reported_before_anything_is_written() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let data = scratch.path().join("data");
+    let base_port = free_base_port()?;
+    // The last of all: nothing may have begun by then.
+    let busy = base_port + PORTS[PORTS.len() - 1];
+    let busy_socket = TcpListener::bind((Ipv4Addr::LOCALHOST, busy));
+    let args = ["--data-dir", data.to_str().context("a path in UTF-8")?];
+    let output = dev_command(base_port, &args)?.output()?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(ADDRESS_IN_USE), "{}: {message}", output.status);
+    ensure!(message.contains("n1") || message.contains("n2") || message.contains("n3"), "{message}");
+    // Where another process took the port first, it is as busy.
+    ensure!(busy_socket.is_err() || message.contains(&busy.to_string()), "{message} names not {busy}");
+    ensure!(!data.exists(), "{} was made", data.display());
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_api_and_the_ops_port_serve_only_local_host_names() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let dev = DevProcess::start(scratch.path(), &["--nodes", "1"]).await?;
+    for (port, path) in [(dev.base_port, "/v1/namespaces/default"), (dev.base_port + 3, "/metrics")] {
+        for (host, status) in [
+            (format!("localhost:{port}"), 200),
+            (format!("127.0.0.1:{port}"), 200),
+            ("upstream".to_owned(), 200),
+            (format!("rebound.test:{port}"), 403),
+        ] {
+            let request = raw_request("GET", path).header("Host", host);
+            exchange((Ipv4Addr::LOCALHOST, port).into(), &request.bytes()).await?.expect(status);
+        }
+    }
+    Ok(())
+}

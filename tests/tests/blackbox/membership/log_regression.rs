@@ -1,0 +1,102 @@
+//! A voter comes back on an older copy of its disk, as after a snapshot of its volume was restored: under its old id, and without
+//! what it has promised since.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Cluster, Node, Scratch};
+
+use crate::membership::admin::{MembershipAdmin, TargetRole};
+use crate::membership::scaling::wait_responding;
+
+/// Bound on what takes a second; far above that on a loaded machine.
+const END_TIMEOUT: Duration = Duration::from_secs(30);
+/// The exit code by which whoever replaces nodes knows that this disk is of no more use.
+const DATA_DAMAGED: i32 = 14;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_on_an_older_copy_of_its_disk_exits_and_no_write_is_lost() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let result = revert_one(&mut cluster).await;
+    result.map_err(|error| cluster.explain(error))
+}
+
+async fn revert_one(cluster: &mut Cluster) -> Result<()> {
+    let leader = cluster.wait_leader().await?;
+    let (reverted, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let admin = MembershipAdmin::of(cluster);
+    let lost = admin.view(reverted).await?;
+    let scratch = Scratch::new()?;
+    let older = scratch.path().join("older");
+    let node = cluster.node_mut(reverted);
+    node.kill()?;
+    copy(node.data_dir(), &older)?;
+    node.start()?;
+    cluster.wait_serving().await?;
+
+    // Without the third one, what is acknowledged was acknowledged by the other two.
+    cluster.node_mut(third).kill()?;
+    write(cluster, leader, "promised").await?;
+    cluster.node_mut(third).start()?;
+    cluster.wait_serving().await?;
+
+    let node = cluster.node_mut(reverted);
+    node.kill()?;
+    node.wipe()?;
+    copy(&older, node.data_dir())?;
+    // Entries wait for the node beside the heartbeats.
+    write(cluster, leader, "meanwhile").await?;
+    exits_as_damaged(cluster.node_mut(reverted), "node stopped on a fatal error").await?;
+    write(cluster, leader, "after").await?;
+
+    // The only one who could tell it has forgotten.
+    cluster.node_mut(leader).restart()?;
+    exits_as_damaged(cluster.node_mut(reverted), "cannot start with data directory").await?;
+
+    cluster.wait_leader().await?;
+    let node = cluster.node_mut(reverted);
+    node.wipe()?;
+    node.start()?;
+    admin.converge(&lost, TargetRole::Removed).await?;
+    wait_responding(cluster, reverted).await?;
+    admin.make(reverted, TargetRole::Voter).await?;
+    cluster.wait_serving().await?;
+    for key in ["promised", "meanwhile", "after"] {
+        let read = send(cluster.http().get(url(cluster, reverted, key))).await?;
+        ensure!(read.status.is_success(), "{key} reads as {}: {}", read.status, read.text());
+    }
+    Ok(())
+}
+
+/// Starts a node, which must end by itself, and say what is wrong and what to do.
+async fn exits_as_damaged(node: &mut Node, when: &str) -> Result<()> {
+    node.start()?;
+    let ended = node.wait_exit(END_TIMEOUT).await?;
+    ensure!(ended.code() == Some(DATA_DAMAGED), "the node ended with {ended}");
+    let log = std::fs::read_to_string(node.log())?;
+    let exit_line = log.lines().rfind(|line| line.contains("FATAL")).unwrap_or_default();
+    for words in [when, "although this node acknowledged it", "remove it from the cluster"] {
+        ensure!(exit_line.contains(words), "{words:?} is not in {exit_line}");
+    }
+    Ok(())
+}
+
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    let copied = Command::new("cp").arg("-aT").args([from, to]).status()?;
+    ensure!(copied.success(), "cp ended with {copied}");
+    Ok(())
+}
+
+fn url(cluster: &Cluster, node: usize, key: &str) -> String {
+    format!("{}/v1/namespaces/default/config/{key}", cluster.nodes()[node].api_url())
+}
+
+async fn write(cluster: &Cluster, node: usize, key: &str) -> Result<()> {
+    let put = cluster.http().put(url(cluster, node, key)).header("Content-Type", "text/plain");
+    let response = send(put.body("x")).await?;
+    ensure!(response.status.is_success(), "{key} was answered {}: {}", response.status, response.text());
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! From one voter to five and back to one, with a wiped node replaced in between: under load, and with a kill in each change.
+
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use holdfast_api::cluster::{ClusterView, Phase};
+use holdfast_tests::harness::{
+    Binary, Cluster, NodeOptions, OperationCounts, Polled, Workload, WorkloadOptions, cpu, poll, soak,
+};
+use holdfast_tests::history::{Budget, Header, Ledger, Recording, check};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use tokio_util::sync::CancellationToken;
+
+use crate::membership::admin::{MembershipAdmin, TargetRole};
+use crate::membership::monitor::MembershipMonitor;
+use crate::membership::probe::{ScenarioStep, WriteProbe, check_gaps};
+
+const SEED_DEFAULT: u64 = 20_260_301;
+const NODES: usize = 5;
+/// When a node is killed after its step began, at most: most steps take less than a second.
+const KILL_AFTER_MS_MAX: u64 = 400;
+/// How long it stays down before it is started again, at most.
+const DOWN_MS_MAX: u64 = 300;
+/// Bound on the start of a process.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Bound on the time until a removed node knows it.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
+/// What the history must have, without what no node served.
+const OPERATIONS_MIN: usize = 300;
+/// Bound on the time until the clients have done as many.
+const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Few enough for five debug builds on two cores.
+fn load(seed: u64) -> WorkloadOptions {
+    WorkloadOptions {
+        seed,
+        config_clients: 2,
+        lock_clients: 2,
+        rounds: u32::MAX,
+        pace: Duration::from_millis(40),
+        ..WorkloadOptions::default()
+    }
+}
+
+/// A cluster in the course of its life.
+struct ScalingScenario {
+    cluster: Cluster,
+    admin: MembershipAdmin,
+    rng: StdRng,
+    /// The nodes that vote, by index.
+    voters: Vec<usize>,
+    steps: Vec<ScenarioStep>,
+    kills: usize,
+}
+
+impl ScalingScenario {
+    /// Makes a node what it is to be, and kills nobody.
+    async fn undisturbed(&mut self, index: usize, goal: TargetRole) -> Result<()> {
+        let from = Instant::now();
+        self.admin.make(index, goal).await?;
+        self.note(format!("n{index} to be {goal:?}"), from, false, None);
+        Ok(())
+    }
+
+    /// Makes a node what it is to be, while one of those concerned is killed and started again.
+    async fn with_a_kill(&mut self, index: usize, goal: TargetRole) -> Result<()> {
+        let mut concerned = self.voters.clone();
+        concerned.extend((!concerned.contains(&index)).then_some(index));
+        let victim = *concerned.choose(&mut self.rng).context("somebody is concerned")?;
+        let after = Duration::from_millis(self.rng.random_range(0..=KILL_AFTER_MS_MAX));
+        let down = Duration::from_millis(self.rng.random_range(0..=DOWN_MS_MAX));
+        let own = self.admin.view(index).await?;
+        let from = Instant::now();
+        let (changed, killed) =
+            tokio::join!(self.admin.converge(&own, goal), kill(&mut self.cluster, victim, after, down));
+        changed?;
+        let before = self.voters.clone();
+        match goal {
+            TargetRole::Voter => self.voters.push(index),
+            TargetRole::Removed => self.voters.retain(|voter| *voter != index),
+            TargetRole::Learner | TargetRole::Observer => {}
+        }
+        // Until the change is done, it takes a majority of those before it and of those after it.
+        let stops = needs(&before, victim) || needs(&self.voters, victim);
+        let quorum_loss = killed.map(|outage| stops.then_some(outage))?;
+        self.kills += 1;
+        self.admin.wait_settled(self.voters.len()).await?;
+        self.note(format!("n{index} to be {goal:?}, n{victim} killed"), from, true, quorum_loss);
+        Ok(())
+    }
+
+    fn note(&mut self, name: String, from: Instant, has_kill: bool, quorum_loss: Option<(Instant, Instant)>) {
+        self.steps.push(ScenarioStep { name, from, until: Instant::now(), has_kill, quorum_loss });
+    }
+
+    async fn grow(&mut self, to: usize) -> Result<()> {
+        for index in self.voters.len()..to {
+            self.undisturbed(index, TargetRole::Learner).await?;
+            self.with_a_kill(index, TargetRole::Voter).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the last node, which leads, until so many are left.
+    async fn shrink(&mut self, to: usize) -> Result<()> {
+        while to < self.voters.len() {
+            let last = *self.voters.iter().max().context("there are voters")?;
+            let from = Instant::now();
+            self.admin.make_lead(last).await?;
+            self.note(format!("n{last} to lead"), from, false, None);
+            self.with_a_kill(last, TargetRole::Removed).await?;
+        }
+        Ok(())
+    }
+
+    /// A node loses its disk: the old one goes, and a new one comes under the same name and addresses.
+    async fn replace(&mut self, index: usize) -> Result<()> {
+        let lost = self.admin.view(index).await?;
+        let from = Instant::now();
+        let node = self.cluster.node_mut(index);
+        node.kill()?;
+        node.wipe()?;
+        node.start()?;
+        self.voters.retain(|voter| *voter != index);
+        self.admin.converge(&lost, TargetRole::Removed).await?;
+        self.note(format!("n{index} wiped and removed"), from, true, None);
+        let waiting = wait_responding(&self.cluster, index).await?;
+        ensure!(waiting != lost.node_id.to_string(), "a wiped node came back as itself");
+        self.undisturbed(index, TargetRole::Learner).await?;
+        self.with_a_kill(index, TargetRole::Voter).await
+    }
+}
+
+/// Whether these voters have no majority without one node.
+fn needs(voters: &[usize], node: usize) -> bool {
+    voters.iter().filter(|voter| **voter != node).count() < voters.len() / 2 + 1
+}
+
+/// Waits until a node answers: its id.
+pub(super) async fn wait_responding(cluster: &Cluster, index: usize) -> Result<String> {
+    poll("the node to answer", START_TIMEOUT, async || match cluster.status(index).await {
+        Ok(status) => Polled::Ready(status.this.id),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
+    })
+    .await
+}
+
+/// Kills a node after a while and starts it again after another one: when it was dead, and when it answered again.
+async fn kill(
+    cluster: &mut Cluster,
+    victim: usize,
+    after: Duration,
+    down: Duration,
+) -> Result<(Instant, Instant)> {
+    tokio::time::sleep(after).await;
+    let killed = Instant::now();
+    cluster.node_mut(victim).kill()?;
+    tokio::time::sleep(down).await;
+    cluster.node_mut(victim).start()?;
+    wait_responding(cluster, victim).await?;
+    Ok((killed, Instant::now()))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scaling_and_replacement_cause_no_write_gaps_beyond_the_kills() -> Result<()> {
+    let _cpu = cpu::all().await;
+    let seed = soak::seed(SEED_DEFAULT)?;
+    let cluster = Cluster::launch(NODES, &NodeOptions::default()).await?;
+    cluster.bootstrap().await?;
+    let mut scenario = ScalingScenario {
+        admin: MembershipAdmin::of(&cluster),
+        cluster,
+        rng: StdRng::seed_from_u64(seed),
+        voters: vec![0],
+        steps: Vec::new(),
+        kills: 0,
+    };
+    let result = run_scenario(&mut scenario, seed).await;
+    result.map_err(|error| {
+        scenario.cluster.explain(error).context(format!("seed {seed}, {:#?}", scenario.steps))
+    })
+}
+
+async fn run_scenario(scenario: &mut ScalingScenario, seed: u64) -> Result<()> {
+    let workload = Workload::new(load(seed), scenario.cluster.endpoints());
+    let probe = WriteProbe::start(scenario.cluster.http(), &scenario.cluster.endpoints())?;
+    let memberships = MembershipMonitor::watch(&scenario.admin, NODES);
+    let stop = CancellationToken::new();
+    let changes = async {
+        let changed = async {
+            scenario.grow(3).await?;
+            scenario.grow(NODES).await?;
+            let index = scenario.rng.random_range(0..NODES);
+            scenario.replace(index).await?;
+            scenario.shrink(3).await?;
+            scenario.shrink(1).await?;
+            workload.recorder().wait_informative(OPERATIONS_MIN, OPERATIONS_TIMEOUT).await
+        };
+        let changed = changed.await;
+        stop.cancel();
+        changed
+    };
+    let (history, changed) = tokio::join!(workload.run(&stop), changes);
+    changed?;
+    let acknowledged = probe.finish().await?;
+    let seen = memberships.finish().await?;
+
+    let recording = Recording {
+        header: Header { about: "a cluster's life".to_owned(), breaks: Vec::new(), seed: Some(seed) },
+        history: history?,
+        ledger: Ledger::default(),
+    };
+    let report = check(&recording, Budget::default());
+    ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&recording.history.operations));
+    let informative =
+        recording.history.operations.iter().filter(|operation| operation.is_informative()).count();
+    let longest = check_gaps(&acknowledged, &scenario.steps)?;
+    let with_quorum_loss = acknowledged.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
+    // Not through `println!`, which the test runner keeps to itself.
+    writeln!(
+        std::io::stdout(),
+        "life: seed {seed}, {} steps, {} kills, {seen} memberships seen, {} probes acknowledged, {} ms between two at worst, \
+         {} ms with the time in which no majority ran; {:?}",
+        scenario.steps.len(),
+        scenario.kills,
+        acknowledged.len(),
+        longest.as_millis(),
+        with_quorum_loss.as_millis(),
+        OperationCounts::of(&recording.history),
+    )?;
+    ensure!(OPERATIONS_MIN <= informative, "{informative} operations");
+    ensure!(scenario.kills == 9, "{} kills", scenario.kills);
+    for index in (0..NODES).filter(|index| !scenario.voters.contains(index)) {
+        wait_removed(&scenario.admin, index).await?;
+    }
+    Ok(())
+}
+
+/// Waits until a removed node says that it was.
+pub(super) async fn wait_removed(admin: &MembershipAdmin, index: usize) -> Result<ClusterView> {
+    poll("the removed node to know", REMOVAL_TIMEOUT, async || match admin.view(index).await {
+        Ok(view) if view.phase == Phase::Removed => Polled::Ready(view),
+        Ok(view) => Polled::NotYet(format!("{view:?}")),
+        Err(error) => Polled::NotYet(format!("{error:#}")),
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_stops_writes_is_noticed_by_the_probe() -> Result<()> {
+    let _cpu = cpu::all().await;
+    let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "change-stops-writes".to_owned())];
+    let options = NodeOptions { args: vec![], env };
+    let cluster = Cluster::start_binary(&Binary::locate_seeded()?, 1, &options).await?;
+    let probe = WriteProbe::start(cluster.http(), &cluster.endpoints())?;
+    let admin = MembershipAdmin::of(&cluster);
+    let from = Instant::now();
+    // A write is acknowledged before the change begins.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    // Nobody lives there: a learner need not answer to be added.
+    let mut absent = admin.view(0).await?;
+    absent.this_node.id = holdfast_api::cluster::NodeId(0xab);
+    absent.node_id = absent.this_node.id;
+    absent.this_node.peer = "127.0.0.1:1".to_owned();
+    admin.converge(&absent, TargetRole::Learner).await?;
+    let step = ScenarioStep {
+        name: "an addition".to_owned(),
+        from,
+        until: Instant::now(),
+        has_kill: false,
+        quorum_loss: None,
+    };
+    // The gap is one only when there is a write after it.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let checked = check_gaps(&probe.finish().await?, &[step]);
+    ensure!(checked.is_err(), "nothing was noticed: {checked:?}");
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! Every route that reads the past says when it is dropped.
+
+use std::time::Duration;
+
+use holdfast_tests::harness::openapi::SampleRequest;
+use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, Polled, poll};
+use serde_json::json;
+
+use super::{request, routes_with_error};
+use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request};
+
+/// A cluster that keeps next to nothing, and looks often.
+const MINIMAL_RETENTION: [&str; 10] = [
+    "--compaction-period-ms",
+    "100",
+    "--found-history-versions",
+    "1",
+    "--found-history-ms",
+    "1",
+    "--found-events",
+    "1",
+    "--found-events-ms",
+    "1",
+];
+
+#[tokio::test]
+async fn every_route_rejects_a_compacted_revision() {
+    let options = NodeOptions { args: MINIMAL_RETENTION.map(str::to_owned).to_vec(), env: vec![] };
+    let cluster = Cluster::start_with(1, &options).await.unwrap_or_else(|error| panic!("{error:#}"));
+    let api = cluster.nodes()[0].addresses().api;
+    let send = async |request: RawRequest| -> RawResponse {
+        let response = exchange(api, &request.bytes()).await;
+        response.unwrap_or_else(|error| panic!("{} {}: {error}", request.method, request.target))
+    };
+    // What the samples name: an item, a session, a lock and an election, each with a past.
+    send(raw_request("PUT", "/v1/sessions/worker-7").json(&json!({ "ttl_ms": 600_000 }))).await.expect(201);
+    let item = "/v1/namespaces/default/config/app%2Fsettings";
+    let first = send(raw_request("PUT", item).body("0")).await.expect(201).etag();
+    for round in 0..5 {
+        send(raw_request("PUT", item).body(round.to_string())).await.expect(200);
+        for claims in ["locks/jobs%2Fnightly/claims", "elections/scheduler/candidates"] {
+            let claim = format!("/v1/namespaces/default/{claims}/c{round}");
+            send(raw_request("PUT", &claim).json(&json!({ "session": "worker-7" }))).await.expect(201);
+            send(raw_request("DELETE", &claim)).await.expect(204);
+        }
+    }
+    for operation in routes_with_error("revision-compacted") {
+        let mut sample = SampleRequest::of(operation);
+        let query =
+            ["at_revision", "from_revision", "from"].into_iter().find(|name| sample.takes("query", name));
+        match query {
+            Some(name) => sample.query = vec![format!("{name}={first}")],
+            None => {
+                let body = json!({ "to_revision": first }).to_string();
+                sample.body = Some(("application/json".to_owned(), body.into_bytes()));
+            }
+        }
+        // Compaction is due at once; a loaded machine needs a while for it.
+        let gone = poll("the past to be dropped", Duration::from_secs(30), async || {
+            let problem = if operation.path.ends_with("/events") || operation.path.ends_with("/watch") {
+                let url = format!("http://{api}{}", sample.target());
+                let opened = EventStream::open(cluster.http(), &url, None).await;
+                match opened.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name())) {
+                    Ok(_) => return Polled::NotYet("the stream begins".to_owned()),
+                    Err(rejected) => rejected.problem,
+                }
+            } else {
+                let reply = send(request(&sample)).await;
+                if reply.status < 300 {
+                    return Polled::NotYet(reply.shown());
+                }
+                reply.value()
+            };
+            if problem["code"] == "revision-compacted" {
+                Polled::Ready(())
+            } else {
+                Polled::NotYet(problem.to_string())
+            }
+        });
+        gone.await.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));
+    }
+}

@@ -1,0 +1,124 @@
+//! Writes at a steady rate through one node after the other, whatever became of those before: one that nobody answers must not
+//! hide that others are.
+
+use std::io::Write as _;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use holdfast_tests::harness::openapi::send;
+use holdfast_tests::harness::{Polled, poll};
+use reqwest::StatusCode;
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+
+/// Between two writes.
+const PERIOD: Duration = Duration::from_millis(40);
+/// How long a write may take: a node without a leader waits for one for 5 s before it refuses.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
+/// For how long an answer is waited for, before the scenario fails for another reason than slowness.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A write that was answered.
+#[derive(Clone, Copy, Debug)]
+struct ProbeWrite {
+    node: usize,
+    sent: Instant,
+    completed: Instant,
+    status: StatusCode,
+}
+
+/// Writes until it is ended.
+#[derive(Debug)]
+pub(super) struct AvailabilityProbe {
+    results: Arc<Mutex<Vec<ProbeWrite>>>,
+    writer: JoinSet<()>,
+}
+
+impl AvailabilityProbe {
+    /// Begins to write.
+    pub(super) fn start(endpoints: Vec<String>) -> Result<Self> {
+        let http = reqwest::Client::builder().no_proxy().timeout(WRITE_TIMEOUT).build()?;
+        let results = Arc::<Mutex<Vec<ProbeWrite>>>::default();
+        let mut writer = JoinSet::new();
+        writer.spawn(write_forever(http, endpoints, Arc::clone(&results)));
+        Ok(Self { results, writer })
+    }
+
+    /// Ends it, and gives up what is not answered yet.
+    pub(super) async fn end(&mut self) {
+        self.writer.shutdown().await;
+    }
+
+    /// Waits until a write is acknowledged that was sent after `since`, and fails if that took longer than `limit`.
+    pub(super) async fn wait_write(&self, since: Instant, limit: Duration) -> Result<()> {
+        let first = self.first_matching("a write to be acknowledged", |write| {
+            since < write.sent && write.status.is_success()
+        });
+        let took = first.await?.completed.duration_since(since);
+        // Not through `println!`, which the test runner keeps to itself.
+        writeln!(
+            std::io::stdout(),
+            "partition: a write was acknowledged {} ms after the cut",
+            took.as_millis()
+        )?;
+        ensure!(took <= limit, "no write was acknowledged for {took:?}, which is longer than {limit:?}");
+        Ok(())
+    }
+
+    /// Waits until a node has refused a write that was sent after `since`, as certainly not carried out.
+    pub(super) async fn wait_rejected_by(&self, node: usize, since: Instant) -> Result<()> {
+        let what = format!("n{node} to refuse a write");
+        let refusal = StatusCode::SERVICE_UNAVAILABLE;
+        self.first_matching(&what, |write| {
+            write.node == node && since < write.sent && write.status == refusal
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// The longest time without an acknowledged write from `since` until now.
+    pub(super) fn longest_gap(&self, since: Instant) -> Duration {
+        let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let acknowledged =
+            results.iter().filter(|write| write.status.is_success() && since < write.completed);
+        let mut moments: Vec<Instant> = acknowledged.map(|write| write.completed).collect();
+        moments.extend([since, Instant::now()]);
+        moments.sort_unstable();
+        moments.windows(2).map(|pair| pair[1].duration_since(pair[0])).max().unwrap_or_default()
+    }
+
+    async fn first_matching(&self, what: &str, is_it: impl Fn(&ProbeWrite) -> bool) -> Result<ProbeWrite> {
+        poll(what, RESPONSE_TIMEOUT, async || {
+            let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+            let first = results.iter().filter(|write| is_it(write)).min_by_key(|write| write.completed);
+            first.map_or_else(
+                || Polled::NotYet(format!("{:?}", results.last())),
+                |write| Polled::Ready(*write),
+            )
+        })
+        .await
+    }
+}
+
+async fn write_forever(http: reqwest::Client, endpoints: Vec<String>, results: Arc<Mutex<Vec<ProbeWrite>>>) {
+    let mut turns = tokio::time::interval(PERIOD);
+    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut writes = JoinSet::new();
+    for (node, endpoint) in endpoints.iter().enumerate().cycle() {
+        turns.tick().await;
+        // Those that have ended are not kept.
+        while writes.try_join_next().is_some() {}
+        let url = format!("{endpoint}/v1/namespaces/default/config/pulse");
+        let (http, results) = (http.clone(), Arc::clone(&results));
+        writes.spawn(async move {
+            let sent = Instant::now();
+            let response = send(http.put(&url).header("Content-Type", "text/plain").body("beat")).await;
+            // Without an answer nothing is known.
+            if let Ok(response) = response {
+                let write = ProbeWrite { node, sent, completed: Instant::now(), status: response.status };
+                results.lock().unwrap_or_else(PoisonError::into_inner).push(write);
+            }
+        });
+    }
+}

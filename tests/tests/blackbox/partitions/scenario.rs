@@ -1,0 +1,209 @@
+//! What all scenarios have in common: a cluster whose nodes have a host each, clients that work through all of them, and the
+//! judgement of everything that they were answered.
+
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::harness::{
+    Binary, CallClient, Cluster, Network, NodeOptions, OperationCounts, Polled, Recorder, Scratch, Workload,
+    WorkloadOptions, cpu, poll, save_recording, soak,
+};
+use holdfast_tests::history::{Budget, ClientId, Header, Ledger, Recording, check};
+use tokio_util::sync::CancellationToken;
+
+use crate::gossip::{KEY, with_key};
+use crate::partitions::probe::AvailabilityProbe;
+
+const SEED_DEFAULT: u64 = 20_260_601;
+/// How long a call of a client may take: one that a lost node holds must not keep its client from the others for long.
+const CALL_TIMEOUT: Duration = Duration::from_millis(700);
+/// Operations that the history must have, without what no node served.
+const OPERATIONS_MIN: usize = 150;
+/// Bound on the time until all nodes have the same state, once nobody writes.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The first id of the clients that belong to a scenario itself.
+const OWN_CLIENTS: u32 = 100;
+
+/// A lease of a leader, by the defaults of a node: the longest election timeout.
+pub(super) const LEASE: Duration = Duration::from_millis(800);
+/// The longest time without a leader that serves, after one that nobody hears any more: its lease, an election timeout and an
+/// election, and room for a busy machine.
+pub(super) const FAILOVER_MAX: Duration = Duration::from_millis(2_500);
+
+/// A cluster under load, and what connects its nodes.
+#[derive(Debug)]
+pub(super) struct PartitionedCluster {
+    pub(super) cluster: Cluster,
+    /// The writes whose gaps are judged.
+    pub(super) probe: AvailabilityProbe,
+    recorder: Recorder,
+    network: Network,
+}
+
+impl PartitionedCluster {
+    /// Cuts the directions that `is_cut` says, from one node to another, and makes all others whole. When that was done.
+    pub(super) fn cut(&self, is_cut: impl Fn(usize, usize) -> bool) -> Result<Instant> {
+        self.network.cut(is_cut)?;
+        Ok(Instant::now())
+    }
+
+    /// Makes the network whole, and waits until all nodes follow one leader. Those that were away must not have driven their term
+    /// beyond that of the leader meanwhile: one election is the most that their return may cost.
+    pub(super) async fn heal(&self) -> Result<()> {
+        let leader = self.cluster.wait_leader().await?;
+        let before = self.cluster.status(leader).await?.term.context("a leader has a term")?;
+        self.network.heal()?;
+        self.cluster.wait_serving().await?;
+        let after = self.term().await?;
+        ensure!(after <= before + 1, "the return led from term {before} to {after}");
+        Ok(())
+    }
+
+    /// The highest term that a node knows.
+    pub(super) async fn term(&self) -> Result<u64> {
+        let mut highest = None;
+        for index in 0..self.cluster.nodes().len() {
+            highest = highest.max(self.cluster.status(index).await?.term);
+        }
+        highest.context("a cluster has a term")
+    }
+
+    /// A client whose calls are judged with those of all others. Each has a number of its own.
+    pub(super) fn client(&self, number: u32) -> Result<CallClient> {
+        let http = reqwest::Client::builder().no_proxy().timeout(CALL_TIMEOUT).build()?;
+        Ok(CallClient::new(http, self.recorder.clone(), ClientId(OWN_CLIENTS + number)))
+    }
+
+    /// Waits until all nodes have applied the same.
+    async fn wait_equal(&self) -> Result<()> {
+        poll("all nodes to have the same state", CONVERGENCE_TIMEOUT, async || {
+            let mut states = Vec::new();
+            for index in 0..self.cluster.nodes().len() {
+                let status = self.cluster.status(index).await;
+                states.push(status.ok().map(|status| (status.applied_index, status.revision)));
+            }
+            states.dedup();
+            if let [Some(_)] = states.as_slice() {
+                Polled::Ready(())
+            } else {
+                Polled::NotYet(format!("{states:?}"))
+            }
+        })
+        .await
+    }
+}
+
+/// Plays a scenario on so many nodes under load, and fails when its clients were answered what no single store answers.
+pub(super) fn run_scenario(
+    about: &'static str,
+    nodes: usize,
+    scenario: impl AsyncFnOnce(&PartitionedCluster) -> Result<()> + Send + 'static,
+) -> Result<()> {
+    if !Network::is_possible() {
+        return Ok(());
+    }
+    Network::new(nodes)?.run(async move |network: Network| -> Result<()> {
+        let _cpu = cpu::half().await;
+        // Nodes gossip around what is cut, and name leaders that others do not reach: no client may notice.
+        let scratch = Scratch::new()?;
+        let key = scratch.path().join("gossip.key");
+        std::fs::write(&key, KEY)?;
+        let recording = record(about, network, &Binary::locate()?, &with_key(&key)?, scenario).await?;
+        check_recording(&recording).with_context(|| match save_recording(&recording) {
+            Ok(path) => format!("{about}; recording kept as {}", path.display()),
+            Err(unwritten) => format!("{about}; the recording was not kept: {unwritten:#}"),
+        })
+    })
+}
+
+/// Plays a scenario on nodes with a known bug, and shows `verdict` what the scenario's own clients were answered. Those that
+/// only make load are left out: to find no order among all that they did may take for ever.
+pub(super) fn run_seeded(
+    bug: &'static str,
+    nodes: usize,
+    scenario: impl AsyncFnOnce(&PartitionedCluster) -> Result<()> + Send + 'static,
+    verdict: impl FnOnce(&Recording) -> Result<()> + Send + 'static,
+) -> Result<()> {
+    if !Network::is_possible() {
+        return Ok(());
+    }
+    Network::new(nodes)?.run(async move |network: Network| -> Result<()> {
+        let _cpu = cpu::half().await;
+        let binary = Binary::locate_seeded()?;
+        let mut recording = record(bug, network, &binary, &options(bug), scenario).await?;
+        recording.history.operations.retain(|operation| OWN_CLIENTS <= operation.client.0);
+        verdict(&recording)
+    })
+}
+
+/// What every node with a known bug is started with.
+fn options(bug: &str) -> NodeOptions {
+    NodeOptions { args: Vec::new(), env: vec![("HOLDFAST_SEEDED_BUG".to_owned(), bug.to_owned())] }
+}
+
+/// Small enough for five debug builds on two cores.
+fn load(seed: u64) -> WorkloadOptions {
+    WorkloadOptions {
+        seed,
+        config_clients: 2,
+        lock_clients: 2,
+        rounds: u32::MAX,
+        call_limit: CALL_TIMEOUT,
+        wait_ms_max: 300,
+        pace: Duration::from_millis(40),
+        ..WorkloadOptions::default()
+    }
+}
+
+/// Plays a scenario, and gathers what all clients were answered.
+async fn record(
+    about: &str,
+    network: Network,
+    binary: &Binary,
+    options: &NodeOptions,
+    scenario: impl AsyncFnOnce(&PartitionedCluster) -> Result<()>,
+) -> Result<Recording> {
+    let seed = soak::seed(SEED_DEFAULT)?;
+    let cluster = Cluster::start_in(&network, binary, options).await?;
+    let workload = Workload::new(load(seed), cluster.endpoints());
+    let probe = AvailabilityProbe::start(cluster.endpoints())?;
+    let mut fixture = PartitionedCluster { probe, recorder: workload.recorder().clone(), cluster, network };
+    let stop = CancellationToken::new();
+    let result = async {
+        let result = match scenario(&fixture).await {
+            Ok(()) => fixture.recorder.wait_informative(OPERATIONS_MIN, CONVERGENCE_TIMEOUT).await,
+            Err(error) => Err(error),
+        };
+        // Also after a failure: the clients end with their last calls answered.
+        let healed = fixture.network.heal();
+        stop.cancel();
+        result.and(healed)
+    };
+    let (history, result) = tokio::join!(workload.run(&stop), result);
+    fixture.probe.end().await;
+    let ended = match result {
+        Ok(()) => fixture.wait_equal().await,
+        Err(error) => Err(error),
+    };
+    ended.map_err(|error| fixture.cluster.explain(error.context(format!("{about}, seed {seed}"))))?;
+    let header = Header { about: about.to_owned(), breaks: Vec::new(), seed: Some(seed) };
+    Ok(Recording { header, history: history?, ledger: Ledger::default() })
+}
+
+fn check_recording(recording: &Recording) -> Result<()> {
+    let Recording { header, history, .. } = recording;
+    let informative = history.operations.iter().filter(|operation| operation.is_informative()).count();
+    // Not through `println!`, which the test runner keeps to itself.
+    writeln!(
+        std::io::stdout(),
+        "partition: {}, seed {:?}, {informative} telling operations, {:?}",
+        header.about,
+        header.seed,
+        OperationCounts::of(history),
+    )?;
+    let report = check(recording, Budget::default());
+    ensure!(report.is_clean(), "the history is rejected:\n{}", report.explain(&history.operations));
+    ensure!(OPERATIONS_MIN <= informative, "{informative} operations");
+    Ok(())
+}
