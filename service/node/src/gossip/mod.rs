@@ -14,9 +14,6 @@
 //! node that has no contact with the leader, and the address of a node whose DNS record is stale.
 //! It never ends a session, releases a lock or changes the membership.
 
-mod gossip_snapshot;
-mod gossiper;
-
 mod dns_cache;
 mod drop_reason;
 mod fsync_latency;
