@@ -24,4 +24,5 @@ mod recipes;
 mod rejections;
 mod released;
 mod rest;
+mod upgrade;
 mod watch;
