@@ -13,7 +13,7 @@ use crate::examples::{self, follow};
 use crate::machines::Machines;
 use crate::patience::{PATIENCE, insist};
 use crate::pods;
-use crate::release::{Release, TAGS};
+use crate::release::Release;
 use crate::steps::{Steps, steps_of};
 
 const DELETED_LEADER: &str = "the leader's pod is deleted, and leads no more before it ends";
@@ -123,7 +123,7 @@ async fn rolling(act: &Act, cluster: &Cluster) -> Result<()> {
     let clients = Clients::start(cluster, "rolling", None).await?;
     // A request above the default limit, and a quantity that is a number with a fraction.
     let resources = json!({ "requests": { "memory": "2Gi", "cpu": 0.5 } });
-    cluster.edit(&json!({ "image": { "tag": TAGS[1] }, "resources": resources })).await?;
+    cluster.edit(&json!({ "resources": resources })).await?;
     let order = replacements(cluster, &old).await?;
     let after = cluster.settled().await?;
     clients.finish().await?.voluntary(act, "rolling change");
@@ -149,7 +149,7 @@ async fn rolling(act: &Act, cluster: &Cluster) -> Result<()> {
 }
 
 /// Waits until all of these pods were replaced, and tells in which order. Two may not be away at once.
-async fn replacements(cluster: &Cluster, old: &[Pod]) -> Result<Vec<String>> {
+pub(crate) async fn replacements(cluster: &Cluster, old: &[Pod]) -> Result<Vec<String>> {
     let mut order: Vec<String> = Vec::new();
     let together = insist("all pods to be replaced", PATIENCE, async || {
         let now = cluster.pods().await?;

@@ -68,24 +68,16 @@ impl Clients {
         let container = json!({
             "name": "clients",
             "image": IMAGE,
-            "imagePullPolicy": "IfNotPresent",
             "command": [PROGRAM, "run", "--endpoint", endpoint, "--scope", scope, "--seed", seed, "--timeout", timeout],
-            "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
             // Answers are held against the description of the API, which the image has where this leads to.
             "env": [{ "name": "CARGO_MANIFEST_DIR", "value": "/tests" }],
             "volumeMounts": [{ "name": "load", "mountPath": "/load" }],
         });
-        let mut spec = json!({
-            "restartPolicy": "Never",
-            "terminationGracePeriodSeconds": 1,
-            "securityContext": { "runAsUser": 65532, "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
-            "containers": [container],
-            "volumes": [{ "name": "load", "emptyDir": {} }],
-        });
+        let mut spec = json!({ "volumes": [{ "name": "load", "emptyDir": {} }] });
         if let Some(machine) = machine {
             spec["nodeSelector"] = json!({ "kubernetes.io/hostname": machine });
         }
-        kube.make("Pod", &pod, &spec).await?;
+        kube.run_pod(&pod, container, spec).await?;
         insist("the clients to work", PATIENCE, async || {
             let log = kube.kubectl(&["logs", &pod]).await?;
             ensure!(log.contains(load::WORKING), "they say {log:?}");

@@ -242,7 +242,7 @@ impl Cluster {
 }
 
 /// The token of the only holder of a lock, as `holdfast lock get` prints it.
-fn fencing_token(lock: &str) -> Result<u64> {
+pub(crate) fn fencing_token(lock: &str) -> Result<u64> {
     let lock: LockView = serde_json::from_str(lock).with_context(|| format!("read the lock in {lock:?}"))?;
     let [holder] = &lock.holders[..] else { bail!("lock {} has {} holders", lock.name, lock.holders.len()) };
     Ok(holder.fencing_token)

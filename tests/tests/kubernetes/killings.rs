@@ -12,7 +12,7 @@ use crate::killer::Killer;
 use crate::kube::Kube;
 use crate::machines::Machines;
 use crate::patience::{PATIENCE, insist};
-use crate::release::{Release, TAGS};
+use crate::release::Release;
 
 /// A step that comes once in a life may be told while no operator is there to be killed for it. So there are other lives.
 const LIVES_MAX: u32 = 4;
@@ -58,7 +58,7 @@ async fn lived(act: &Act, life: u32, backup: &Backup) -> Result<()> {
     backup.is_in(&cluster).await?;
 
     let clients = Clients::start(&cluster, &format!("life-{life}"), None).await?;
-    cluster.edit(&json!({ "image": { "tag": TAGS[1] } })).await?;
+    cluster.edit(&json!({ "log": { "level": "warn" } })).await?;
     cluster.settled().await?;
     cluster.edit(&json!({ "storage": storage("2Gi") })).await?;
     grown(&cluster, "2Gi").await?;

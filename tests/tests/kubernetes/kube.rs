@@ -75,6 +75,17 @@ impl Kube {
         self.apply(&manifest(kind, name, spec).to_string()).await
     }
 
+    /// Creates a pod that runs one container once, within the `restricted` Pod Security Standard. `spec` has further fields.
+    pub(crate) async fn run_pod(&self, name: &str, mut container: Value, mut spec: Value) -> Result<()> {
+        container["imagePullPolicy"] = json!("IfNotPresent");
+        container["securityContext"] = json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } });
+        spec["containers"] = json!([container]);
+        spec["restartPolicy"] = json!("Never");
+        spec["terminationGracePeriodSeconds"] = json!(1);
+        spec["securityContext"] = json!({ "runAsUser": 65532, "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } });
+        self.make("Pod", name, &spec).await
+    }
+
     /// Changes a part of an object.
     pub(crate) async fn patch(&self, object: &str, change: &Value) -> Result<()> {
         self.kubectl(&["patch", object, "--type=merge", "--patch", &change.to_string()]).await.map(drop)

@@ -10,7 +10,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use crate::program::run;
 
 /// Names the folder of the scripts that have power over the machines. Without it the scenarios that need it are left out.
-const SCRIPTS_ENV: &str = "HOLDFAST_E2E_MACHINES";
+const SCRIPTS_ENV: &str = "HOLDFAST_E2E_NODE_SCRIPTS";
 
 /// The machines.
 #[derive(Clone, Debug)]

@@ -35,6 +35,7 @@ mod stalls;
 mod steps;
 mod table;
 mod tour;
+mod upgrade;
 
 use std::io::Write as _;
 
@@ -53,7 +54,7 @@ use crate::release::{Release, chart, repository, values_within};
 /// The acts to play, or `all`: every act but the smoke suite, which the tour includes.
 const ACTS_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
-const ACTS: [&str; 4] = ["smoke", "tour", "life", "mishaps"];
+const ACTS: [&str; 5] = ["smoke", "upgrade", "tour", "life", "mishaps"];
 /// What Holdfast defines.
 const DEFINED: [&str; 3] = ["holdfastclusters", "holdfastconfigs", "holdfastbackups"];
 
@@ -79,6 +80,9 @@ async fn holdfast_keeps_its_promises_on_kubernetes() -> Result<()> {
     let smoke = Act::new("smoke", &kube);
     ensure!(wanted == ["smoke"] || !wanted.contains(&"smoke"), "the smoke suite runs alone");
     failed.extend(smoke.play_if(wanted == ["smoke"], tour::smoke(&smoke)).await);
+    let upgrade = Act::new("upgrade", &kube);
+    failed.extend(upgrade.play_if(wanted.contains(&"upgrade"), upgrade::play(&upgrade)).await);
+    upgrade::clean_up(&upgrade).await?;
     let tour = Act::new("tour", &kube);
     failed.extend(tour.play_if(wanted.contains(&"tour"), tour::play(&tour, machines.as_ref())).await);
     tour::clean_up(&tour).await?;
@@ -92,7 +96,7 @@ async fn holdfast_keeps_its_promises_on_kubernetes() -> Result<()> {
     failed.extend(one.into_iter().chain(other));
     ensure!(failed.is_empty(), "seed {}: failed: {failed:?}", seed()?);
     leave(&kube).await?;
-    let has_steps = [&smoke, &tour].into_iter().chain(&acts).any(|act| act.has_steps.get());
+    let has_steps = [&smoke, &upgrade, &tour].into_iter().chain(&acts).any(|act| act.has_steps.get());
     ensure!(has_steps, "{STEPS_ENV} selects no step of {wanted:?}");
     Ok(())
 }

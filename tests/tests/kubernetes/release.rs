@@ -14,10 +14,10 @@ use crate::kube::{Kube, manifest};
 use crate::patience::{PATIENCE, insist};
 use crate::pods;
 
-/// Where the images of the suite are, without a tag. There is no registry: every machine has them.
-const REPOSITORY: &str = "local/holdfast";
-/// The tag that everything runs with at first, and another one for changes.
-pub(crate) const TAGS: [&str; 2] = ["dev", "dev2"];
+/// The repository of the test images. There is no registry: they are loaded into every node.
+pub(crate) const REPOSITORY: &str = "local/holdfast";
+/// The tag of this build's image.
+pub(crate) const TAG: &str = "dev";
 
 /// A release of the chart.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ pub(crate) fn values(tag: &str) -> Value {
 
 /// Values for an operator that looks after one namespace only, and leaves the definitions to others.
 pub(crate) fn values_within(namespace: &str) -> Value {
-    let mut values = values(TAGS[0]);
+    let mut values = values(TAG);
     values["watchNamespaces"] = json!([namespace]);
     values["crds"] = json!({ "enabled": false });
     // Without a look at machines and volumes it replaces nobody by itself.

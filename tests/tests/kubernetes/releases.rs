@@ -12,20 +12,13 @@ use crate::cluster::Cluster;
 use crate::examples::{self, follow};
 use crate::patience::{PATIENCE, insist};
 use crate::pods::Runs;
-use crate::release::{Release, TAGS, chart, values};
+use crate::release::{Release, TAG, chart, values};
 
 /// A field that an older definition had under another name.
 const FIELD: &str = "replacementsPerHourMax";
 const OLDER_FIELD: &str = "replacementsPerDayMax";
 /// The definition without which there is no cluster.
 const DEFINITION: &str = "customresourcedefinitions/holdfastclusters.holdfast.dev";
-
-/// An operator of another image, which is also what new clusters get, takes over.
-pub(crate) async fn upgraded(cluster: &Cluster, release: &Release) -> Result<()> {
-    let runs = cluster.runs().await?;
-    release.upgrade(&chart(), &values(TAGS[1])).await?;
-    undisturbed(cluster, 601, &runs).await
-}
 
 pub(crate) async fn play(act: &Act, cluster: &Cluster, release: &Release) -> Result<()> {
     let adopted = adopted(cluster, release);
@@ -35,7 +28,7 @@ pub(crate) async fn play(act: &Act, cluster: &Cluster, release: &Release) -> Res
 }
 
 /// Changes something that needs no restart, so that the operator has to look, and compares who runs.
-async fn undisturbed(cluster: &Cluster, grace_seconds: u32, runs: &Runs) -> Result<()> {
+pub(crate) async fn undisturbed(cluster: &Cluster, grace_seconds: u32, runs: &Runs) -> Result<()> {
     cluster.edit(&json!({ "repair": { "graceSeconds": grace_seconds } })).await?;
     cluster.settled().await?;
     let now = cluster.runs().await?;
@@ -57,7 +50,7 @@ async fn adopted(cluster: &Cluster, release: &Release) -> Result<()> {
     let value = cluster.value("app/color").await?;
     ensure!(value.as_deref() == Some("green"), "without an operator the value is {value:?}");
     let older = older_chart()?;
-    release.install_again(older.path(), &values(TAGS[1])).await?;
+    release.install_again(older.path(), &values(TAG)).await?;
     cluster.edit(&json!({ "repair": { FIELD: 4 } })).await?;
     ensure!(field(cluster).await?.is_empty(), "the older definition has {FIELD}");
     undisturbed(cluster, 602, &runs).await
@@ -65,7 +58,7 @@ async fn adopted(cluster: &Cluster, release: &Release) -> Result<()> {
 
 async fn redefined(cluster: &Cluster, release: &Release) -> Result<()> {
     let runs = cluster.runs().await?;
-    release.upgrade(&chart(), &values(TAGS[1])).await?;
+    release.upgrade(&chart(), &values(TAG)).await?;
     cluster.edit(&json!({ "repair": { FIELD: 4 } })).await?;
     let field = field(cluster).await?;
     ensure!(field == "4", "{FIELD} is {field:?} after the upgrade");
@@ -79,7 +72,7 @@ async fn field(cluster: &Cluster) -> Result<String> {
 
 async fn removed(cluster: &Cluster, release: &Release) -> Result<()> {
     let claims = cluster.claims().await?;
-    let mut values = values(TAGS[1]);
+    let mut values = values(TAG);
     values["crds"] = json!({ "keep": false });
     release.upgrade(&chart(), &values).await?;
     release.uninstall().await?;

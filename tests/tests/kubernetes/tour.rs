@@ -13,7 +13,7 @@ use crate::{changes, evictions, losses, pods, releases};
 
 /// The namespace of the operator, the name of its release, and that of the cluster, as in the examples.
 pub(crate) const SYSTEM: &str = "holdfast";
-const RELEASE: &str = "holdfast";
+pub(crate) const RELEASE: &str = "holdfast";
 pub(crate) const CLUSTER: &str = "prod";
 /// So soon after the first command the cluster has to be ready.
 const READY_WITHIN: Duration = Duration::from_secs(90);
@@ -50,8 +50,6 @@ pub(crate) async fn play(act: &Act, machines: Option<&Machines>) -> Result<()> {
     act.step("four voters or none are refused with a reason", refused_sizes(&cluster)).await?;
     act.step("an eviction that would cost the quorum is refused", evictions::second_eviction(&cluster))
         .await?;
-    let upgraded = releases::upgraded(&cluster, &release);
-    act.step("a new operator takes over and restarts no pod", upgraded).await?;
     act.step(PLUGIN, plugin(&cluster)).await?;
     changes::play(act, &cluster, &release, machines).await?;
     if let Some(machines) = machines {

@@ -1,0 +1,166 @@
+//! The upgrade suite: operator and members go back and forth between the last release and this build, under load.
+//!
+//! `HOLDFAST_RELEASE_DIR` has the release's chart, and `.ci/run-e2e` packs its image.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_crds::names;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
+
+use crate::act::Act;
+use crate::changes::replacements;
+use crate::clients::Clients;
+use crate::cluster::{Cluster, fencing_token, ids};
+use crate::patience::{PATIENCE, insist};
+use crate::pods;
+use crate::release::{REPOSITORY, Release, TAG, chart, values};
+use crate::releases::undisturbed;
+use crate::tour::{CLUSTER, RELEASE, SYSTEM};
+
+const RELEASE_ENV: &str = "HOLDFAST_RELEASE_DIR";
+/// The image tags.
+const OLD: &str = "released";
+const NEW: &str = TAG;
+
+/// The part of an installation that changes its version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Component {
+    Operator,
+    Members,
+}
+
+/// Each operator takes over members of both versions, and rolls an upgrade. The new one also rolls the downgrade.
+const CHANGES: [(Component, &str); 8] = [
+    (Component::Operator, NEW),
+    (Component::Members, NEW),
+    (Component::Operator, OLD),
+    (Component::Operator, NEW),
+    (Component::Members, OLD),
+    (Component::Operator, OLD),
+    (Component::Members, NEW),
+    (Component::Operator, NEW),
+];
+
+pub(crate) async fn play(act: &Act) -> Result<()> {
+    act.step("operator and members upgrade from the last release, downgrade, and upgrade again", upgrade(act)).await
+}
+
+/// Removes the operator and the cluster, even after a failure. The CRDs stay, and the tour's release of the same name adopts them.
+pub(crate) async fn clean_up(act: &Act) -> Result<()> {
+    act.kube.within(SYSTEM).helm(&["uninstall", RELEASE, "--ignore-not-found"]).await?;
+    let delete = ["delete", "namespace", act.kube.namespace(), "--ignore-not-found", "--wait=false"];
+    act.kube.kubectl(&delete).await.map(drop)
+}
+
+fn chart_of(tag: &str) -> Result<PathBuf> {
+    if tag == NEW {
+        return Ok(chart());
+    }
+    let release = std::env::var_os(RELEASE_ENV).with_context(|| format!("{RELEASE_ENV} is not set"))?;
+    Ok(PathBuf::from(release).join("helm/holdfast"))
+}
+
+async fn upgrade(act: &Act) -> Result<()> {
+    let release = Release::install(&act.kube.within(SYSTEM), RELEASE, &chart_of(OLD)?, &values(OLD)).await?;
+    let spec = json!({ "replicas": 3, "storage": { "size": "1Gi" } });
+    let cluster = Cluster::create(&act.kube, CLUSTER, &spec).await?;
+    let members = ids(&cluster.settled().await?);
+    let holders = [HolderPod::start(&cluster, OLD).await?, HolderPod::start(&cluster, NEW).await?];
+    let clients = Clients::start(&cluster, "upgrade", None).await?;
+    let (mut operator_tag, mut members_tag) = (OLD, OLD);
+    for (grace_seconds, (component, tag)) in (601..).zip(CHANGES) {
+        let title = format!("{component:?} to image {tag}");
+        let changed = async {
+            match component {
+                Component::Operator => {
+                    operator_tag = tag;
+                    let runs = cluster.runs().await?;
+                    release.upgrade(&chart_of(tag)?, &values(tag)).await?;
+                    undisturbed(&cluster, grace_seconds, &runs).await?;
+                }
+                Component::Members => {
+                    members_tag = tag;
+                    let pods = cluster.pods().await?;
+                    cluster.edit(&json!({ "image": { "tag": tag } })).await?;
+                    replacements(&cluster, &pods).await?;
+                }
+            }
+            let now = ids(&cluster.settled().await?);
+            ensure!(now == members, "{members:?} became {now:?}");
+            all_run(&release.operators("Running").await?, operator_tag)?;
+            all_run(&cluster.pods().await?, members_tag)?;
+            for holder in &holders {
+                holder.still_holds(&cluster).await?;
+            }
+            if operator_tag == NEW { status_shows_versions(&cluster).await } else { Ok(()) }
+        };
+        act.scene(&title, changed).await?;
+    }
+    act.say(&clients.finish().await?.to_string());
+    cluster.delete().await
+}
+
+/// Checks that there are pods, and that all have the image with this tag and never restarted. Ignores terminating pods.
+fn all_run(pods: &[Pod], tag: &str) -> Result<()> {
+    let live: Vec<Pod> = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()).cloned().collect();
+    let containers = live.iter().flat_map(|pod| &pod.spec).flat_map(|spec| &spec.containers);
+    let images: Vec<_> = containers.map(|container| container.image.as_deref()).collect();
+    let wanted = format!("{REPOSITORY}:{tag}");
+    ensure!(!images.is_empty() && images.iter().all(|image| *image == Some(&wanted)), "{images:?}, not {wanted}");
+    let runs = pods::runs(&live);
+    ensure!(runs.values().all(|(_, restarts)| *restarts == 0), "a container restarted: {runs:?}");
+    Ok(())
+}
+
+/// Waits until the resource's status has the version that each member reports for itself.
+async fn status_shows_versions(cluster: &Cluster) -> Result<()> {
+    insist("the status to show versions and levels", PATIENCE, async || {
+        let status = serde_json::to_value(cluster.read().await?.status)?;
+        for slot in 0..3 {
+            let (name, shown) = (names::pod(&cluster.name, u32::try_from(slot)?), &status["members"][slot]);
+            let version = cluster.view_of(&name).await?.version.context("a member reports its version")?;
+            ensure!(shown["name"] == name && shown["version"] == version, "{name} runs {version}: {status}");
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// A pod in which the CLI of one version holds a lock. It would exit if it lost its lease.
+struct HolderPod {
+    /// The name of the pod, and of the lock.
+    name: String,
+    token: u64,
+}
+
+impl HolderPod {
+    async fn start(cluster: &Cluster, tag: &str) -> Result<Self> {
+        let name = format!("holder-{tag}");
+        let endpoint = format!("http://{}:7700", names::client_service(&cluster.name));
+        let container = json!({
+            "name": "holder",
+            "image": format!("{REPOSITORY}:{tag}"),
+            // The image has no other program that keeps running.
+            "args": ["lock", "run", name, "--", "holdfast", "config", "watch", "unused/"],
+            "env": [{ "name": "HOLDFAST_ENDPOINT", "value": endpoint }],
+        });
+        cluster.kube.run_pod(&name, container, json!({})).await?;
+        let token = insist("the lock to be held", PATIENCE, async || Self::token(cluster, &name).await).await?;
+        Ok(Self { name, token })
+    }
+
+    async fn token(cluster: &Cluster, lock: &str) -> Result<u64> {
+        fencing_token(&cluster.holdfast(&["lock", "get", lock, "-o", "json"]).await?.text()?)
+    }
+
+    async fn still_holds(&self, cluster: &Cluster) -> Result<()> {
+        let Self { name, token } = self;
+        let pod: Pod = cluster.kube.json(&["get", "pod", name, "-o", "json"]).await?;
+        ensure!(pods::is_ready(&pod), "{name} has ended: {}", cluster.kube.kubectl(&["logs", name]).await?);
+        let now = Self::token(cluster, name).await?;
+        ensure!(now == *token, "the token of {name} changed from {token} to {now}");
+        Ok(())
+    }
+}
