@@ -6,46 +6,46 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::act::Act;
-use crate::clients::Clients;
-use crate::cluster::{Cluster, Members, ids, leader, voters};
+use crate::suite::Suite;
+use crate::clients::LoadPod;
+use crate::cluster::{KubeCluster, Members, ids, leader, voters};
 use crate::examples::{self, follow};
-use crate::machines::Machines;
-use crate::patience::{PATIENCE, insist};
+use crate::nodes::NodeControl;
+use crate::retry::{TIMEOUT, eventually};
 use crate::pods;
-use crate::release::Release;
-use crate::steps::{Steps, steps_of};
+use crate::helm_release::HelmRelease;
+use crate::steps::{StepWatch, steps_of};
 
-const DELETED_LEADER: &str = "the leader's pod is deleted, and leads no more before it ends";
+const DELETED_LEADER: &str = "the leader's pod is deleted, and transfers leadership before it exits";
 
-pub(crate) async fn play(
-    act: &Act,
-    cluster: &Cluster,
-    release: &Release,
-    machines: Option<&Machines>,
+pub(crate) async fn run_steps(
+    suite: &Suite,
+    cluster: &KubeCluster,
+    release: &HelmRelease,
+    nodes: Option<&NodeControl>,
 ) -> Result<()> {
     let scaling = async {
-        let before = grow(act, cluster).await?;
-        shrink(act, cluster, release, machines, &before).await
+        let before = grow(suite, cluster).await?;
+        shrink(suite, cluster, release, nodes, &before).await
     };
-    act.step("three voters become five, and three again with the operator killed", scaling).await?;
-    let rolling = rolling(act, cluster);
-    act.step("a rolling change restarts one pod after the other, the leader's last", rolling).await?;
-    act.step(DELETED_LEADER, deleted_leader(act, cluster)).await
+    suite.step("three voters become five, and three again with the operator killed", scaling).await?;
+    let rolling = rolling(suite, cluster);
+    suite.step("a rolling change restarts one pod at a time, the leader's last", rolling).await?;
+    suite.step(DELETED_LEADER, deleted_leader(suite, cluster)).await
 }
 
-pub(crate) async fn smoke(act: &Act, cluster: &Cluster) -> Result<()> {
-    act.step("three voters become five", async { grow(act, cluster).await.map(drop) }).await?;
-    act.step(DELETED_LEADER, deleted_leader(act, cluster)).await
+pub(crate) async fn smoke(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
+    suite.step("three voters become five", async { grow(suite, cluster).await.map(drop) }).await?;
+    suite.step(DELETED_LEADER, deleted_leader(suite, cluster)).await
 }
 
 /// Scales to five voters, and returns the members that there were before.
-async fn grow(act: &Act, cluster: &Cluster) -> Result<Members> {
+async fn grow(suite: &Suite, cluster: &KubeCluster) -> Result<Members> {
     let before = ids(&cluster.view().await?);
-    let clients = Clients::start(cluster, "growth", None).await?;
+    let clients = LoadPod::start(cluster, "growth", None).await?;
     follow(&cluster.kube, examples::CHANGE).await?;
     let grown = cluster.settled().await?;
-    clients.finish().await?.voluntary(act, "scaling from 3 to 5");
+    clients.finish().await?.voluntary(suite, "scaling from 3 to 5");
     let is_kept = before.iter().all(|(name, id)| ids(&grown).get(name) == Some(id));
     ensure!(voters(&grown) == 5 && is_kept, "{before:?} became {:?}", ids(&grown));
     Ok(before)
@@ -53,47 +53,47 @@ async fn grow(act: &Act, cluster: &Cluster) -> Result<Members> {
 
 /// Scales to three voters. The clients are new, so that some are connected to the members that leave.
 async fn shrink(
-    act: &Act,
-    cluster: &Cluster,
-    release: &Release,
-    machines: Option<&Machines>,
+    suite: &Suite,
+    cluster: &KubeCluster,
+    release: &HelmRelease,
+    nodes: Option<&NodeControl>,
     before: &Members,
 ) -> Result<()> {
-    let clients = Clients::start(cluster, "shrinking", None).await?;
-    match machines {
-        Some(machines) => shrink_and_kill_operator(cluster, release, machines).await?,
+    let clients = LoadPod::start(cluster, "shrinking", None).await?;
+    match nodes {
+        Some(nodes) => shrink_and_kill_operator(cluster, release, nodes).await?,
         None => drop(cluster.scale(3).await?.text()?),
     }
     let shrunk = ids(&cluster.settled().await?);
     ensure!(shrunk == *before, "{before:?} became {shrunk:?}");
-    claims_are(cluster, 3).await?;
-    clients.finish().await?.voluntary(act, "scaling from 5 to 3");
+    wait_for_pvc_count(cluster, 3).await?;
+    clients.finish().await?.voluntary(suite, "scaling from 5 to 3");
     Ok(())
 }
 
 /// Kills the operator after its first `RemoveMember`. The next one starts only when the pod of the removed member, which
 /// keeps running, has failed its readiness probe.
-async fn shrink_and_kill_operator(cluster: &Cluster, release: &Release, machines: &Machines) -> Result<()> {
+async fn shrink_and_kill_operator(cluster: &KubeCluster, release: &HelmRelease, nodes: &NodeControl) -> Result<()> {
     let operators = release.operators("Running").await?;
     let operator = pods::name(operators.first().context("no operator runs")?);
-    let operator = machines.target(release.kube.namespace(), operator).await?;
-    let (mut steps, began) = (Steps::follow(&cluster.kube)?, Timestamp::now());
+    let operator = nodes.pod_processes(release.kube.namespace(), operator).await?;
+    let (mut steps, began) = (StepWatch::follow(&cluster.kube)?, Timestamp::now());
     let stopped = async {
         loop {
-            let taken = steps.next().await?;
-            if taken.step == "RemoveMember" && began < taken.at {
+            let event = steps.next().await?;
+            if event.step == "RemoveMember" && began < event.at {
                 // Killed at once, it would be restarted by the kubelet.
                 return operator.stop();
             }
         }
     };
-    let stopped = async { tokio::time::timeout(PATIENCE, stopped).await.context("no member was removed")? };
+    let stopped = async { tokio::time::timeout(TIMEOUT, stopped).await.context("no member was removed")? };
     tokio::try_join!(stopped, async { cluster.scale(3).await?.text() })?;
     release.scale_to_zero().await?;
     operator.kill();
     release.gone().await?;
     let removed = names::pod(&cluster.name, 4);
-    insist("the removed member to leave the Service", PATIENCE, async || {
+    eventually("the removed member to leave the Service", TIMEOUT, async || {
         let serving = cluster.in_service().await?;
         ensure!(!serving.contains(&removed), "{serving:?} are in it");
         Ok(())
@@ -107,26 +107,26 @@ async fn shrink_and_kill_operator(cluster: &Cluster, release: &Release, machines
 }
 
 /// Waits until there are so many claims: those of nodes that left for ever go as well.
-pub(crate) async fn claims_are(cluster: &Cluster, count: usize) -> Result<()> {
-    insist("the claims of removed nodes to go", PATIENCE, async || {
-        let claims = cluster.claims().await?;
-        ensure!(claims.len() == count, "{claims:?}");
+pub(crate) async fn wait_for_pvc_count(cluster: &KubeCluster, count: usize) -> Result<()> {
+    eventually("the PVCs of removed members to be deleted", TIMEOUT, async || {
+        let pvcs = cluster.pvcs().await?;
+        ensure!(pvcs.len() == count, "{pvcs:?}");
         Ok(())
     })
     .await
 }
 
-async fn rolling(act: &Act, cluster: &Cluster) -> Result<()> {
+async fn rolling(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
     let before = cluster.settled().await?;
     let old = cluster.pods().await?;
     let earlier = steps_of(cluster).await?.last().map(|step| step.at);
-    let clients = Clients::start(cluster, "rolling", None).await?;
+    let clients = LoadPod::start(cluster, "rolling", None).await?;
     // A request above the default limit, and a quantity that is a number with a fraction.
     let resources = json!({ "requests": { "memory": "2Gi", "cpu": 0.5 } });
     cluster.edit(&json!({ "resources": resources })).await?;
     let order = replacements(cluster, &old).await?;
     let after = cluster.settled().await?;
-    clients.finish().await?.voluntary(act, "rolling change");
+    clients.finish().await?.voluntary(suite, "rolling change");
     let pod: Value = serde_json::to_value(cluster.pod(leader(&after)).await?)?;
     let resources = &pod["spec"]["containers"][0]["resources"];
     ensure!(resources["requests"] == json!({ "memory": "2Gi", "cpu": "500m" }), "a pod has {resources}");
@@ -140,18 +140,18 @@ async fn rolling(act: &Act, cluster: &Cluster) -> Result<()> {
     let mut steps = steps_of(cluster).await?;
     steps.retain(|step| earlier < Some(step.at));
     let deletions: Vec<usize> = (0..steps.len()).filter(|at| steps[*at].step == "DeletePod").collect();
-    let are_told = deletions.iter().zip(&order).all(|(at, pod)| steps[*at].note.contains(pod));
-    ensure!(deletions.len() == order.len() && are_told, "{order:?} were restarted, and told was {steps:?}");
+    let are_reported = deletions.iter().zip(&order).all(|(at, pod)| steps[*at].note.contains(pod));
+    ensure!(deletions.len() == order.len() && are_reported, "{order:?} were restarted, and the steps were {steps:?}");
     let [.., next_to_last, last] = deletions[..] else { bail!("{} pods were restarted", deletions.len()) };
-    let is_handed_over = steps[next_to_last..last].iter().any(|step| step.step == "TransferLeader");
-    ensure!(is_handed_over, "the leader was restarted without a transfer: {steps:?}");
+    let is_transferred = steps[next_to_last..last].iter().any(|step| step.step == "TransferLeader");
+    ensure!(is_transferred, "the leader was restarted without a transfer: {steps:?}");
     Ok(())
 }
 
 /// Waits until all of these pods were replaced, and tells in which order. Two may not be away at once.
-pub(crate) async fn replacements(cluster: &Cluster, old: &[Pod]) -> Result<Vec<String>> {
+pub(crate) async fn replacements(cluster: &KubeCluster, old: &[Pod]) -> Result<Vec<String>> {
     let mut order: Vec<String> = Vec::new();
-    let together = insist("all pods to be replaced", PATIENCE, async || {
+    let together = eventually("all pods to be replaced", TIMEOUT, async || {
         let now = cluster.pods().await?;
         let mut away = Vec::new();
         for pod in old {
@@ -172,18 +172,18 @@ pub(crate) async fn replacements(cluster: &Cluster, old: &[Pod]) -> Result<Vec<S
         Ok(away)
     })
     .await?;
-    ensure!(together.is_empty(), "{together:?} were away at once");
+    ensure!(together.is_empty(), "{together:?} were down at once");
     Ok(order)
 }
 
-async fn deleted_leader(act: &Act, cluster: &Cluster) -> Result<()> {
+async fn deleted_leader(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
     let before = cluster.settled().await?;
     let pod = cluster.pod(leader(&before)).await?;
-    let clients = Clients::start(cluster, "deletion", None).await?;
+    let clients = LoadPod::start(cluster, "deletion", None).await?;
     cluster.kube.kubectl(&["delete", "pod", pods::name(&pod), "--wait=false"]).await?;
     cluster.replaced(&pod).await?;
     let after = cluster.settled().await?;
-    clients.finish().await?.voluntary(act, "deletion of the leader's pod");
+    clients.finish().await?.voluntary(suite, "deletion of the leader's pod");
     ensure!(ids(&after) == ids(&before), "{:?} became {:?}", ids(&before), ids(&after));
     Ok(())
 }

@@ -10,10 +10,10 @@ use holdfast_tests::history::{Budget, Recording, check, longest_outage};
 use holdfast_tests::load;
 use serde_json::json;
 
-use crate::act::Act;
-use crate::cluster::Cluster;
+use crate::suite::Suite;
+use crate::cluster::KubeCluster;
 use crate::kube::Kube;
-use crate::patience::{PATIENCE, insist};
+use crate::retry::{TIMEOUT, eventually};
 use crate::seed;
 
 const IMAGE: &str = "local/holdfast-load:dev";
@@ -28,7 +28,7 @@ const GRANTS_MIN: usize = 5;
 
 /// Clients at work.
 #[derive(Debug)]
-pub(crate) struct Clients {
+pub(crate) struct LoadPod {
     kube: Kube,
     pod: String,
     scope: String,
@@ -37,27 +37,27 @@ pub(crate) struct Clients {
 /// What came of their work. It kept every promise, or there would be none.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
-pub(crate) struct Findings {
-    tally: OperationCounts,
+pub(crate) struct LoadReport {
+    counts: OperationCounts,
     /// The longest time for which one of them could not write.
     outage: Duration,
 }
 
-impl Clients {
+impl LoadPod {
     /// Puts them to work under names that begin with `scope`, on this machine if it matters, and waits until they are.
-    pub(crate) async fn start(cluster: &Cluster, scope: &str, machine: Option<&str>) -> Result<Self> {
-        Self::with_timeout(cluster, scope, machine, load::TIMEOUT_SECONDS).await
+    pub(crate) async fn start(cluster: &KubeCluster, scope: &str, node: Option<&str>) -> Result<Self> {
+        Self::with_timeout(cluster, scope, node, load::TIMEOUT_SECONDS).await
     }
 
     /// The same, before another Kubernetes node than theirs goes silent.
-    pub(crate) async fn start_for_silence(cluster: &Cluster, scope: &str, machine: &str) -> Result<Self> {
-        Self::with_timeout(cluster, scope, Some(machine), SILENCE_TIMEOUT_SECONDS).await
+    pub(crate) async fn start_for_silence(cluster: &KubeCluster, scope: &str, node: &str) -> Result<Self> {
+        Self::with_timeout(cluster, scope, Some(node), SILENCE_TIMEOUT_SECONDS).await
     }
 
     async fn with_timeout(
-        cluster: &Cluster,
+        cluster: &KubeCluster,
         scope: &str,
-        machine: Option<&str>,
+        node: Option<&str>,
         seconds: u64,
     ) -> Result<Self> {
         let kube = cluster.kube.clone();
@@ -74,13 +74,13 @@ impl Clients {
             "volumeMounts": [{ "name": "load", "mountPath": "/load" }],
         });
         let mut spec = json!({ "volumes": [{ "name": "load", "emptyDir": {} }] });
-        if let Some(machine) = machine {
-            spec["nodeSelector"] = json!({ "kubernetes.io/hostname": machine });
+        if let Some(node) = node {
+            spec["nodeSelector"] = json!({ "kubernetes.io/hostname": node });
         }
         kube.run_pod(&pod, container, spec).await?;
-        insist("the clients to work", PATIENCE, async || {
+        eventually("the load to start", TIMEOUT, async || {
             let log = kube.kubectl(&["logs", &pod]).await?;
-            ensure!(log.contains(load::WORKING), "they say {log:?}");
+            ensure!(log.contains(load::WORKING), "its log is {log:?}");
             Ok(())
         })
         .await?;
@@ -88,15 +88,15 @@ impl Clients {
     }
 
     /// Ends their work and judges its history.
-    pub(crate) async fn finish(self) -> Result<Findings> {
-        let recording = insist("the whole history", PATIENCE, async || self.history().await).await?;
+    pub(crate) async fn finish(self) -> Result<LoadReport> {
+        let recording = eventually("the whole history", TIMEOUT, async || self.history().await).await?;
         self.kube.kubectl(&["delete", "pod", &self.pod, "--wait=false"]).await?;
         // The judge needs a processor for a while, and others wait for theirs.
         let judged = tokio::task::spawn_blocking(move || {
             let report = check(&recording, Budget::default());
             (recording, report)
         });
-        let (recording, report) = judged.await.context("judge the history")?;
+        let (recording, report) = judged.await.context("check the history")?;
         let history = &recording.history;
         if !report.is_clean() {
             let kept = save_recording(&recording)
@@ -104,10 +104,10 @@ impl Clients {
             bail!("the history is rejected; kept: {kept}\n{}", report.explain(&history.operations));
         }
         let writers = load::workload(seed()?, &self.scope).writer_ids();
-        let outage = longest_outage(history, &writers).context("somebody wrote")?;
-        let tally = OperationCounts::of(history);
-        ensure!(WRITES_MIN <= tally.writes && GRANTS_MIN <= tally.grants, "this is no load: {tally:?}");
-        Ok(Findings { tally, outage })
+        let outage = longest_outage(history, &writers).context("no client wrote")?;
+        let counts = OperationCounts::of(history);
+        ensure!(WRITES_MIN <= counts.writes && GRANTS_MIN <= counts.grants, "too little load: {counts:?}");
+        Ok(LoadReport { counts, outage })
     }
 
     async fn history(&self) -> Result<Recording> {
@@ -124,17 +124,17 @@ impl Clients {
     }
 }
 
-impl Findings {
+impl LoadReport {
     /// Reports them, and fails the suite if the gap is too long for a voluntary change.
-    pub(crate) fn voluntary(self, act: &Act, change: &str) {
-        act.say(&self.to_string());
-        act.bound(&format!("longest write gap, {change}"), self.outage, VOLUNTARY_GAP_MAX);
+    pub(crate) fn voluntary(self, suite: &Suite, change: &str) {
+        suite.report(&self.to_string());
+        suite.bound(&format!("longest write gap, {change}"), self.outage, VOLUNTARY_GAP_MAX);
     }
 }
 
-impl fmt::Display for Findings {
+impl fmt::Display for LoadReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let OperationCounts { operations, writes, grants, refused, unknown } = self.tally;
+        let OperationCounts { operations, writes, grants, refused, unknown } = self.counts;
         write!(
             f,
             "{operations} operations in order, {writes} writes and {grants} grants acknowledged, {refused} refusals, \

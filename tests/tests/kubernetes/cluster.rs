@@ -12,8 +12,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
 use crate::kube::Kube;
-use crate::patience::{PATIENCE, insist};
-use crate::program::Said;
+use crate::retry::{TIMEOUT, eventually};
+use crate::program::CommandOutput;
 use crate::{pods, table};
 
 /// The program in the image of the nodes.
@@ -28,12 +28,12 @@ pub(crate) type Members = BTreeMap<String, NodeId>;
 
 /// A cluster, by its name.
 #[derive(Clone, Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct KubeCluster {
     pub(crate) kube: Kube,
     pub(crate) name: String,
 }
 
-impl Cluster {
+impl KubeCluster {
     /// One whose resource exists, or will.
     pub(crate) fn named(kube: &Kube, name: &str) -> Self {
         Self { kube: kube.clone(), name: name.to_owned() }
@@ -61,16 +61,16 @@ impl Cluster {
     }
 
     /// Asks for another number of voters.
-    pub(crate) async fn scale(&self, replicas: u32) -> Result<Said> {
-        self.kube.ask(&["scale", &self.object(), &format!("--replicas={replicas}")]).await
+    pub(crate) async fn scale(&self, replicas: u32) -> Result<CommandOutput> {
+        self.kube.try_kubectl(&["scale", &self.object(), &format!("--replicas={replicas}")]).await
     }
 
     /// Waits until the resource says so.
     pub(crate) async fn until(&self, what: &str, is_so: impl Fn(&HoldfastCluster) -> bool) -> Result<()> {
         let what = format!("cluster {} {what}", self.name);
-        insist(&what, PATIENCE, async || {
+        eventually(&what, TIMEOUT, async || {
             let resource = self.read().await?;
-            ensure!(is_so(&resource), "{}", account(&resource));
+            ensure!(is_so(&resource), "{}", status_summary(&resource));
             Ok(())
         })
         .await
@@ -79,19 +79,19 @@ impl Cluster {
     /// Waits until all is as the resource wants it, and its columns are what the cluster itself says. That is what the leader
     /// says in the end.
     pub(crate) async fn settled(&self) -> Result<ClusterView> {
-        self.until("to be ready and whole", is_settled).await?;
+        self.until("to be Ready with all voters", is_settled).await?;
         self.checked().await
     }
 
     /// Waits until the columns of `kubectl get` are what `GET /v1/cluster` says.
     pub(crate) async fn checked(&self) -> Result<ClusterView> {
-        let what = format!("the columns of cluster {} to be true", self.name);
-        insist(&what, PATIENCE, async || {
+        let what = format!("the columns of cluster {} to match the cluster", self.name);
+        eventually(&what, TIMEOUT, async || {
             let shown = table::only_row(&self.kube.kubectl(&["get", &self.object(), "-o", "wide"]).await?)?;
             let view = self.view_now().await?;
-            for (column, said) in columns(&view)? {
+            for (column, output) in columns(&view)? {
                 let shown = shown.get(column).with_context(|| format!("there is no column {column}"))?;
-                ensure!(*shown == said, "{column} is {shown:?}, and the cluster says {said:?}: {view:?}");
+                ensure!(*shown == output, "{column} is {shown:?}, and the cluster reports {output:?}: {view:?}");
             }
             Ok(view)
         })
@@ -100,7 +100,7 @@ impl Cluster {
 
     /// What the leader says of the cluster, as soon as there is one.
     pub(crate) async fn view(&self) -> Result<ClusterView> {
-        insist(&format!("a leader of {}", self.name), PATIENCE, async || self.view_now().await).await
+        eventually(&format!("a leader of {}", self.name), TIMEOUT, async || self.view_now().await).await
     }
 
     /// What the leader says of the cluster. Only it knows how the others do.
@@ -113,7 +113,7 @@ impl Cluster {
                 Err(error) => seen.push(format!("{error:#}")),
             }
         }
-        bail!("no node of {} says that it leads: {seen:?}", self.name)
+        bail!("no member of {} is the leader: {seen:?}", self.name)
     }
 
     /// What one node says of the cluster.
@@ -151,7 +151,7 @@ impl Cluster {
     /// Waits until another pod has taken the place of this one, and takes requests.
     pub(crate) async fn replaced(&self, old: &Pod) -> Result<Pod> {
         let name = pods::name(old);
-        insist(&format!("another pod {name}"), PATIENCE, async || {
+        eventually(&format!("another pod {name}"), TIMEOUT, async || {
             let pod = self.pod(name).await?;
             let is_new = pods::uid(&pod) != pods::uid(old);
             ensure!(is_new && pods::is_ready(&pod), "new: {is_new}, ready: {}", pods::is_ready(&pod));
@@ -162,7 +162,7 @@ impl Cluster {
 
     /// Waits until this pod is gone, whatever comes after it.
     pub(crate) async fn ended(&self, old: &Pod) -> Result<()> {
-        insist(&format!("pod {} to end", pods::name(old)), PATIENCE, async || {
+        eventually(&format!("pod {} to end", pods::name(old)), TIMEOUT, async || {
             let is_left = self.pods().await?.iter().any(|pod| pods::uid(pod) == pods::uid(old));
             ensure!(!is_left, "it is there");
             Ok(())
@@ -171,40 +171,40 @@ impl Cluster {
     }
 
     /// Which pods run, and how often each was started again: equal as long as nobody was disturbed.
-    pub(crate) async fn runs(&self) -> Result<pods::Runs> {
+    pub(crate) async fn runs(&self) -> Result<pods::PodRuns> {
         Ok(pods::runs(&self.pods().await?))
     }
 
     /// Its claims by name, with their uids.
-    pub(crate) async fn claims(&self) -> Result<BTreeMap<String, String>> {
-        let claims = self.whole_claims().await?.into_iter();
-        Ok(claims.filter_map(|claim| Some((claim.metadata.name?, claim.metadata.uid?))).collect())
+    pub(crate) async fn pvcs(&self) -> Result<BTreeMap<String, String>> {
+        let pvcs = self.pvc_objects().await?.into_iter();
+        Ok(pvcs.filter_map(|pvc| Some((pvc.metadata.name?, pvc.metadata.uid?))).collect())
     }
 
     /// How large its volumes are.
     pub(crate) async fn capacities(&self) -> Result<Vec<String>> {
-        let claims = self.whole_claims().await?;
-        let statuses = claims.iter().filter_map(|claim| claim.status.as_ref());
+        let pvcs = self.pvc_objects().await?;
+        let statuses = pvcs.iter().filter_map(|pvc| pvc.status.as_ref());
         let capacities = statuses.filter_map(|status| status.capacity.as_ref()?.get("storage"));
         Ok(capacities.map(|capacity| capacity.0.clone()).collect())
     }
 
-    async fn whole_claims(&self) -> Result<Vec<PersistentVolumeClaim>> {
-        let mut claims: Vec<PersistentVolumeClaim> = self.kube.list("persistentvolumeclaims", "").await?;
-        let slot = |claim: &PersistentVolumeClaim| {
-            names::slot_of_claim(&self.name, claim.metadata.name.as_deref().unwrap_or_default())
+    async fn pvc_objects(&self) -> Result<Vec<PersistentVolumeClaim>> {
+        let mut pvcs: Vec<PersistentVolumeClaim> = self.kube.list("persistentvolumeclaims", "").await?;
+        let slot = |pvc: &PersistentVolumeClaim| {
+            names::slot_of_claim(&self.name, pvc.metadata.name.as_deref().unwrap_or_default())
         };
-        claims.retain(|claim| slot(claim).is_some());
-        Ok(claims)
+        pvcs.retain(|pvc| slot(pvc).is_some());
+        Ok(pvcs)
     }
 
     /// Runs `holdfast` in one of the pods.
-    pub(crate) async fn holdfast(&self, args: &[&str]) -> Result<Said> {
+    pub(crate) async fn holdfast(&self, args: &[&str]) -> Result<CommandOutput> {
         let pods = self.pods().await?;
         let pod = pods.iter().find(|pod| pods::is_ready(pod)).context("a pod has to be ready")?;
         let mut all = vec!["exec", pods::name(pod), "--container", names::CONTAINER, "--", HOLDFAST];
         all.extend(args);
-        self.kube.ask(&all).await
+        self.kube.try_kubectl(&all).await
     }
 
     /// Writes a value.
@@ -214,8 +214,8 @@ impl Cluster {
 
     /// Reads a value, if there is one.
     pub(crate) async fn value(&self, key: &str) -> Result<Option<String>> {
-        let said = self.holdfast(&["config", "get", key]).await?;
-        if said.code == Some(NOT_FOUND) { Ok(None) } else { said.text().map(Some) }
+        let output = self.holdfast(&["config", "get", key]).await?;
+        if output.code == Some(NOT_FOUND) { Ok(None) } else { output.text().map(Some) }
     }
 
     /// Takes a lock, looks at it, and lets it go: the fencing token of that grant.
@@ -232,7 +232,7 @@ impl Cluster {
 
     /// Waits until it has no pods.
     pub(crate) async fn gone(&self) -> Result<()> {
-        insist(&format!("the pods of {} to end", self.name), PATIENCE, async || {
+        eventually(&format!("the pods of {} to end", self.name), TIMEOUT, async || {
             let left = self.pods().await?.len();
             ensure!(left == 0, "{left} are left");
             Ok(())
@@ -277,7 +277,7 @@ pub(crate) fn is(resource: &HoldfastCluster, kind: &str) -> bool {
 }
 
 /// Whether a guard keeps the next step from being taken.
-pub(crate) fn is_held_by(resource: &HoldfastCluster, guard: &str) -> bool {
+pub(crate) fn is_blocked_by(resource: &HoldfastCluster, guard: &str) -> bool {
     resource.status.as_ref().is_some_and(|status| status.plan.blocked_by.iter().any(|by| by.guard == guard))
 }
 
@@ -310,7 +310,7 @@ fn columns(view: &ClusterView) -> Result<[(&'static str, String); 6]> {
 }
 
 /// The state of a cluster in one line, for those who wait in vain.
-fn account(resource: &HoldfastCluster) -> String {
+fn status_summary(resource: &HoldfastCluster) -> String {
     let Some(status) = &resource.status else { return "it has no status".to_owned() };
     let conditions = status.conditions.iter().map(|c| format!("{}={} ({})", c.type_, c.status, c.reason));
     let members = status.members.iter().map(|member| {
@@ -318,7 +318,7 @@ fn account(resource: &HoldfastCluster) -> String {
     });
     let held = status.plan.blocked_by.iter().map(|by| format!("{}: {}", by.guard, by.reason));
     format!(
-        "phase {:?}, generation {:?} of {:?}, quorum {:?}, members {:?}, next {:?}, held by {:?}, conditions {:?}",
+        "phase {:?}, generation {:?} of {:?}, quorum {:?}, members {:?}, next {:?}, blocked by {:?}, conditions {:?}",
         status.phase,
         status.observed_generation,
         resource.metadata.generation,

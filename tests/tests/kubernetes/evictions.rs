@@ -3,40 +3,40 @@
 use anyhow::{Result, bail, ensure};
 use holdfast_crds::names;
 
-use crate::cluster::{Cluster, ids};
-use crate::patience::{PATIENCE, insist};
+use crate::cluster::{KubeCluster, ids};
+use crate::retry::{TIMEOUT, eventually};
 use crate::pods;
-use crate::program::Said;
-use crate::release::Release;
+use crate::program::CommandOutput;
+use crate::helm_release::HelmRelease;
 
 /// The API server's reason for refusing an eviction.
 const REFUSED: &str = "disruption budget";
 
-pub(crate) async fn second_eviction(cluster: &Cluster) -> Result<()> {
+pub(crate) async fn second_eviction(cluster: &KubeCluster) -> Result<()> {
     let pods = cluster.pods().await?;
     let [first, second, ..] = &pods[..] else { bail!("there are too few pods") };
     // The budget is counted anew after each change of the pods.
-    insist("the eviction of one pod", PATIENCE, async || cluster.kube.evict(pods::name(first)).await?.text())
+    eventually("the eviction of one pod", TIMEOUT, async || cluster.kube.evict(pods::name(first)).await?.text())
         .await?;
-    let reason = cluster.kube.evict(pods::name(second)).await?.refusal()?;
+    let reason = cluster.kube.evict(pods::name(second)).await?.failure()?;
     ensure!(reason.contains(REFUSED), "refused because {reason:?}");
     cluster.replaced(first).await?;
     cluster.settled().await.map(drop)
 }
 
 /// Needs each member on a Kubernetes node of its own.
-pub(crate) async fn second_drain(cluster: &Cluster, release: &Release) -> Result<()> {
+pub(crate) async fn second_drain(cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     let before = ids(&cluster.settled().await?);
     release.stop().await?;
     let mut nodes = Vec::new();
     for pod in cluster.pods().await? {
         cluster.kube.kubectl(&["delete", "pod", pods::name(&pod), "--wait=false"]).await?;
-        nodes.push(pods::machine(&cluster.replaced(&pod).await?).to_owned());
+        nodes.push(pods::node(&cluster.replaced(&pod).await?).to_owned());
     }
     let [first, second, ..] = &nodes[..] else { bail!("there are too few pods") };
     let drained = async {
         drain(cluster, first, "--timeout=120s").await?.text()?;
-        let reason = drain(cluster, second, "--timeout=3s").await?.refusal()?;
+        let reason = drain(cluster, second, "--timeout=3s").await?.failure()?;
         ensure!(reason.contains(REFUSED), "refused because {reason:?}");
         cluster.put("written/while-drained", "yes").await
     };
@@ -50,7 +50,7 @@ pub(crate) async fn second_drain(cluster: &Cluster, release: &Release) -> Result
     Ok(())
 }
 
-async fn drain(cluster: &Cluster, node: &str, timeout: &str) -> Result<Said> {
+async fn drain(cluster: &KubeCluster, node: &str, timeout: &str) -> Result<CommandOutput> {
     let members = format!("--pod-selector={}={}", names::LABEL_CLUSTER, cluster.name);
-    cluster.kube.ask(&["drain", node, &members, timeout]).await
+    cluster.kube.try_kubectl(&["drain", node, &members, timeout]).await
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::kube::Kube;
 use crate::program::run;
-use crate::release::repository;
+use crate::helm_release::repository;
 
 /// A section of a page: the file and the heading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,11 +83,11 @@ fn examples(page: &str) -> Vec<Example<'_>> {
 
 /// A user's shell: its folder has the chart, and its default namespace is that of a suite.
 #[derive(Debug)]
-pub(crate) struct Terminal {
+pub(crate) struct UserShell {
     folder: Scratch,
 }
 
-impl Terminal {
+impl UserShell {
     pub(crate) async fn open(kube: &Kube) -> Result<Self> {
         let folder = Scratch::new()?;
         std::os::unix::fs::symlink(repository("helm"), folder.path().join("helm"))?;
@@ -110,7 +110,7 @@ impl Terminal {
 
 /// Runs all examples of a section in a new shell, and returns their output.
 pub(crate) async fn follow(kube: &Kube, section: Section) -> Result<String> {
-    Terminal::open(kube).await?.run(&section.scripts()?.join("\n")).await
+    UserShell::open(kube).await?.run(&section.scripts()?.join("\n")).await
 }
 
 #[cfg(test)]

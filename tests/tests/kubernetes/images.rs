@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use crate::changes::claims_are;
-use crate::cluster::{Cluster, Members, ids, is, voters};
+use crate::changes::wait_for_pvc_count;
+use crate::cluster::{KubeCluster, Members, ids, is, voters};
 use crate::kube::Kube;
-use crate::patience::insist;
+use crate::retry::eventually;
 
 /// Longer than every timer of a repair: the operator gives a pod ten minutes before it tries once more.
-const HELD: Duration = Duration::from_secs(630);
+const STALL_TIME: Duration = Duration::from_secs(630);
 const KEY: &str = "kept/whatever-happens";
 
 /// A cluster whose repairs begin as early as they may.
@@ -26,30 +26,30 @@ pub(crate) fn spec(replicas: u32) -> Value {
 
 /// A cluster that is asked for an image that does not exist, while others have their own troubles.
 #[derive(Debug)]
-pub(crate) struct Broken {
-    cluster: Cluster,
+pub(crate) struct StalledCluster {
+    cluster: KubeCluster,
     since: Instant,
     members: Members,
-    claims: BTreeMap<String, String>,
+    pvcs: BTreeMap<String, String>,
 }
 
-impl Broken {
+impl StalledCluster {
     /// Breaks a new cluster.
     pub(crate) async fn begin(kube: &Kube) -> Result<Self> {
-        let cluster = Cluster::create(kube, "patient", &spec(3)).await?;
+        let cluster = KubeCluster::create(kube, "stalled", &spec(3)).await?;
         let members = ids(&cluster.settled().await?);
-        let claims = cluster.claims().await?;
+        let pvcs = cluster.pvcs().await?;
         cluster.put(KEY, "yes").await?;
         cluster.edit(&json!({ "image": { "tag": "missing" } })).await?;
-        cluster.until("to say that it stalls", |resource| is(resource, "Stalled")).await?;
-        Ok(Self { cluster, since: Instant::now(), members, claims })
+        cluster.until("to report Stalled", |resource| is(resource, "Stalled")).await?;
+        Ok(Self { cluster, since: Instant::now(), members, pvcs })
     }
 
     /// Waits until every timer has passed, looks for what is missing, and takes the edit back.
     pub(crate) async fn end(self) -> Result<()> {
-        insist("the timers to pass", HELD, async || {
+        eventually("the timers to pass", STALL_TIME, async || {
             let passed = self.since.elapsed();
-            ensure!(HELD <= passed, "{} s of {} s have", passed.as_secs(), HELD.as_secs());
+            ensure!(STALL_TIME <= passed, "{} s of {} s have", passed.as_secs(), STALL_TIME.as_secs());
             Ok(())
         })
         .await?;
@@ -61,22 +61,22 @@ impl Broken {
     }
 
     async fn is_whole(&self, members: &Members) -> Result<()> {
-        let claims = self.cluster.claims().await?;
+        let pvcs = self.cluster.pvcs().await?;
         ensure!(*members == self.members, "{:?} became {members:?}", self.members);
-        ensure!(claims == self.claims, "{:?} became {claims:?}", self.claims);
+        ensure!(pvcs == self.pvcs, "{:?} became {pvcs:?}", self.pvcs);
         Ok(())
     }
 }
 
-async fn revert(cluster: &Cluster) -> Result<()> {
+async fn revert(cluster: &KubeCluster) -> Result<()> {
     cluster.edit(&json!({ "image": { "tag": null } })).await
 }
 
 /// Asks for two more voters and a broken image at once, and takes only the image back.
-pub(crate) async fn broken_growth(cluster: &Cluster) -> Result<()> {
+pub(crate) async fn broken_growth(cluster: &KubeCluster) -> Result<()> {
     let before = ids(&cluster.settled().await?);
     cluster.edit(&json!({ "replicas": 5, "image": { "tag": "missing" } })).await?;
-    cluster.until("to say that it stalls", |resource| is(resource, "Stalled")).await?;
+    cluster.until("to report Stalled", |resource| is(resource, "Stalled")).await?;
     let stalled = cluster.view().await?;
     ensure!(3 <= voters(&stalled), "a broken image cost a voter: {stalled:?}");
     revert(cluster).await?;
@@ -85,5 +85,5 @@ pub(crate) async fn broken_growth(cluster: &Cluster) -> Result<()> {
     ensure!(voters(&grown) == 5 && is_kept, "{before:?} became {:?}", ids(&grown));
     cluster.scale(3).await?.text()?;
     cluster.settled().await?;
-    claims_are(cluster, 3).await
+    wait_for_pvc_count(cluster, 3).await
 }

@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::patience::PATIENCE;
-use crate::program::{Said, run};
+use crate::retry::TIMEOUT;
+use crate::program::{CommandOutput, run};
 
 /// A Kubernetes cluster, and the namespace that is meant when none is named.
 #[derive(Clone, Debug)]
@@ -43,19 +43,19 @@ impl Kube {
     }
 
     /// Runs kubectl, however it ends.
-    pub(crate) async fn ask(&self, args: &[&str]) -> Result<Said> {
+    pub(crate) async fn try_kubectl(&self, args: &[&str]) -> Result<CommandOutput> {
         run("kubectl", &self.named(args), "").await
     }
 
     /// What kubectl prints.
     pub(crate) async fn kubectl(&self, args: &[&str]) -> Result<String> {
-        self.ask(args).await?.text()
+        self.try_kubectl(args).await?.text()
     }
 
     /// What kubectl prints as JSON.
     pub(crate) async fn json<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
         let text = self.kubectl(args).await?;
-        serde_json::from_str(&text).with_context(|| format!("read the answer to {args:?}"))
+        serde_json::from_str(&text).with_context(|| format!("parse the output of {args:?}"))
     }
 
     /// The objects of a kind that these labels select.
@@ -92,7 +92,7 @@ impl Kube {
     }
 
     /// Asks for the eviction of a pod, as whoever drains a machine does.
-    pub(crate) async fn evict(&self, pod: &str) -> Result<Said> {
+    pub(crate) async fn evict(&self, pod: &str) -> Result<CommandOutput> {
         let Self { namespace } = self;
         let metadata = json!({ "name": pod, "namespace": namespace });
         let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata });
@@ -102,7 +102,7 @@ impl Kube {
 
     /// Deletes an object, and waits until it is gone.
     pub(crate) async fn delete(&self, object: &str) -> Result<()> {
-        self.kubectl(&["delete", object, "--timeout", &seconds(PATIENCE)]).await.map(drop)
+        self.kubectl(&["delete", object, "--timeout", &seconds(TIMEOUT)]).await.map(drop)
     }
 
     /// Waits as people do, and shows the object when that was in vain.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Pod;
 
 /// Pods by name, each with its uid and how often it was started again.
-pub(crate) type Runs = BTreeMap<String, (String, i32)>;
+pub(crate) type PodRuns = BTreeMap<String, (String, i32)>;
 
 pub(crate) fn name(pod: &Pod) -> &str {
     pod.metadata.name.as_deref().unwrap_or_default()
@@ -16,7 +16,7 @@ pub(crate) fn uid(pod: &Pod) -> &str {
 }
 
 /// The machine that it is on; nothing while it has none.
-pub(crate) fn machine(pod: &Pod) -> &str {
+pub(crate) fn node(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
 }
 
 /// Which pods run, and how often each was started again: equal as long as nobody was disturbed.
-pub(crate) fn runs(pods: &[Pod]) -> Runs {
+pub(crate) fn runs(pods: &[Pod]) -> PodRuns {
     pods.iter().map(|pod| (name(pod).to_owned(), (uid(pod).to_owned(), restarts(pod)))).collect()
 }
 

@@ -4,27 +4,27 @@ use anyhow::{Result, ensure};
 use holdfast_crds::names;
 use serde_json::{Value, json};
 
-use crate::act::Act;
-use crate::cluster::Cluster;
+use crate::suite::Suite;
+use crate::cluster::KubeCluster;
 use crate::kube::Kube;
-use crate::machines::Machines;
-use crate::patience::{PATIENCE, insist};
+use crate::nodes::NodeControl;
+use crate::retry::{TIMEOUT, eventually};
 
 /// Keeps the local Kubernetes from finishing the resize of a PVC.
 const POOL_FULL: &str = "kube-local.test/pool-full";
 
-pub(crate) async fn play(act: &Act, cluster: &Cluster, machines: Option<&Machines>) -> Result<()> {
-    act.step("a quota that forbids a member's pod and a backup's pod shows in their status", quota(cluster))
+pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster, nodes: Option<&NodeControl>) -> Result<()> {
+    suite.step("a quota that forbids a member's pod and a backup's pod shows in their status", quota(cluster))
         .await?;
-    if machines.is_some() {
-        act.step("an unfinished resize shows in the status", resize(cluster)).await?;
+    if nodes.is_some() {
+        suite.step("an unfinished resize shows in the status", resize(cluster)).await?;
     }
     Ok(())
 }
 
 /// Waits until a condition of this type is False with `text` in its message, and returns the status.
 async fn reported(kube: &Kube, object: &str, condition: &str, text: &str) -> Result<Value> {
-    insist(&format!("{condition} of {object} to report {text:?}"), PATIENCE, async || {
+    eventually(&format!("{condition} of {object} to report {text:?}"), TIMEOUT, async || {
         let status = kube.json::<Value>(&["get", object, "-o", "json"]).await?["status"].take();
         let is_reported = status["conditions"].as_array().into_iter().flatten().any(|found| {
             let has_text = found["message"].as_str().is_some_and(|message| message.contains(text));
@@ -36,13 +36,13 @@ async fn reported(kube: &Kube, object: &str, condition: &str, text: &str) -> Res
     .await
 }
 
-async fn quota(cluster: &Cluster) -> Result<()> {
+async fn quota(cluster: &KubeCluster) -> Result<()> {
     let (kube, quota, backup) = (&cluster.kube, "resourcequotas/full", "holdfastbackups/forbidden");
-    let claim =
+    let pvc =
         json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
-    kube.make("PersistentVolumeClaim", "backups", &claim).await?;
+    kube.make("PersistentVolumeClaim", "backups", &pvc).await?;
     kube.make("ResourceQuota", "full", &json!({ "hard": { "pods": 0 } })).await?;
-    kube.wait(quota, "jsonpath={.status.hard.pods}=0", PATIENCE).await?;
+    kube.wait(quota, "jsonpath={.status.hard.pods}=0", TIMEOUT).await?;
     kube.delete(&format!("pods/{}", names::pod(&cluster.name, 2))).await?;
     let spec = json!({ "clusterRef": cluster.name, "claimName": "backups" });
     kube.make("HoldfastBackup", "forbidden", &spec).await?;
@@ -50,18 +50,18 @@ async fn quota(cluster: &Cluster) -> Result<()> {
     let status = reported(kube, backup, "Ready", "exceeded quota").await?;
     ensure!(status["phase"] == "Pending", "a backup without a pod has the status {status}");
     kube.delete(quota).await?;
-    kube.wait(backup, "condition=Ready", PATIENCE).await?;
+    kube.wait(backup, "condition=Ready", TIMEOUT).await?;
     cluster.settled().await.map(drop)
 }
 
-async fn resize(cluster: &Cluster) -> Result<()> {
+async fn resize(cluster: &KubeCluster) -> Result<()> {
     let (kube, object) = (&cluster.kube, cluster.object());
-    let claim = format!("persistentvolumeclaims/{}", names::claim(&cluster.name, 1));
-    kube.kubectl(&["annotate", &claim, &format!("{POOL_FULL}=true")]).await?;
+    let pvc = format!("persistentvolumeclaims/{}", names::claim(&cluster.name, 1));
+    kube.kubectl(&["annotate", &pvc, &format!("{POOL_FULL}=true")]).await?;
     cluster.edit(&json!({ "storage": { "size": "20Gi" } })).await?;
     reported(kube, &object, "StorageReady", "not enough free space in the pool").await?;
-    kube.kubectl(&["annotate", &claim, &format!("{POOL_FULL}-")]).await?;
-    kube.wait(&object, "condition=StorageReady", PATIENCE).await?;
+    kube.kubectl(&["annotate", &pvc, &format!("{POOL_FULL}-")]).await?;
+    kube.wait(&object, "condition=StorageReady", TIMEOUT).await?;
     let sizes = cluster.capacities().await?;
     ensure!(sizes == ["20Gi"; 3], "the storage is reported as ready with {sizes:?}");
     cluster.settled().await.map(drop)

@@ -9,14 +9,14 @@ use holdfast_crds::names;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-use crate::act::Act;
+use crate::suite::Suite;
 use crate::changes::replacements;
-use crate::clients::Clients;
-use crate::cluster::{Cluster, fencing_token, ids};
-use crate::patience::{PATIENCE, insist};
+use crate::clients::LoadPod;
+use crate::cluster::{KubeCluster, fencing_token, ids};
+use crate::retry::{TIMEOUT, eventually};
 use crate::pods;
-use crate::release::{REPOSITORY, Release, TAG, chart, values};
-use crate::releases::undisturbed;
+use crate::helm_release::{REPOSITORY, HelmRelease, TAG, chart, values};
+use crate::helm_changes::undisturbed;
 use crate::tour::{CLUSTER, RELEASE, SYSTEM};
 
 const RELEASE_ENV: &str = "HOLDFAST_RELEASE_DIR";
@@ -43,15 +43,15 @@ const CHANGES: [(Component, &str); 8] = [
     (Component::Operator, NEW),
 ];
 
-pub(crate) async fn play(act: &Act) -> Result<()> {
-    act.step("operator and members upgrade from the last release, downgrade, and upgrade again", upgrade(act)).await
+pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
+    suite.step("operator and members upgrade from the last release, downgrade, and upgrade again", upgrade(suite)).await
 }
 
 /// Removes the operator and the cluster, even after a failure. The CRDs stay, and the tour's release of the same name adopts them.
-pub(crate) async fn clean_up(act: &Act) -> Result<()> {
-    act.kube.within(SYSTEM).helm(&["uninstall", RELEASE, "--ignore-not-found"]).await?;
-    let delete = ["delete", "namespace", act.kube.namespace(), "--ignore-not-found", "--wait=false"];
-    act.kube.kubectl(&delete).await.map(drop)
+pub(crate) async fn clean_up(suite: &Suite) -> Result<()> {
+    suite.kube.within(SYSTEM).helm(&["uninstall", RELEASE, "--ignore-not-found"]).await?;
+    let delete = ["delete", "namespace", suite.kube.namespace(), "--ignore-not-found", "--wait=false"];
+    suite.kube.kubectl(&delete).await.map(drop)
 }
 
 fn chart_of(tag: &str) -> Result<PathBuf> {
@@ -62,13 +62,13 @@ fn chart_of(tag: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(release).join("helm/holdfast"))
 }
 
-async fn upgrade(act: &Act) -> Result<()> {
-    let release = Release::install(&act.kube.within(SYSTEM), RELEASE, &chart_of(OLD)?, &values(OLD)).await?;
+async fn upgrade(suite: &Suite) -> Result<()> {
+    let release = HelmRelease::install(&suite.kube.within(SYSTEM), RELEASE, &chart_of(OLD)?, &values(OLD)).await?;
     let spec = json!({ "replicas": 3, "storage": { "size": "1Gi" } });
-    let cluster = Cluster::create(&act.kube, CLUSTER, &spec).await?;
+    let cluster = KubeCluster::create(&suite.kube, CLUSTER, &spec).await?;
     let members = ids(&cluster.settled().await?);
     let holders = [HolderPod::start(&cluster, OLD).await?, HolderPod::start(&cluster, NEW).await?];
-    let clients = Clients::start(&cluster, "upgrade", None).await?;
+    let clients = LoadPod::start(&cluster, "upgrade", None).await?;
     let (mut operator_tag, mut members_tag) = (OLD, OLD);
     for (grace_seconds, (component, tag)) in (601..).zip(CHANGES) {
         let title = format!("{component:?} to image {tag}");
@@ -96,9 +96,9 @@ async fn upgrade(act: &Act) -> Result<()> {
             }
             if operator_tag == NEW { status_shows_versions(&cluster).await } else { Ok(()) }
         };
-        act.scene(&title, changed).await?;
+        suite.stage(&title, changed).await?;
     }
-    act.say(&clients.finish().await?.to_string());
+    suite.report(&clients.finish().await?.to_string());
     cluster.delete().await
 }
 
@@ -115,8 +115,8 @@ fn all_run(pods: &[Pod], tag: &str) -> Result<()> {
 }
 
 /// Waits until the resource's status has the version that each member reports for itself.
-async fn status_shows_versions(cluster: &Cluster) -> Result<()> {
-    insist("the status to show versions and levels", PATIENCE, async || {
+async fn status_shows_versions(cluster: &KubeCluster) -> Result<()> {
+    eventually("the status to show versions and levels", TIMEOUT, async || {
         let status = serde_json::to_value(cluster.read().await?.status)?;
         for slot in 0..3 {
             let (name, shown) = (names::pod(&cluster.name, u32::try_from(slot)?), &status["members"][slot]);
@@ -136,7 +136,7 @@ struct HolderPod {
 }
 
 impl HolderPod {
-    async fn start(cluster: &Cluster, tag: &str) -> Result<Self> {
+    async fn start(cluster: &KubeCluster, tag: &str) -> Result<Self> {
         let name = format!("holder-{tag}");
         let endpoint = format!("http://{}:7700", names::client_service(&cluster.name));
         let container = json!({
@@ -147,15 +147,15 @@ impl HolderPod {
             "env": [{ "name": "HOLDFAST_ENDPOINT", "value": endpoint }],
         });
         cluster.kube.run_pod(&name, container, json!({})).await?;
-        let token = insist("the lock to be held", PATIENCE, async || Self::token(cluster, &name).await).await?;
+        let token = eventually("the lock to be held", TIMEOUT, async || Self::token(cluster, &name).await).await?;
         Ok(Self { name, token })
     }
 
-    async fn token(cluster: &Cluster, lock: &str) -> Result<u64> {
+    async fn token(cluster: &KubeCluster, lock: &str) -> Result<u64> {
         fencing_token(&cluster.holdfast(&["lock", "get", lock, "-o", "json"]).await?.text()?)
     }
 
-    async fn still_holds(&self, cluster: &Cluster) -> Result<()> {
+    async fn still_holds(&self, cluster: &KubeCluster) -> Result<()> {
         let Self { name, token } = self;
         let pod: Pod = cluster.kube.json(&["get", "pod", name, "-o", "json"]).await?;
         ensure!(pods::is_ready(&pod), "{name} has ended: {}", cluster.kube.kubectl(&["logs", name]).await?);

@@ -14,40 +14,40 @@ const SCRIPTS_ENV: &str = "HOLDFAST_E2E_NODE_SCRIPTS";
 
 /// The machines.
 #[derive(Clone, Debug)]
-pub(crate) struct Machines {
+pub(crate) struct NodeControl {
     scripts: PathBuf,
 }
 
 /// The processes of a pod, found beforehand so that they can be killed at any moment. They are held by descriptors, because the
 /// id of one that has ended may be a stranger's by then.
 #[derive(Debug)]
-pub(crate) struct Target {
+pub(crate) struct PodProcesses {
     processes: Vec<OwnedFd>,
 }
 
-impl Machines {
+impl NodeControl {
     /// Those of the cluster, if the suite has power over them.
     pub(crate) fn find() -> Option<Self> {
         std::env::var_os(SCRIPTS_ENV).map(|scripts| Self { scripts: PathBuf::from(scripts) })
     }
 
     /// Cuts the power of a machine. No connection to it is reset.
-    pub(crate) async fn kill(&self, machine: &str) -> Result<()> {
-        self.node("kill", machine).await
+    pub(crate) async fn kill(&self, node: &str) -> Result<()> {
+        self.node("kill", node).await
     }
 
     /// Cuts the power of a machine and empties its volumes.
-    pub(crate) async fn wipe(&self, machine: &str) -> Result<()> {
-        self.node("wipe", machine).await
+    pub(crate) async fn wipe(&self, node: &str) -> Result<()> {
+        self.node("wipe", node).await
     }
 
     /// Starts a machine again, with the volumes that it has.
-    pub(crate) async fn start(&self, machine: &str) -> Result<()> {
-        self.node("start", machine).await
+    pub(crate) async fn start(&self, node: &str) -> Result<()> {
+        self.node("start", node).await
     }
 
-    async fn node(&self, action: &str, machine: &str) -> Result<()> {
-        self.script("node", &[action, number(machine)?]).await.map(drop)
+    async fn node(&self, action: &str, node: &str) -> Result<()> {
+        self.script("node", &[action, number(node)?]).await.map(drop)
     }
 
     /// Cuts the network between the pods of two machines.
@@ -75,14 +75,14 @@ impl Machines {
     }
 
     /// Finds the processes of a pod.
-    pub(crate) async fn target(&self, namespace: &str, pod: &str) -> Result<Target> {
+    pub(crate) async fn pod_processes(&self, namespace: &str, pod: &str) -> Result<PodProcesses> {
         let found = self.script("processes", &[namespace, pod]).await?;
         let ids = found.split_whitespace().map(|id| {
             let id = id.parse::<i32>().with_context(|| format!("read process id {id:?}"))?;
             let pid = Pid::from_raw(id).context("0 is no process")?;
             pidfd_open(pid, PidfdFlags::empty()).with_context(|| format!("hold process {id}"))
         });
-        Ok(Target { processes: ids.collect::<Result<_>>()? })
+        Ok(PodProcesses { processes: ids.collect::<Result<_>>()? })
     }
 
     async fn script(&self, name: &str, args: &[&str]) -> Result<String> {
@@ -92,11 +92,11 @@ impl Machines {
 }
 
 /// The number of a machine, by which the scripts know it.
-fn number(machine: &str) -> Result<&str> {
-    machine.strip_prefix("node").with_context(|| format!("{machine} has no number"))
+fn number(node: &str) -> Result<&str> {
+    node.strip_prefix("node").with_context(|| format!("{node} has no number"))
 }
 
-impl Target {
+impl PodProcesses {
     /// Whether there is nothing to kill.
     pub(crate) fn is_empty(&self) -> bool {
         self.processes.is_empty()

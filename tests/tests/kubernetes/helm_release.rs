@@ -9,9 +9,9 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::examples::Terminal;
+use crate::examples::UserShell;
 use crate::kube::{Kube, manifest};
-use crate::patience::{PATIENCE, insist};
+use crate::retry::{TIMEOUT, eventually};
 use crate::pods;
 
 /// The repository of the test images. There is no registry: they are loaded into every node.
@@ -21,7 +21,7 @@ pub(crate) const TAG: &str = "dev";
 
 /// A release of the chart.
 #[derive(Clone, Debug)]
-pub(crate) struct Release {
+pub(crate) struct HelmRelease {
     pub(crate) kube: Kube,
     name: String,
 }
@@ -53,7 +53,7 @@ pub(crate) fn values_within(namespace: &str) -> Value {
     values
 }
 
-impl Release {
+impl HelmRelease {
     /// One that is installed, or will be.
     pub(crate) fn named(kube: &Kube, name: &str) -> Self {
         Self { kube: kube.clone(), name: name.to_owned() }
@@ -140,7 +140,7 @@ impl Release {
 
     /// Waits until no operator is left, not even one that says goodbye.
     pub(crate) async fn gone(&self) -> Result<()> {
-        insist("the operator to end", PATIENCE, async || {
+        eventually("the operator to end", TIMEOUT, async || {
             let left = self.operators("").await?.len();
             ensure!(left == 0, "{left} pods are left");
             Ok(())
@@ -154,7 +154,7 @@ impl Release {
         let commands: Vec<&str> = notes.lines().filter(|line| line.starts_with("  ")).collect();
         ensure!(!commands.is_empty(), "the notes have no command:\n{notes}");
         // From another namespace: the notes must name their own.
-        Terminal::open(&self.kube.within("default")).await?.run(&commands.join("\n")).await
+        UserShell::open(&self.kube.within("default")).await?.run(&commands.join("\n")).await
     }
 
     /// The Deployment of the operator.
@@ -170,7 +170,7 @@ impl Release {
 
     /// Waits until all of the operator's pods are those that are wanted, and run.
     async fn ready(&self) -> Result<()> {
-        insist("the operator to run", PATIENCE, async || {
+        eventually("the operator to run", TIMEOUT, async || {
             let deployment = self.deployment().await?;
             let wanted = deployment.spec.replicas;
             let status = deployment.status.context("it has no status")?;
@@ -200,7 +200,7 @@ impl Release {
     }
 
     /// The machines that the operator's pods are on.
-    pub(crate) async fn machines(&self) -> Result<Vec<String>> {
-        Ok(self.operators("Running").await?.iter().map(|pod| pods::machine(pod).to_owned()).collect())
+    pub(crate) async fn nodes(&self) -> Result<Vec<String>> {
+        Ok(self.operators("Running").await?.iter().map(|pod| pods::node(pod).to_owned()).collect())
     }
 }

@@ -8,46 +8,46 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::machines::{Machines, Target};
-use crate::patience::{PATIENCE, insist};
+use crate::nodes::{NodeControl, PodProcesses};
+use crate::retry::{TIMEOUT, eventually};
 use crate::pods;
-use crate::release::Release;
+use crate::helm_release::HelmRelease;
 use crate::seed;
-use crate::steps::{STEPS, Steps};
+use crate::steps::{STEPS, StepWatch};
 
 /// An event that is older was told too long ago to kill for it: the operator has taken other steps since.
-const FRESH_MAX: SignedDuration = SignedDuration::from_millis(700);
+const EVENT_AGE_MAX: SignedDuration = SignedDuration::from_millis(700);
 /// So long an operator lives on after its step at most, so that some die in the midst of what comes next.
-const MOMENT_MS_MAX: u64 = 120;
+const KILL_DELAY_MS_MAX: u64 = 120;
 /// How often a step costs an operator after which one was killed before.
-const AGAIN: f64 = 0.1;
+const REPEAT_PROBABILITY: f64 = 0.1;
 /// How often a lease is left, so that the next operator has to wait for its end.
-const LEFT_LEASES: f64 = 0.2;
+const KEEP_LEASE_PROBABILITY: f64 = 0.2;
 
 /// Somebody who kills operators, but no members.
 #[derive(Debug)]
-pub(crate) struct Killer<'a> {
-    release: &'a Release,
-    machines: Option<&'a Machines>,
-    steps: Steps,
+pub(crate) struct OperatorKiller<'a> {
+    release: &'a HelmRelease,
+    nodes: Option<&'a NodeControl>,
+    steps: StepWatch,
     rng: StdRng,
     /// The steps after which an operator was killed, in order.
     killed_after: Vec<String>,
 }
 
 /// An operator that can be killed at any moment.
-struct Victim {
+struct OperatorPod {
     pod: String,
     /// Its processes; none without power over the machines, and then it gets a chance to say goodbye.
-    target: Option<Target>,
+    pod_processes: Option<PodProcesses>,
 }
 
-impl<'a> Killer<'a> {
+impl<'a> OperatorKiller<'a> {
     /// Looks for steps of all clusters in the namespace of the release.
-    pub(crate) fn new(release: &'a Release, machines: Option<&'a Machines>) -> Result<Self> {
-        let steps = Steps::follow(&release.kube)?;
+    pub(crate) fn new(release: &'a HelmRelease, nodes: Option<&'a NodeControl>) -> Result<Self> {
+        let steps = StepWatch::follow(&release.kube)?;
         let rng = StdRng::seed_from_u64(seed()?);
-        Ok(Self { release, machines, steps, rng, killed_after: Vec::new() })
+        Ok(Self { release, nodes, steps, rng, killed_after: Vec::new() })
     }
 
     /// Kills one operator after the other until the work is done.
@@ -55,7 +55,7 @@ impl<'a> Killer<'a> {
         let work = Box::pin(work);
         tokio::select! {
             worked = work => worked,
-            ended = Box::pin(self.kill_on()) => match ended {
+            ended = Box::pin(self.kill_repeatedly()) => match ended {
                 Ok(never) => match never {},
                 Err(error) => Err(error.context("kill operators")),
             },
@@ -72,49 +72,49 @@ impl<'a> Killer<'a> {
         STEPS.into_iter().filter(|step| !self.killed_after.iter().any(|after| after == step)).collect()
     }
 
-    async fn kill_on(&mut self) -> Result<Infallible> {
+    async fn kill_repeatedly(&mut self) -> Result<Infallible> {
         loop {
             let victim = self.victim().await?;
-            let step = self.next_due().await?;
-            tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..=MOMENT_MS_MAX))).await;
-            if let Some(target) = &victim.target {
-                target.kill();
+            let step = self.next_fatal_step().await?;
+            tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..=KILL_DELAY_MS_MAX))).await;
+            if let Some(pod_processes) = &victim.pod_processes {
+                pod_processes.kill();
             }
             self.killed_after.push(step);
             let kube = &self.release.kube;
             // The kubelet would start it again ever later; a new pod starts at once.
             kube.kubectl(&["delete", "pod", &victim.pod, "--grace-period=0", "--force", "--wait=false"])
                 .await?;
-            if !self.rng.random_bool(LEFT_LEASES) {
+            if !self.rng.random_bool(KEEP_LEASE_PROBABILITY) {
                 kube.kubectl(&["delete", "leases", "--all"]).await?;
             }
         }
     }
 
     /// Waits for an operator that runs.
-    async fn victim(&self) -> Result<Victim> {
-        insist("an operator to kill", PATIENCE, async || {
+    async fn victim(&self) -> Result<OperatorPod> {
+        eventually("an operator to kill", TIMEOUT, async || {
             let running = self.release.operators("Running").await?;
             let pod = running.iter().find(|pod| pod.metadata.deletion_timestamp.is_none());
             let pod = pods::name(pod.context("none runs")?).to_owned();
-            let target = match self.machines {
-                Some(machines) => Some(machines.target(self.release.kube.namespace(), &pod).await?),
+            let pod_processes = match self.nodes {
+                Some(nodes) => Some(nodes.pod_processes(self.release.kube.namespace(), &pod).await?),
                 None => None,
             };
-            ensure!(!target.as_ref().is_some_and(Target::is_empty), "{pod} has no process");
-            Ok(Victim { pod, target })
+            ensure!(!pod_processes.as_ref().is_some_and(PodProcesses::is_empty), "{pod} has no process");
+            Ok(OperatorPod { pod, pod_processes })
         })
         .await
     }
 
     /// Waits for a step after which an operator is to die.
-    async fn next_due(&mut self) -> Result<String> {
+    async fn next_fatal_step(&mut self) -> Result<String> {
         loop {
-            let taken = self.steps.next().await?;
-            let is_fresh = Timestamp::now().duration_since(taken.at) <= FRESH_MAX;
-            let is_new = !self.killed_after.contains(&taken.step);
-            if is_fresh && (is_new || self.rng.random_bool(AGAIN)) {
-                return Ok(taken.step);
+            let event = self.steps.next().await?;
+            let is_fresh = Timestamp::now().duration_since(event.at) <= EVENT_AGE_MAX;
+            let is_new = !self.killed_after.contains(&event.step);
+            if is_fresh && (is_new || self.rng.random_bool(REPEAT_PROBABILITY)) {
+                return Ok(event.step);
             }
         }
     }

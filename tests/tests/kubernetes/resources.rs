@@ -4,14 +4,14 @@ use anyhow::{Context, Result, ensure};
 use holdfast_crds::HoldfastBackup;
 use serde_json::{Value, json};
 
-use crate::act::Act;
-use crate::cluster::Cluster;
-use crate::examples::{self, Terminal, follow};
+use crate::suite::Suite;
+use crate::cluster::KubeCluster;
+use crate::examples::{self, UserShell, follow};
 use crate::kube::Kube;
-use crate::patience::{PATIENCE, insist};
+use crate::retry::{TIMEOUT, eventually};
 
 /// The claim that the example writes its backup to.
-const CLAIM: &str = "backups";
+const PVC: &str = "backups";
 /// Where the example of a restore wants the name of the file.
 const FILE: &str = "FILE";
 const KEY: &str = "kept/through-backup";
@@ -19,38 +19,38 @@ const LOCK: &str = "nightly";
 
 /// A backup, and what a cluster that is made of it must know.
 #[derive(Clone, Debug)]
-pub(crate) struct Backup {
+pub(crate) struct BackupFile {
     file: String,
     /// The last fencing token of the old cluster.
     last_token: u64,
 }
 
-pub(crate) async fn play(act: &Act, cluster: &Cluster) -> Result<Backup> {
-    act.step("a value follows its resource, whoever changes it", value(cluster)).await?;
-    act.step("the example reads the admin token", token(&act.kube)).await?;
-    act.scene("the examples take a backup and restore it", backup(cluster)).await
+pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster) -> Result<BackupFile> {
+    suite.step("a key follows its HoldfastConfig, and drift is reverted", value(cluster)).await?;
+    suite.step("the example reads the admin token", token(&suite.kube)).await?;
+    suite.stage("the examples take a backup and restore it", backup(cluster)).await
 }
 
-impl Backup {
+impl BackupFile {
     /// What a new cluster has to say to begin with it.
     pub(crate) fn bootstrap(&self) -> Value {
-        json!({ "fromBackup": { "claimName": CLAIM, "file": self.file } })
+        json!({ "fromBackup": { "claimName": PVC, "file": self.file } })
     }
 
     /// Whether a new cluster knows what the old one knew, and gives out no token again.
-    pub(crate) async fn is_in(&self, cluster: &Cluster) -> Result<()> {
+    pub(crate) async fn is_in(&self, cluster: &KubeCluster) -> Result<()> {
         let value = cluster.value(KEY).await?;
         ensure!(value.as_deref() == Some("yes"), "the value came back as {value:?}");
         let token = cluster.token(LOCK).await?;
-        ensure!(self.last_token < token, "token {token} was given out after {}", self.last_token);
+        ensure!(self.last_token < token, "token {token} was issued after {}", self.last_token);
         Ok(())
     }
 }
 
-async fn value(cluster: &Cluster) -> Result<()> {
+async fn value(cluster: &KubeCluster) -> Result<()> {
     let (kube, key, object) = (&cluster.kube, "app/color", "holdfastconfigs/color");
     follow(kube, examples::CONFIG).await?;
-    kube.wait(object, "condition=Synced", PATIENCE).await?;
+    kube.wait(object, "condition=Synced", TIMEOUT).await?;
     becomes(cluster, key, Some("green")).await?;
     cluster.put(key, "red").await?;
     becomes(cluster, key, Some("green")).await?;
@@ -61,13 +61,13 @@ async fn value(cluster: &Cluster) -> Result<()> {
 
     let spec = json!({ "clusterRef": cluster.name, "key": key, "value": "grey", "deletionPolicy": "Retain" });
     kube.make("HoldfastConfig", "color", &spec).await?;
-    kube.wait(object, "condition=Synced", PATIENCE).await?;
+    kube.wait(object, "condition=Synced", TIMEOUT).await?;
     kube.delete(object).await?;
     becomes(cluster, key, Some("grey")).await
 }
 
-async fn becomes(cluster: &Cluster, key: &str, wanted: Option<&str>) -> Result<()> {
-    insist(&format!("{key} to become {wanted:?}"), PATIENCE, async || {
+async fn becomes(cluster: &KubeCluster, key: &str, wanted: Option<&str>) -> Result<()> {
+    eventually(&format!("{key} to become {wanted:?}"), TIMEOUT, async || {
         let value = cluster.value(key).await?;
         ensure!(value.as_deref() == wanted, "it is {value:?}");
         Ok(())
@@ -77,30 +77,30 @@ async fn becomes(cluster: &Cluster, key: &str, wanted: Option<&str>) -> Result<(
 
 async fn token(kube: &Kube) -> Result<()> {
     let script = format!("{}\necho ${{#HOLDFAST_TOKEN}}", examples::TOKEN.scripts()?.join("\n"));
-    let length: usize = Terminal::open(kube).await?.run(&script).await?.trim().parse()?;
+    let length: usize = UserShell::open(kube).await?.run(&script).await?.trim().parse()?;
     ensure!(16 <= length, "the token has {length} characters");
     Ok(())
 }
 
-async fn backup(cluster: &Cluster) -> Result<Backup> {
+async fn backup(cluster: &KubeCluster) -> Result<BackupFile> {
     let kube = &cluster.kube;
     cluster.put(KEY, "yes").await?;
     let before = cluster.token(LOCK).await?;
-    let (terminal, scripts) = (Terminal::open(kube).await?, examples::BACKUP.scripts()?);
+    let (terminal, scripts) = (UserShell::open(kube).await?, examples::BACKUP.scripts()?);
     let at = scripts.iter().position(|script| script.contains(FILE)).context("no example restores")?;
     let (take, restore) = scripts.split_at(at);
     terminal.run(&take.join("\n")).await?;
-    let taken: HoldfastBackup = kube.json(&["get", "holdfastbackups/monday", "-o", "json"]).await?;
-    let status = taken.status.context("it has a status")?;
+    let event: HoldfastBackup = kube.json(&["get", "holdfastbackups/monday", "-o", "json"]).await?;
+    let status = event.status.context("it has a status")?;
     let file = status.file.context("it names its file")?;
     ensure!(status.cluster_id == cluster.view().await?.cluster_id, "it is of {:?}", status.cluster_id);
     // Tokens of after the backup were given out as well, and the backup does not know them.
     let last_token = cluster.token(LOCK).await?;
-    ensure!(before < last_token, "token {last_token} was given out after {before}");
+    ensure!(before < last_token, "token {last_token} was issued after {before}");
     for script in restore {
         terminal.run(&script.replace(FILE, &file)).await?;
     }
-    let (backup, restored) = (Backup { file, last_token }, Cluster::named(kube, "again"));
+    let (backup, restored) = (BackupFile { file, last_token }, KubeCluster::named(kube, "again"));
     restored.settled().await?;
     backup.is_in(&restored).await?;
     restored.delete().await?;

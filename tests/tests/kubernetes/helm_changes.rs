@@ -7,28 +7,28 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::Scratch;
 use serde_json::json;
 
-use crate::act::Act;
-use crate::cluster::Cluster;
+use crate::suite::Suite;
+use crate::cluster::KubeCluster;
 use crate::examples::{self, follow};
-use crate::patience::{PATIENCE, insist};
-use crate::pods::Runs;
-use crate::release::{Release, TAG, chart, values};
+use crate::retry::{TIMEOUT, eventually};
+use crate::pods::PodRuns;
+use crate::helm_release::{HelmRelease, TAG, chart, values};
 
 /// A field that an older definition had under another name.
 const FIELD: &str = "replacementsPerHourMax";
 const OLDER_FIELD: &str = "replacementsPerDayMax";
 /// The definition without which there is no cluster.
-const DEFINITION: &str = "customresourcedefinitions/holdfastclusters.holdfast.dev";
+const CLUSTER_CRD: &str = "customresourcedefinitions/holdfastclusters.holdfast.dev";
 
-pub(crate) async fn play(act: &Act, cluster: &Cluster, release: &Release) -> Result<()> {
+pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     let adopted = adopted(cluster, release);
-    act.step("helm uninstall leaves the cluster alone, and an older chart adopts it", adopted).await?;
-    act.step("helm upgrade brings a newer definition", redefined(cluster, release)).await?;
-    act.step("without crds.keep the definitions go, and the data stays", removed(cluster, release)).await
+    suite.step("helm uninstall leaves the cluster alone, and an older chart adopts it", adopted).await?;
+    suite.step("helm upgrade installs a newer CRD", crd_upgraded(cluster, release)).await?;
+    suite.step("without crds.keep the CRDs are deleted, and the PVCs stay", removed(cluster, release)).await
 }
 
 /// Changes something that needs no restart, so that the operator has to look, and compares who runs.
-pub(crate) async fn undisturbed(cluster: &Cluster, grace_seconds: u32, runs: &Runs) -> Result<()> {
+pub(crate) async fn undisturbed(cluster: &KubeCluster, grace_seconds: u32, runs: &PodRuns) -> Result<()> {
     cluster.edit(&json!({ "repair": { "graceSeconds": grace_seconds } })).await?;
     cluster.settled().await?;
     let now = cluster.runs().await?;
@@ -36,11 +36,11 @@ pub(crate) async fn undisturbed(cluster: &Cluster, grace_seconds: u32, runs: &Ru
     Ok(())
 }
 
-async fn adopted(cluster: &Cluster, release: &Release) -> Result<()> {
+async fn adopted(cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     let runs = cluster.runs().await?;
     let (kube, config) = (&cluster.kube, "holdfastconfigs/color");
     follow(kube, examples::CONFIG).await?;
-    kube.wait(config, "condition=Synced", PATIENCE).await?;
+    kube.wait(config, "condition=Synced", TIMEOUT).await?;
     follow(kube, examples::UNINSTALL).await?;
     release.gone().await?;
     kube.kubectl(&["delete", config, "--wait=false"]).await?;
@@ -52,11 +52,11 @@ async fn adopted(cluster: &Cluster, release: &Release) -> Result<()> {
     let older = older_chart()?;
     release.install_again(older.path(), &values(TAG)).await?;
     cluster.edit(&json!({ "repair": { FIELD: 4 } })).await?;
-    ensure!(field(cluster).await?.is_empty(), "the older definition has {FIELD}");
+    ensure!(field(cluster).await?.is_empty(), "the older CRD has {FIELD}");
     undisturbed(cluster, 602, &runs).await
 }
 
-async fn redefined(cluster: &Cluster, release: &Release) -> Result<()> {
+async fn crd_upgraded(cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     let runs = cluster.runs().await?;
     release.upgrade(&chart(), &values(TAG)).await?;
     cluster.edit(&json!({ "repair": { FIELD: 4 } })).await?;
@@ -65,25 +65,25 @@ async fn redefined(cluster: &Cluster, release: &Release) -> Result<()> {
     undisturbed(cluster, 603, &runs).await
 }
 
-async fn field(cluster: &Cluster) -> Result<String> {
+async fn field(cluster: &KubeCluster) -> Result<String> {
     let path = format!("jsonpath={{.spec.repair.{FIELD}}}");
     cluster.kube.kubectl(&["get", &cluster.object(), "-o", &path]).await
 }
 
-async fn removed(cluster: &Cluster, release: &Release) -> Result<()> {
-    let claims = cluster.claims().await?;
+async fn removed(cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
+    let pvcs = cluster.pvcs().await?;
     let mut values = values(TAG);
     values["crds"] = json!({ "keep": false });
     release.upgrade(&chart(), &values).await?;
     release.uninstall().await?;
-    insist("the definitions to go", PATIENCE, async || {
-        let left = cluster.kube.kubectl(&["get", DEFINITION, "--ignore-not-found", "-o", "name"]).await?;
+    eventually("the CRDs to be deleted", TIMEOUT, async || {
+        let left = cluster.kube.kubectl(&["get", CLUSTER_CRD, "--ignore-not-found", "-o", "name"]).await?;
         ensure!(left.is_empty(), "there is {left}");
         Ok(())
     })
     .await?;
     cluster.gone().await?;
-    ensure!(cluster.claims().await? == claims, "the data went with the definitions");
+    ensure!(cluster.pvcs().await? == pvcs, "PVCs were deleted with the CRDs");
     Ok(())
 }
 
@@ -91,7 +91,7 @@ async fn removed(cluster: &Cluster, release: &Release) -> Result<()> {
 fn older_chart() -> Result<Scratch> {
     let scratch = Scratch::new()?;
     let is_older = copy_older(&chart(), scratch.path())?;
-    ensure!(is_older, "no definition in the chart has {FIELD}");
+    ensure!(is_older, "no CRD in the chart has {FIELD}");
     Ok(scratch)
 }
 

@@ -9,14 +9,14 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::kube::Kube;
 use crate::program::run;
-use crate::release::repository;
+use crate::helm_release::repository;
 
 /// Selects steps by parts of their titles, separated by commas. All steps run if it is unset or empty.
 pub(crate) const STEPS_ENV: &str = "HOLDFAST_E2E_STEPS";
 
 /// Scenes that share a namespace and what is in it. The first that fails ends the act, not the others.
 #[derive(Debug)]
-pub(crate) struct Act {
+pub(crate) struct Suite {
     name: &'static str,
     /// The cluster, in the namespace of the act.
     pub(crate) kube: Kube,
@@ -27,7 +27,7 @@ pub(crate) struct Act {
     exceeded: RefCell<Vec<String>>,
 }
 
-impl Act {
+impl Suite {
     /// An act in a namespace of its own name.
     pub(crate) fn new(name: &'static str, kube: &Kube) -> Self {
         let (kube, began) = (kube.within(name), Instant::now());
@@ -35,7 +35,7 @@ impl Act {
     }
 
     /// Says something, at once: not through `println!`, which the test runner keeps to itself.
-    pub(crate) fn say(&self, text: &str) {
+    pub(crate) fn report(&self, text: &str) {
         let seconds = self.began.elapsed().as_secs();
         // Whoever reads it may have gone; the verdict is the test's own.
         let _ = writeln!(std::io::stdout(), "{:>8} {seconds:4} s  {text}", self.name);
@@ -45,7 +45,7 @@ impl Act {
     pub(crate) fn bound(&self, what: &str, time: Duration, max: Duration) {
         let verdict = if time <= max { "within" } else { "FAILED, more than" };
         let line = format!("{what}: {} ms ({verdict} {max:?})", time.as_millis());
-        self.say(&line);
+        self.report(&line);
         if max < time {
             self.exceeded.borrow_mut().push(line);
         }
@@ -65,52 +65,52 @@ impl Act {
         title: &'a str,
         step: impl Future<Output = Result<()>> + 'a,
     ) -> LocalBoxFuture<'a, Result<()>> {
-        if self.selects(title) { self.scene(title, step) } else { Box::pin(async { Ok(()) }) }
+        if self.selects(title) { self.stage(title, step) } else { Box::pin(async { Ok(()) }) }
     }
 
     /// Plays a scene that shows what it is called.
-    pub(crate) fn scene<'a, T: 'a>(
+    pub(crate) fn stage<'a, T: 'a>(
         &'a self,
-        promise: &'a str,
-        scene: impl Future<Output = Result<T>> + 'a,
+        title: &'a str,
+        stage: impl Future<Output = Result<T>> + 'a,
     ) -> LocalBoxFuture<'a, Result<T>> {
-        let scene = Box::pin(scene);
+        let stage = Box::pin(stage);
         Box::pin(async move {
             let from = Instant::now();
-            let played = scene.await.with_context(|| promise.to_owned());
-            let verdict = if played.is_ok() { "shown" } else { "FAILED" };
-            self.say(&format!("{verdict} in {:.1} s: {promise}", from.elapsed().as_secs_f64()));
-            played
+            let result = stage.await.with_context(|| title.to_owned());
+            let verdict = if result.is_ok() { "passed" } else { "FAILED" };
+            self.report(&format!("{verdict} in {:.1} s: {title}", from.elapsed().as_secs_f64()));
+            result
         })
     }
 
     /// Plays all scenes, if this act is wanted. When one fails, says why, and shows the namespace as it is then: the answer is
     /// the name of an act that failed.
-    pub(crate) fn play_if<'a>(
+    pub(crate) fn run_if<'a>(
         &'a self,
         is_wanted: bool,
-        scenes: impl Future<Output = Result<()>> + 'a,
+        stages: impl Future<Output = Result<()>> + 'a,
     ) -> LocalBoxFuture<'a, Option<&'static str>> {
-        let scenes = Box::pin(scenes);
+        let stages = Box::pin(stages);
         Box::pin(async move {
             if !is_wanted {
                 return None;
             }
-            let played = async {
+            let result = async {
                 self.kube.kubectl(&["create", "namespace", self.name]).await?;
                 let restricted = "pod-security.kubernetes.io/enforce=restricted";
                 self.kube.kubectl(&["label", "namespace", self.name, restricted]).await?;
-                scenes.await?;
+                stages.await?;
                 let exceeded = self.exceeded.take();
                 ensure!(exceeded.is_empty(), "bounds were exceeded: {exceeded:?}");
                 Ok(())
             };
-            let Err(error) = played.await else {
-                self.say("all shown");
+            let Err(error) = result.await else {
+                self.report("all passed");
                 return None;
             };
-            self.say(&format!("{error:#}"));
-            self.say(&self.dump().await.unwrap_or_else(|error| format!("{error:#}")));
+            self.report(&format!("{error:#}"));
+            self.report(&self.dump().await.unwrap_or_else(|error| format!("{error:#}")));
             Some(self.name)
         })
     }

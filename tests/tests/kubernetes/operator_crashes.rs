@@ -3,39 +3,39 @@
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::act::Act;
-use crate::changes::claims_are;
-use crate::clients::Clients;
-use crate::cluster::{Cluster, voters};
-use crate::entries::Backup;
-use crate::killer::Killer;
+use crate::suite::Suite;
+use crate::changes::wait_for_pvc_count;
+use crate::clients::LoadPod;
+use crate::cluster::{KubeCluster, voters};
+use crate::resources::BackupFile;
+use crate::operator_killer::OperatorKiller;
 use crate::kube::Kube;
-use crate::machines::Machines;
-use crate::patience::{PATIENCE, insist};
-use crate::release::Release;
+use crate::nodes::NodeControl;
+use crate::retry::{TIMEOUT, eventually};
+use crate::helm_release::HelmRelease;
 
 /// A step that comes once in a life may be told while no operator is there to be killed for it. So there are other lives.
-const LIVES_MAX: u32 = 4;
+const ROUNDS_MAX: u32 = 4;
 
-pub(crate) async fn play(
-    act: &Act,
-    release: &Release,
-    machines: Option<&Machines>,
-    backup: &Backup,
+pub(crate) async fn run_steps(
+    suite: &Suite,
+    release: &HelmRelease,
+    nodes: Option<&NodeControl>,
+    backup: &BackupFile,
 ) -> Result<()> {
-    let mut killer = Killer::new(release, machines)?;
-    for life in 1..=LIVES_MAX {
-        let founded = killer.during(founded(&act.kube, life));
-        act.scene("a cluster is founded and deleted by operators that are killed", founded).await?;
-        let lived = killer.during(lived(act, life, backup));
-        act.scene("a restored cluster changes and ends by operators that are killed", lived).await?;
+    let mut killer = OperatorKiller::new(release, nodes)?;
+    for round in 1..=ROUNDS_MAX {
+        let bootstrapped = killer.during(bootstrapped(&suite.kube, round));
+        suite.stage("a cluster is bootstrapped and deleted while operators are killed", bootstrapped).await?;
+        let restored_and_changed = killer.during(restored_and_changed(suite, round, backup));
+        suite.stage("a cluster is restored, changed and deleted while operators are killed", restored_and_changed).await?;
         let killed = killer.killed_after();
-        act.say(&format!("{} operators were killed so far, after {killed:?}", killed.len()));
+        suite.report(&format!("{} operators were killed so far, after {killed:?}", killed.len()));
         if killer.missing().is_empty() {
             return Ok(());
         }
     }
-    bail!("no operator was killed after {:?} in {LIVES_MAX} lives", killer.missing())
+    bail!("no operator was killed after {:?} in {ROUNDS_MAX} rounds", killer.missing())
 }
 
 /// What goes when the resource does.
@@ -43,21 +43,21 @@ fn storage(size: &str) -> Value {
     json!({ "size": size, "onClusterDelete": "Delete" })
 }
 
-async fn founded(kube: &Kube, life: u32) -> Result<()> {
+async fn bootstrapped(kube: &Kube, round: u32) -> Result<()> {
     let spec = json!({ "replicas": 1, "storage": storage("1Gi") });
-    let cluster = Cluster::create(kube, &format!("founded-{life}"), &spec).await?;
+    let cluster = KubeCluster::create(kube, &format!("new-{round}"), &spec).await?;
     cluster.settled().await?;
     cluster.delete().await?;
-    claims_are(&cluster, 0).await
+    wait_for_pvc_count(&cluster, 0).await
 }
 
-async fn lived(act: &Act, life: u32, backup: &Backup) -> Result<()> {
+async fn restored_and_changed(suite: &Suite, round: u32, backup: &BackupFile) -> Result<()> {
     let spec = json!({ "replicas": 3, "storage": storage("1Gi"), "bootstrap": backup.bootstrap() });
-    let cluster = Cluster::create(&act.kube, &format!("restored-{life}"), &spec).await?;
+    let cluster = KubeCluster::create(&suite.kube, &format!("restored-{round}"), &spec).await?;
     cluster.settled().await?;
     backup.is_in(&cluster).await?;
 
-    let clients = Clients::start(&cluster, &format!("life-{life}"), None).await?;
+    let clients = LoadPod::start(&cluster, &format!("round-{round}"), None).await?;
     cluster.edit(&json!({ "log": { "level": "warn" } })).await?;
     cluster.settled().await?;
     cluster.edit(&json!({ "storage": storage("2Gi") })).await?;
@@ -66,18 +66,18 @@ async fn lived(act: &Act, life: u32, backup: &Backup) -> Result<()> {
     cluster.scale(1).await?.text()?;
     let view = cluster.settled().await?;
     ensure!(voters(&view) == 1, "{view:?}");
-    act.say(&clients.finish().await?.to_string());
+    suite.report(&clients.finish().await?.to_string());
 
     backup.is_in(&cluster).await?;
     cluster.delete().await?;
-    claims_are(&cluster, 0).await
+    wait_for_pvc_count(&cluster, 0).await
 }
 
 /// Waits until every volume, and what new ones are made of, has this size.
-async fn grown(cluster: &Cluster, size: &str) -> Result<()> {
+async fn grown(cluster: &KubeCluster, size: &str) -> Result<()> {
     let template = "jsonpath={.spec.volumeClaimTemplates[0].spec.resources.requests.storage}";
     let set = format!("statefulsets/{}", cluster.name);
-    insist("the volumes to grow", PATIENCE, async || {
+    eventually("the volumes to grow", TIMEOUT, async || {
         let sizes = cluster.capacities().await?;
         ensure!(sizes.iter().all(|found| found == size), "they have {sizes:?}");
         let template = cluster.kube.kubectl(&["get", &set, "-o", template]).await?;
