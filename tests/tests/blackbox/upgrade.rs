@@ -28,8 +28,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use holdfast_tests::harness::{
-    Binary, Cluster, Node, NodeOptions, OperationCounts, Polled, Recorder, Scratch, Workload, WorkloadOptions, cpu,
-    poll, save_recording, soak,
+    Binary, Cluster, Node, NodeOptions, OperationCounts, Polled, Recorder, Scratch, Workload,
+    WorkloadOptions, cpu, poll, save_recording, soak,
 };
 use holdfast_tests::history::{Budget, Recording, check};
 use tokio_util::sync::CancellationToken;
@@ -98,7 +98,8 @@ fn versions() -> Result<Vec<Binary>> {
 
 /// Retries until `attempt` succeeds. After [`STEP_TIMEOUT`], fails with its last error.
 async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let attempt = async || attempt().await.map_or_else(|error| Polled::NotYet(format!("{error:#}")), Polled::Ready);
+    let attempt =
+        async || attempt().await.map_or_else(|error| Polled::NotYet(format!("{error:#}")), Polled::Ready);
     Box::pin(poll(what, STEP_TIMEOUT, attempt)).await
 }
 
@@ -239,14 +240,20 @@ impl Rollout {
             self.transfer_leadership(leader).await?;
             let term = self.term_of_leader(leader).await?;
             let operations = self.recorder.informative() + soak::amount(100, 1_000);
-            let followers = [1, 2].map(|offset| (leader + offset) % 3).map(|index| {
-                let api = self.api(index, &format!("state-{state}-n{index}"));
-                async move { requests::send_every_kind(&api?).await.with_context(|| format!("through n{index}")) }
-            });
+            let followers =
+                [1, 2].map(|offset| (leader + offset) % 3).map(|index| {
+                    let api = self.api(index, &format!("state-{state}-n{index}"));
+                    async move {
+                        requests::send_every_kind(&api?).await.with_context(|| format!("through n{index}"))
+                    }
+                });
             try_join_all(followers).await?;
 
             let follower = self.follower_of(leader);
-            ensure!(self.cluster.nodes()[follower].binary() == other, "n{follower} runs the leader's version");
+            ensure!(
+                self.cluster.nodes()[follower].binary() == other,
+                "n{follower} runs the leader's version"
+            );
             let (api, dir) = (self.api(follower, "default")?, self.scratch.path());
             let versions = [other, self.cluster.nodes()[leader].binary()];
             requests::back_up(&api, &dir.join(format!("{state}.backup")), versions).await?;

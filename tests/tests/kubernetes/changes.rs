@@ -6,15 +6,15 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::suite::Suite;
 use crate::clients::LoadPod;
 use crate::cluster::{KubeCluster, Members, ids, leader, voters};
 use crate::examples::{self, follow};
-use crate::nodes::NodeControl;
-use crate::retry::{TIMEOUT, eventually};
-use crate::pods;
 use crate::helm_release::HelmRelease;
+use crate::nodes::NodeControl;
+use crate::pods;
+use crate::retry::{TIMEOUT, eventually};
 use crate::steps::{StepWatch, steps_of};
+use crate::suite::Suite;
 
 const DELETED_LEADER: &str = "the leader's pod is deleted, and transfers leadership before it exits";
 
@@ -73,7 +73,11 @@ async fn shrink(
 
 /// Kills the operator after its first `RemoveMember`. The next one starts only when the pod of the removed member, which
 /// keeps running, has failed its readiness probe.
-async fn shrink_and_kill_operator(cluster: &KubeCluster, release: &HelmRelease, nodes: &NodeControl) -> Result<()> {
+async fn shrink_and_kill_operator(
+    cluster: &KubeCluster,
+    release: &HelmRelease,
+    nodes: &NodeControl,
+) -> Result<()> {
     let operators = release.operators("Running").await?;
     let operator = pods::name(operators.first().context("no operator runs")?);
     let operator = nodes.pod_processes(release.kube.namespace(), operator).await?;
@@ -141,7 +145,10 @@ async fn rolling(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
     steps.retain(|step| earlier < Some(step.at));
     let deletions: Vec<usize> = (0..steps.len()).filter(|at| steps[*at].step == "DeletePod").collect();
     let are_reported = deletions.iter().zip(&order).all(|(at, pod)| steps[*at].note.contains(pod));
-    ensure!(deletions.len() == order.len() && are_reported, "{order:?} were restarted, and the steps were {steps:?}");
+    ensure!(
+        deletions.len() == order.len() && are_reported,
+        "{order:?} were restarted, and the steps were {steps:?}"
+    );
     let [.., next_to_last, last] = deletions[..] else { bail!("{} pods were restarted", deletions.len()) };
     let is_transferred = steps[next_to_last..last].iter().any(|step| step.step == "TransferLeader");
     ensure!(is_transferred, "the leader was restarted without a transfer: {steps:?}");

@@ -10,11 +10,11 @@ use holdfast_tests::history::{Budget, Recording, check, longest_outage};
 use holdfast_tests::load;
 use serde_json::json;
 
-use crate::suite::Suite;
 use crate::cluster::KubeCluster;
 use crate::kube::Kube;
 use crate::retry::{TIMEOUT, eventually};
 use crate::seed;
+use crate::suite::Suite;
 
 const IMAGE: &str = "local/holdfast-load:dev";
 const PROGRAM: &str = "/usr/local/bin/holdfast-load";

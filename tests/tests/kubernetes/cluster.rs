@@ -12,8 +12,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
 use crate::kube::Kube;
-use crate::retry::{TIMEOUT, eventually};
 use crate::program::CommandOutput;
+use crate::retry::{TIMEOUT, eventually};
 use crate::{pods, table};
 
 /// The program in the image of the nodes.
@@ -91,7 +91,10 @@ impl KubeCluster {
             let view = self.view_now().await?;
             for (column, output) in columns(&view)? {
                 let shown = shown.get(column).with_context(|| format!("there is no column {column}"))?;
-                ensure!(*shown == output, "{column} is {shown:?}, and the cluster reports {output:?}: {view:?}");
+                ensure!(
+                    *shown == output,
+                    "{column} is {shown:?}, and the cluster reports {output:?}: {view:?}"
+                );
             }
             Ok(view)
         })

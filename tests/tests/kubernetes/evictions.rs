@@ -4,10 +4,10 @@ use anyhow::{Result, bail, ensure};
 use holdfast_crds::names;
 
 use crate::cluster::{KubeCluster, ids};
-use crate::retry::{TIMEOUT, eventually};
+use crate::helm_release::HelmRelease;
 use crate::pods;
 use crate::program::CommandOutput;
-use crate::helm_release::HelmRelease;
+use crate::retry::{TIMEOUT, eventually};
 
 /// The API server's reason for refusing an eviction.
 const REFUSED: &str = "disruption budget";
@@ -16,8 +16,10 @@ pub(crate) async fn second_eviction(cluster: &KubeCluster) -> Result<()> {
     let pods = cluster.pods().await?;
     let [first, second, ..] = &pods[..] else { bail!("there are too few pods") };
     // The budget is counted anew after each change of the pods.
-    eventually("the eviction of one pod", TIMEOUT, async || cluster.kube.evict(pods::name(first)).await?.text())
-        .await?;
+    eventually("the eviction of one pod", TIMEOUT, async || {
+        cluster.kube.evict(pods::name(first)).await?.text()
+    })
+    .await?;
     let reason = cluster.kube.evict(pods::name(second)).await?.failure()?;
     ensure!(reason.contains(REFUSED), "refused because {reason:?}");
     cluster.replaced(first).await?;

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::Scratch;
 use serde_json::{Value, json};
 
+use crate::helm_release::repository;
 use crate::kube::Kube;
 use crate::program::run;
-use crate::helm_release::repository;
 
 /// A section of a page: the file and the heading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

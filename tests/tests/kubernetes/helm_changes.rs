@@ -7,12 +7,12 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::Scratch;
 use serde_json::json;
 
-use crate::suite::Suite;
 use crate::cluster::KubeCluster;
 use crate::examples::{self, follow};
-use crate::retry::{TIMEOUT, eventually};
-use crate::pods::PodRuns;
 use crate::helm_release::{HelmRelease, TAG, chart, values};
+use crate::pods::PodRuns;
+use crate::retry::{TIMEOUT, eventually};
+use crate::suite::Suite;
 
 /// A field that an older definition had under another name.
 const FIELD: &str = "replacementsPerHourMax";

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use crate::examples::UserShell;
 use crate::kube::{Kube, manifest};
-use crate::retry::{TIMEOUT, eventually};
 use crate::pods;
+use crate::retry::{TIMEOUT, eventually};
 
 /// The repository of the test images. There is no registry: they are loaded into every node.
 pub(crate) const REPOSITORY: &str = "local/holdfast";

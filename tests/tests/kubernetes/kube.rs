@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::retry::TIMEOUT;
 use crate::program::{CommandOutput, run};
+use crate::retry::TIMEOUT;
 
 /// A Kubernetes cluster, and the namespace that is meant when none is named.
 #[derive(Clone, Debug)]
@@ -78,7 +78,8 @@ impl Kube {
     /// Creates a pod that runs one container once, within the `restricted` Pod Security Standard. `spec` has further fields.
     pub(crate) async fn run_pod(&self, name: &str, mut container: Value, mut spec: Value) -> Result<()> {
         container["imagePullPolicy"] = json!("IfNotPresent");
-        container["securityContext"] = json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } });
+        container["securityContext"] =
+            json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } });
         spec["containers"] = json!([container]);
         spec["restartPolicy"] = json!("Never");
         spec["terminationGracePeriodSeconds"] = json!(1);

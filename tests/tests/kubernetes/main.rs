@@ -11,28 +11,28 @@
 //! the smoke suite, and `make e2e SUITES=tour,lifecycle` others; `STEPS=drain,rolling` selects steps by parts of their titles.
 //! Without `make e2e` nothing is touched, whatever `KUBECONFIG` may say, and the test passes.
 
-mod suite;
 mod changes;
-mod pvcs;
 mod clients;
 mod cluster;
-mod resources;
 mod evictions;
 mod examples;
+mod helm_changes;
+mod helm_release;
 mod images;
-mod operator_killer;
-mod operator_crashes;
 mod kube;
 mod node_failures;
 mod nodes;
-mod retry;
+mod operator_crashes;
+mod operator_killer;
 mod pods;
 mod program;
-mod helm_release;
-mod helm_changes;
+mod pvcs;
+mod resources;
+mod retry;
 mod split_brain;
 mod stalls;
 mod steps;
+mod suite;
 mod table;
 mod tour;
 mod upgrade;
@@ -43,13 +43,13 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::soak;
 use serde_json::json;
 
-use crate::suite::{Suite, STEPS_ENV};
 use crate::cluster::{KubeCluster, is};
+use crate::helm_release::{HelmRelease, chart, repository, values_within};
 use crate::images::StalledCluster;
 use crate::kube::Kube;
 use crate::nodes::NodeControl;
 use crate::retry::TIMEOUT;
-use crate::helm_release::{HelmRelease, chart, repository, values_within};
+use crate::suite::{STEPS_ENV, Suite};
 
 /// The acts to play, or `all`: every act but the smoke suite, which the tour includes.
 const SUITES_ENV: &str = "HOLDFAST_E2E";

@@ -8,16 +8,16 @@ use anyhow::{Context, Result, ensure};
 use holdfast_crds::HoldfastCluster;
 use serde_json::json;
 
-use crate::suite::Suite;
 use crate::changes::wait_for_pvc_count;
-use crate::pvcs::replaced;
 use crate::clients::LoadPod;
 use crate::cluster::{KubeCluster, ids, is, leader};
+use crate::helm_release::HelmRelease;
 use crate::nodes::NodeControl;
-use crate::retry::{TIMEOUT, eventually};
 use crate::pods;
 use crate::program::run;
-use crate::helm_release::HelmRelease;
+use crate::pvcs::replaced;
+use crate::retry::{TIMEOUT, eventually};
+use crate::suite::Suite;
 
 /// Longer than the operator acts without the API server: it has to begin anew.
 const API_SERVER_OUTAGE: Duration = Duration::from_secs(20);
@@ -35,18 +35,29 @@ struct NodeLayout<'a> {
     home: String,
 }
 
-pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster, release: &HelmRelease, nodes: &NodeControl) -> Result<()> {
+pub(crate) async fn run_steps(
+    suite: &Suite,
+    cluster: &KubeCluster,
+    release: &HelmRelease,
+    nodes: &NodeControl,
+) -> Result<()> {
     let api_server_outage = api_server_outage(suite, cluster, release, nodes);
-    suite.step("an API server outage affects no client, and the operator recovers", api_server_outage).await?;
-    let layout = NodeLayout::choose(cluster, release, nodes).await?;
-    suite.step("two nodes are partitioned, and no member is replaced", partitioned(suite, &layout))
+    suite
+        .step("an API server outage affects no client, and the operator recovers", api_server_outage)
         .await?;
+    let layout = NodeLayout::choose(cluster, release, nodes).await?;
+    suite.step("two nodes are partitioned, and no member is replaced", partitioned(suite, &layout)).await?;
     let leader_power_loss = leader_power_loss(suite, &layout);
-    suite.step("the leader's node loses power, and its member returns with its data", leader_power_loss).await?;
-    suite.step("a node loses its disks, and its member is replaced under a new id", wiped(suite, &layout))
+    suite
+        .step("the leader's node loses power, and its member returns with its data", leader_power_loss)
+        .await?;
+    suite
+        .step("a node loses its disks, and its member is replaced under a new id", wiped(suite, &layout))
         .await?;
     suite.step("a quorum loses power, and the operator only reports it", quorum_loss(&layout)).await?;
-    suite.step("a Node is deleted, and the member with a local volume on it is replaced", deleted(&layout)).await
+    suite
+        .step("a Node is deleted, and the member with a local volume on it is replaced", deleted(&layout))
+        .await
 }
 
 impl<'a> NodeLayout<'a> {
@@ -117,7 +128,12 @@ fn is_short_of_a_voter(resource: &HoldfastCluster) -> bool {
     quorum.is_some_and(|quorum| quorum.healthy_voters < quorum.voters)
 }
 
-async fn api_server_outage(suite: &Suite, cluster: &KubeCluster, release: &HelmRelease, nodes: &NodeControl) -> Result<()> {
+async fn api_server_outage(
+    suite: &Suite,
+    cluster: &KubeCluster,
+    release: &HelmRelease,
+    nodes: &NodeControl,
+) -> Result<()> {
     cluster.settled().await?;
     let runs = async || anyhow::Ok((cluster.runs().await?, pods::runs(&release.operators("").await?)));
     let before = runs().await?;

@@ -3,16 +3,16 @@
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::suite::Suite;
 use crate::changes::wait_for_pvc_count;
 use crate::clients::LoadPod;
 use crate::cluster::{KubeCluster, voters};
-use crate::resources::BackupFile;
-use crate::operator_killer::OperatorKiller;
+use crate::helm_release::HelmRelease;
 use crate::kube::Kube;
 use crate::nodes::NodeControl;
+use crate::operator_killer::OperatorKiller;
+use crate::resources::BackupFile;
 use crate::retry::{TIMEOUT, eventually};
-use crate::helm_release::HelmRelease;
+use crate::suite::Suite;
 
 /// A step that comes once in a life may be told while no operator is there to be killed for it. So there are other lives.
 const ROUNDS_MAX: u32 = 4;
@@ -28,7 +28,12 @@ pub(crate) async fn run_steps(
         let bootstrapped = killer.during(bootstrapped(&suite.kube, round));
         suite.stage("a cluster is bootstrapped and deleted while operators are killed", bootstrapped).await?;
         let restored_and_changed = killer.during(restored_and_changed(suite, round, backup));
-        suite.stage("a cluster is restored, changed and deleted while operators are killed", restored_and_changed).await?;
+        suite
+            .stage(
+                "a cluster is restored, changed and deleted while operators are killed",
+                restored_and_changed,
+            )
+            .await?;
         let killed = killer.killed_after();
         suite.report(&format!("{} operators were killed so far, after {killed:?}", killed.len()));
         if killer.missing().is_empty() {

@@ -8,10 +8,10 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::nodes::{NodeControl, PodProcesses};
-use crate::retry::{TIMEOUT, eventually};
-use crate::pods;
 use crate::helm_release::HelmRelease;
+use crate::nodes::{NodeControl, PodProcesses};
+use crate::pods;
+use crate::retry::{TIMEOUT, eventually};
 use crate::seed;
 use crate::steps::{STEPS, StepWatch};
 

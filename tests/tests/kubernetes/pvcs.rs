@@ -4,24 +4,33 @@ use anyhow::{Context, Result, ensure};
 use holdfast_crds::names;
 use serde_json::json;
 
-use crate::suite::Suite;
 use crate::clients::LoadPod;
 use crate::cluster::{KubeCluster, Members, ids, is, is_blocked_by, voters};
+use crate::helm_release::HelmRelease;
 use crate::images::spec;
 use crate::retry::{TIMEOUT, eventually};
-use crate::helm_release::HelmRelease;
+use crate::suite::Suite;
 
 const KEY: &str = "kept/in-claims";
 
 pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     cluster.put(KEY, "yes").await?;
     suite.step("a deleted StatefulSet is recreated, and no pod restarts", orphaned(cluster)).await?;
-    suite.step("a voter whose disk is gone is replaced, even after an invalid edit", lost_disk(suite, cluster))
+    suite
+        .step("a voter whose disk is gone is replaced, even after an invalid edit", lost_disk(suite, cluster))
         .await?;
     suite.step("a terminating PVC replaces only its own member", terminating(cluster)).await?;
-    suite.step("an erased status and an empty first slot bootstrap no second cluster", erased(cluster, release))
+    suite
+        .step(
+            "an erased status and an empty first slot bootstrap no second cluster",
+            erased(cluster, release),
+        )
         .await?;
-    suite.step("a cluster keeps its data through hibernation, and does not change while paused", hibernated(cluster))
+    suite
+        .step(
+            "a cluster keeps its data through hibernation, and does not change while paused",
+            hibernated(cluster),
+        )
         .await?;
     suite.step("a new resource adopts existing PVCs only with adoptExisting", recreated(cluster)).await
 }

@@ -4,11 +4,11 @@ use anyhow::{Context, Result, ensure};
 use holdfast_crds::HoldfastBackup;
 use serde_json::{Value, json};
 
-use crate::suite::Suite;
 use crate::cluster::KubeCluster;
 use crate::examples::{self, UserShell, follow};
 use crate::kube::Kube;
 use crate::retry::{TIMEOUT, eventually};
+use crate::suite::Suite;
 
 /// The claim that the example writes its backup to.
 const PVC: &str = "backups";

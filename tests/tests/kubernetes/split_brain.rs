@@ -6,13 +6,13 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::EnvVar;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
-use crate::suite::Suite;
 use crate::cluster::KubeCluster;
+use crate::helm_release::HelmRelease;
 use crate::images::spec;
 use crate::kube::Kube;
-use crate::retry::{TIMEOUT, eventually};
 use crate::pods;
-use crate::helm_release::HelmRelease;
+use crate::retry::{TIMEOUT, eventually};
+use crate::suite::Suite;
 
 /// The name of the second operator, and of the lease that only it knows.
 const SECOND_OPERATOR: &str = "rival";
@@ -53,7 +53,11 @@ async fn bootstrapped_by_two(kube: &Kube, release: &HelmRelease) -> Result<()> {
 async fn has_one_cluster_id(cluster: &KubeCluster) -> Result<()> {
     let view = cluster.settled().await?;
     let reported = cluster.read().await?.status.and_then(|status| status.cluster_id);
-    ensure!(reported.is_some() && reported == view.cluster_id, "{reported:?} is in the status of {:?}", view.cluster_id);
+    ensure!(
+        reported.is_some() && reported == view.cluster_id,
+        "{reported:?} is in the status of {:?}",
+        view.cluster_id
+    );
     for pod in cluster.pods().await? {
         let own = cluster.view_of(pods::name(&pod)).await?;
         ensure!(own.cluster_id == reported, "{} belongs to {:?}, not {reported:?}", own.name, own.cluster_id);

@@ -4,17 +4,22 @@ use anyhow::{Result, ensure};
 use holdfast_crds::names;
 use serde_json::{Value, json};
 
-use crate::suite::Suite;
 use crate::cluster::KubeCluster;
 use crate::kube::Kube;
 use crate::nodes::NodeControl;
 use crate::retry::{TIMEOUT, eventually};
+use crate::suite::Suite;
 
 /// Keeps the local Kubernetes from finishing the resize of a PVC.
 const POOL_FULL: &str = "kube-local.test/pool-full";
 
-pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster, nodes: Option<&NodeControl>) -> Result<()> {
-    suite.step("a quota that forbids a member's pod and a backup's pod shows in their status", quota(cluster))
+pub(crate) async fn run_steps(
+    suite: &Suite,
+    cluster: &KubeCluster,
+    nodes: Option<&NodeControl>,
+) -> Result<()> {
+    suite
+        .step("a quota that forbids a member's pod and a backup's pod shows in their status", quota(cluster))
         .await?;
     if nodes.is_some() {
         suite.step("an unfinished resize shows in the status", resize(cluster)).await?;
@@ -38,8 +43,7 @@ async fn reported(kube: &Kube, object: &str, condition: &str, text: &str) -> Res
 
 async fn quota(cluster: &KubeCluster) -> Result<()> {
     let (kube, quota, backup) = (&cluster.kube, "resourcequotas/full", "holdfastbackups/forbidden");
-    let pvc =
-        json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
+    let pvc = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
     kube.make("PersistentVolumeClaim", "backups", &pvc).await?;
     kube.make("ResourceQuota", "full", &json!({ "hard": { "pods": 0 } })).await?;
     kube.wait(quota, "jsonpath={.status.hard.pods}=0", TIMEOUT).await?;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::LocalBoxFuture;
 
+use crate::helm_release::repository;
 use crate::kube::Kube;
 use crate::program::run;
-use crate::helm_release::repository;
 
 /// Selects steps by parts of their titles, separated by commas. All steps run if it is unset or empty.
 pub(crate) const STEPS_ENV: &str = "HOLDFAST_E2E_STEPS";

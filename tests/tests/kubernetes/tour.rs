@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use crate::suite::Suite;
 use crate::cluster::{KubeCluster, voters};
 use crate::examples::{self, Section, follow};
-use crate::nodes::NodeControl;
 use crate::helm_release::HelmRelease;
-use crate::{changes, evictions, node_failures, pods, helm_changes};
+use crate::nodes::NodeControl;
+use crate::suite::Suite;
+use crate::{changes, evictions, helm_changes, node_failures, pods};
 
 /// The namespace of the operator, the name of its release, and that of the cluster, as in the examples.
 pub(crate) const SYSTEM: &str = "holdfast";
@@ -48,7 +48,8 @@ pub(crate) async fn smoke(suite: &Suite) -> Result<()> {
 pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     let (release, cluster) = begin(suite, examples::INSTALL).await?;
     suite.step("four voters or none are refused with a reason", refused_sizes(&cluster)).await?;
-    suite.step("an eviction that would cost the quorum is refused", evictions::second_eviction(&cluster))
+    suite
+        .step("an eviction that would cost the quorum is refused", evictions::second_eviction(&cluster))
         .await?;
     suite.step(PLUGIN, plugin(&cluster)).await?;
     changes::run_steps(suite, &cluster, &release, nodes).await?;

@@ -9,14 +9,14 @@ use holdfast_crds::names;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-use crate::suite::Suite;
 use crate::changes::replacements;
 use crate::clients::LoadPod;
 use crate::cluster::{KubeCluster, fencing_token, ids};
-use crate::retry::{TIMEOUT, eventually};
-use crate::pods;
-use crate::helm_release::{REPOSITORY, HelmRelease, TAG, chart, values};
 use crate::helm_changes::undisturbed;
+use crate::helm_release::{HelmRelease, REPOSITORY, TAG, chart, values};
+use crate::pods;
+use crate::retry::{TIMEOUT, eventually};
+use crate::suite::Suite;
 use crate::tour::{CLUSTER, RELEASE, SYSTEM};
 
 const RELEASE_ENV: &str = "HOLDFAST_RELEASE_DIR";
@@ -44,7 +44,12 @@ const CHANGES: [(Component, &str); 8] = [
 ];
 
 pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
-    suite.step("operator and members upgrade from the last release, downgrade, and upgrade again", upgrade(suite)).await
+    suite
+        .step(
+            "operator and members upgrade from the last release, downgrade, and upgrade again",
+            upgrade(suite),
+        )
+        .await
 }
 
 /// Removes the operator and the cluster, even after a failure. The CRDs stay, and the tour's release of the same name adopts them.
@@ -63,7 +68,8 @@ fn chart_of(tag: &str) -> Result<PathBuf> {
 }
 
 async fn upgrade(suite: &Suite) -> Result<()> {
-    let release = HelmRelease::install(&suite.kube.within(SYSTEM), RELEASE, &chart_of(OLD)?, &values(OLD)).await?;
+    let release =
+        HelmRelease::install(&suite.kube.within(SYSTEM), RELEASE, &chart_of(OLD)?, &values(OLD)).await?;
     let spec = json!({ "replicas": 3, "storage": { "size": "1Gi" } });
     let cluster = KubeCluster::create(&suite.kube, CLUSTER, &spec).await?;
     let members = ids(&cluster.settled().await?);
@@ -104,11 +110,15 @@ async fn upgrade(suite: &Suite) -> Result<()> {
 
 /// Checks that there are pods, and that all have the image with this tag and never restarted. Ignores terminating pods.
 fn all_run(pods: &[Pod], tag: &str) -> Result<()> {
-    let live: Vec<Pod> = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()).cloned().collect();
+    let live: Vec<Pod> =
+        pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()).cloned().collect();
     let containers = live.iter().flat_map(|pod| &pod.spec).flat_map(|spec| &spec.containers);
     let images: Vec<_> = containers.map(|container| container.image.as_deref()).collect();
     let wanted = format!("{REPOSITORY}:{tag}");
-    ensure!(!images.is_empty() && images.iter().all(|image| *image == Some(&wanted)), "{images:?}, not {wanted}");
+    ensure!(
+        !images.is_empty() && images.iter().all(|image| *image == Some(&wanted)),
+        "{images:?}, not {wanted}"
+    );
     let runs = pods::runs(&live);
     ensure!(runs.values().all(|(_, restarts)| *restarts == 0), "a container restarted: {runs:?}");
     Ok(())
@@ -147,7 +157,8 @@ impl HolderPod {
             "env": [{ "name": "HOLDFAST_ENDPOINT", "value": endpoint }],
         });
         cluster.kube.run_pod(&name, container, json!({})).await?;
-        let token = eventually("the lock to be held", TIMEOUT, async || Self::token(cluster, &name).await).await?;
+        let token =
+            eventually("the lock to be held", TIMEOUT, async || Self::token(cluster, &name).await).await?;
         Ok(Self { name, token })
     }
 

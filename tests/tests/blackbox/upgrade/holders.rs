@@ -55,7 +55,8 @@ impl Claimant {
     }
 
     async fn acquire(&self, lock: &LockName, wait_ms: u64) -> Result<u64> {
-        let call = Call::Acquire { lock: lock.clone(), claim: self.claim(), session: self.session(), wait_ms };
+        let call =
+            Call::Acquire { lock: lock.clone(), claim: self.claim(), session: self.session(), wait_ms };
         let CallResult::Held { token } = self.send(call).await? else { bail!("{lock} was not granted") };
         Ok(token)
     }
@@ -73,7 +74,11 @@ impl LongHeldLock {
     pub(super) async fn acquire(recorder: &Recorder, endpoints: &[String], member: usize) -> Result<Self> {
         let claimant = |id, timeout, endpoints| {
             let http = reqwest::Client::builder().no_proxy().timeout(timeout).build()?;
-            anyhow::Ok(Claimant { client: CallClient::new(http, recorder.clone(), ClientId(id)), id, endpoints })
+            anyhow::Ok(Claimant {
+                client: CallClient::new(http, recorder.clone(), ClientId(id)),
+                id,
+                endpoints,
+            })
         };
         let id = FIRST_CLIENT_ID + 2 * u32::try_from(member)?;
         let holder = claimant(id, HOLDER_TIMEOUT, [&endpoints[member..], &endpoints[..member]].concat())?;
@@ -105,7 +110,9 @@ impl LongHeldLock {
                 condition: Condition::Always,
                 guard: Some(Guard { lock: lock.clone(), token: *token }),
             };
-            let CallResult::Written { mod_revision } = holder.send(write).await? else { bail!("not written") };
+            let CallResult::Written { mod_revision } = holder.send(write).await? else {
+                bail!("not written")
+            };
             holder.send(Call::Release { lock: lock.clone(), claim: holder.claim() }).await?;
             Ok(mod_revision)
         };

@@ -38,7 +38,8 @@ pub(super) async fn join_and_leave(cluster: &Cluster, api: &NodeApi, mut joiner:
 
 async fn change_membership(cluster: &Cluster, api: &NodeApi, joiner: &Node) -> Result<()> {
     let own = NodeApi::new(&joiner.api_url(), "default")?;
-    let view = eventually("the new node to start", async || expect(own.get("/v1/cluster"), 200).await).await?;
+    let view =
+        eventually("the new node to start", async || expect(own.get("/v1/cluster"), 200).await).await?;
     let (node, id) = (&view["self"], view["node_id"].as_str().context("a node has an id")?);
     let member = format!("/v1/cluster/members/{id}");
     let role = |view: &Value| {
@@ -54,7 +55,8 @@ async fn change_membership(cluster: &Cluster, api: &NodeApi, joiner: &Node) -> R
     let added = change(api.post("/v1/cluster/members").json(&add)).await?;
     ensure!(role(&added) == ["learner"], "{added}");
     eventually("the new node to install a snapshot", async || {
-        let installed = Metrics::scrape(cluster.http(), &joiner.ops_url()).await?.value(SNAPSHOTS_INSTALLED, &[]);
+        let installed =
+            Metrics::scrape(cluster.http(), &joiner.ops_url()).await?.value(SNAPSHOTS_INSTALLED, &[]);
         ensure!(Some(1.0) <= installed, "it has installed {installed:?}");
         Ok(())
     })

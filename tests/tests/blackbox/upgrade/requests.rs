@@ -1,7 +1,6 @@
 //! Every kind of request, sent to one member. Nothing is retried: while the leader stays, each must succeed at once.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::openapi::{BufferedResponse, send};
@@ -84,7 +83,12 @@ impl NodeApi {
     }
 
     /// Sends a request that waits in the queue of `resource`, then `release`. Returns the first one's response, a grant.
-    async fn granted_after(&self, resource: &str, wait: RequestBuilder, release: RequestBuilder) -> Result<Value> {
+    async fn granted_after(
+        &self,
+        resource: &str,
+        wait: RequestBuilder,
+        release: RequestBuilder,
+    ) -> Result<Value> {
         let released = async {
             eventually("the claim to be queued", async || {
                 let view = expect(self.get(resource), 200).await?;
@@ -103,7 +107,12 @@ async fn respond(request: RequestBuilder, status: u16) -> Result<BufferedRespons
     let request = request?;
     let line = format!("{} {}", request.method(), request.url());
     let response = Box::pin(send(RequestBuilder::from_parts(client, request))).await.context(line.clone())?;
-    ensure!(response.status == status, "{line} returned {}, not {status}: {}", response.status, response.text());
+    ensure!(
+        response.status == status,
+        "{line} returned {}, not {status}: {}",
+        response.status,
+        response.text()
+    );
     Ok(response)
 }
 
@@ -170,7 +179,8 @@ async fn config(api: &NodeApi) -> Result<()> {
     let mut watch = api.watch("watch?prefix=app/").await?;
     let put = |value: &'static str| api.put(KEY).header("Content-Type", "text/x-color").body(value);
     let tag = |revision: u64| format!("\"{revision}\"");
-    let red = written(put("red").header("If-None-Match", "*").header("Holdfast-Managed-By", "git"), 201).await?;
+    let red =
+        written(put("red").header("If-None-Match", "*").header("Holdfast-Managed-By", "git"), 201).await?;
     delivers(&mut watch, "put").await?;
     let list = || api.get("config?prefix=app/&values=true");
     for (field, value) in [("key", "app/a b"), ("content_type", "text/x-color"), ("managed_by", "git")] {
@@ -245,13 +255,16 @@ async fn locks(api: &NodeApi) -> Result<()> {
     let put = |id: &str, session: &str, wait_ms: u64| {
         api.put(&claim(id)).json(&json!({ "session": session, "wait_ms": wait_ms }))
     };
-    let post = |wait_ms: u64| api.post(&format!("{LOCK}/claims")).json(&json!({ "ttl_ms": TTL_MS, "wait_ms": wait_ms }));
+    let post = |wait_ms: u64| {
+        api.post(&format!("{LOCK}/claims")).json(&json!({ "ttl_ms": TTL_MS, "wait_ms": wait_ms }))
+    };
     let first = token(&expect(put("first", &one, 0), 201).await?)?;
     delivers(&mut events, "granted").await?;
     shows(put("first", &one, 0), "/fencing_token", first).await?;
     shows(api.get(&claim("first")), "/state", "held").await?;
     shows(api.get("locks"), "/items/0/holders/0/fencing_token", first).await?;
-    let guarded = |token: u64| api.put("config/guarded").header(GUARD, format!("lock=jobs/a; token={token}")).body("x");
+    let guarded =
+        |token: u64| api.put("config/guarded").header(GUARD, format!("lock=jobs/a; token={token}")).body("x");
     expect(guarded(first), 201).await?;
 
     rejected(put("try", &other, 0), 409, "lock-held").await?;
@@ -263,7 +276,8 @@ async fn locks(api: &NodeApi) -> Result<()> {
     shows(api.get(LOCK), "/queue/0/claim", "stays").await?;
     expect(api.delete(&claim("stays")), 204).await?;
 
-    let second = api.granted_after(LOCK, put("second", &other, LONG_WAIT_MS), api.delete(&claim("first"))).await?;
+    let second =
+        api.granted_after(LOCK, put("second", &other, LONG_WAIT_MS), api.delete(&claim("first"))).await?;
     let third = api.granted_after(LOCK, post(LONG_WAIT_MS), api.delete(&claim("second"))).await?;
     ensure!(first < token(&second)? && token(&second)? < token(&third)?, "{first}, {second}, {third}");
     rejected(guarded(first), 412, "stale-token").await?;
@@ -281,7 +295,8 @@ async fn locks(api: &NodeApi) -> Result<()> {
 async fn lock_sets(api: &NodeApi) -> Result<()> {
     let (one, other) = (api.open_session("set-one").await?, api.open_session("set-other").await?);
     let put = |id: &str, session: &str, wait_ms: u64| {
-        let set = json!({ "session": session, "wait_ms": wait_ms, "locks": [{ "name": "x" }, { "name": "y" }] });
+        let set =
+            json!({ "session": session, "wait_ms": wait_ms, "locks": [{ "name": "x" }, { "name": "y" }] });
         api.put(&format!("lock-sets/{id}")).json(&set)
     };
     expect(put("first", &one, 0), 201).await?;
@@ -305,7 +320,8 @@ async fn elections(api: &NodeApi) -> Result<()> {
     };
     expect(publish(), 204).await?;
     shows(api.get(ELECTION), "/published/value", "here").await?;
-    let second = api.granted_after(ELECTION, api.post(&candidates).json(&campaign), api.delete(&first)).await?;
+    let second =
+        api.granted_after(ELECTION, api.post(&candidates).json(&campaign), api.delete(&first)).await?;
     shows(api.get(ELECTION), "/leader/claim", second["claim"].clone()).await?;
     rejected(publish(), 412, "stale-token").await
 }

@@ -34,7 +34,9 @@ pub(super) async fn watch(endpoints: &[String]) -> Result<Vec<Value>> {
                 continue;
             }
         };
-        while let Ok(Some(event)) = tokio::time::timeout_at(deadline, stream.next()).await.with_context(silent)? {
+        while let Ok(Some(event)) =
+            tokio::time::timeout_at(deadline, stream.next()).await.with_context(silent)?
+        {
             if event.kind != "error" {
                 deadline = tokio::time::Instant::now() + STEP_TIMEOUT;
             }
