@@ -1,4 +1,4 @@
-//! Changes that somebody wants, under a steady load: no client may be kept from writing for long.
+//! Voluntary changes under steady load: no client may be unable to write for long.
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_crds::names;
@@ -39,7 +39,7 @@ pub(crate) async fn smoke(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
     suite.step(DELETED_LEADER, deleted_leader(suite, cluster)).await
 }
 
-/// Scales to five voters, and returns the members that there were before.
+/// Scales to five voters, and returns the previous members.
 async fn grow(suite: &Suite, cluster: &KubeCluster) -> Result<Members> {
     let before = ids(&cluster.view().await?);
     let clients = LoadPod::start(cluster, "growth", None).await?;
@@ -86,7 +86,7 @@ async fn shrink_and_kill_operator(
         loop {
             let event = steps.next().await?;
             if event.step == "RemoveMember" && began < event.at {
-                // Killed at once, it would be restarted by the kubelet.
+                // If it were killed at once, the kubelet would restart it.
                 return operator.stop();
             }
         }
@@ -110,7 +110,7 @@ async fn shrink_and_kill_operator(
     release.start().await
 }
 
-/// Waits until there are so many claims: those of nodes that left for ever go as well.
+/// Waits until the cluster has this many PVCs. Those of removed members must be deleted.
 pub(crate) async fn wait_for_pvc_count(cluster: &KubeCluster, count: usize) -> Result<()> {
     eventually("the PVCs of removed members to be deleted", TIMEOUT, async || {
         let pvcs = cluster.pvcs().await?;
@@ -155,7 +155,7 @@ async fn rolling(suite: &Suite, cluster: &KubeCluster) -> Result<()> {
     Ok(())
 }
 
-/// Waits until all of these pods were replaced, and tells in which order. Two may not be away at once.
+/// Waits until all of these pods are replaced, and returns the order. Fails if two are down at once.
 pub(crate) async fn replacements(cluster: &KubeCluster, old: &[Pod]) -> Result<Vec<String>> {
     let mut order: Vec<String> = Vec::new();
     let together = eventually("all pods to be replaced", TIMEOUT, async || {
@@ -170,7 +170,7 @@ pub(crate) async fn replacements(cluster: &KubeCluster, old: &[Pod]) -> Result<V
             if !is_old && !order.iter().any(|replaced| replaced == name) {
                 order.push(name.to_owned());
             }
-            // An old pod that is not ready for a moment is nobody's doing.
+            // An old pod that is briefly not Ready is not part of the rollout.
             if !is_old && !present.is_some_and(pods::is_ready) {
                 away.push(name.to_owned());
             }

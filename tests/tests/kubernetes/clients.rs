@@ -1,4 +1,4 @@
-//! Clients that work on a cluster from a pod, through its Service, and the verdict on what they saw.
+//! Runs the workload from a pod, through the cluster's Service, and checks its history.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,11 +22,11 @@ const PROGRAM: &str = "/usr/local/bin/holdfast-load";
 const VOLUNTARY_GAP_MAX: Duration = Duration::from_secs(2);
 /// The timeout of calls while a Kubernetes node is silent: nothing else moves a client off its connection to that node.
 const SILENCE_TIMEOUT_SECONDS: u64 = 3;
-/// Fewer acknowledged writes, or grants, would say little.
+/// The minimum load for a meaningful history.
 const WRITES_MIN: usize = 100;
 const GRANTS_MIN: usize = 5;
 
-/// Clients at work.
+/// A pod that runs `holdfast-load`.
 #[derive(Debug)]
 pub(crate) struct LoadPod {
     kube: Kube,
@@ -34,22 +34,22 @@ pub(crate) struct LoadPod {
     scope: String,
 }
 
-/// What came of their work. It kept every promise, or there would be none.
+/// Figures of a history that passed the checkers.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub(crate) struct LoadReport {
     counts: OperationCounts,
-    /// The longest time for which one of them could not write.
+    /// The longest time for which a client could not write.
     outage: Duration,
 }
 
 impl LoadPod {
-    /// Puts them to work under names that begin with `scope`, on this machine if it matters, and waits until they are.
+    /// Starts the load, on `node` if given, and waits until it runs. Its names begin with `scope`.
     pub(crate) async fn start(cluster: &KubeCluster, scope: &str, node: Option<&str>) -> Result<Self> {
         Self::with_timeout(cluster, scope, node, load::TIMEOUT_SECONDS).await
     }
 
-    /// The same, before another Kubernetes node than theirs goes silent.
+    /// Like [`Self::start`], for a step in which another Kubernetes node goes silent.
     pub(crate) async fn start_for_silence(cluster: &KubeCluster, scope: &str, node: &str) -> Result<Self> {
         Self::with_timeout(cluster, scope, Some(node), SILENCE_TIMEOUT_SECONDS).await
     }
@@ -69,7 +69,7 @@ impl LoadPod {
             "name": "clients",
             "image": IMAGE,
             "command": [PROGRAM, "run", "--endpoint", endpoint, "--scope", scope, "--seed", seed, "--timeout", timeout],
-            // Answers are held against the description of the API, which the image has where this leads to.
+            // Responses are validated against the OpenAPI document, which the harness finds relative to this path.
             "env": [{ "name": "CARGO_MANIFEST_DIR", "value": "/tests" }],
             "volumeMounts": [{ "name": "load", "mountPath": "/load" }],
         });
@@ -87,11 +87,11 @@ impl LoadPod {
         Ok(Self { kube, pod, scope: scope.to_owned() })
     }
 
-    /// Ends their work and judges its history.
+    /// Stops the load and checks its history.
     pub(crate) async fn finish(self) -> Result<LoadReport> {
         let recording = eventually("the whole history", TIMEOUT, async || self.history().await).await?;
         self.kube.kubectl(&["delete", "pod", &self.pod, "--wait=false"]).await?;
-        // The judge needs a processor for a while, and others wait for theirs.
+        // The check is CPU-bound, and must not block a suite that runs concurrently.
         let judged = tokio::task::spawn_blocking(move || {
             let report = check(&recording, Budget::default());
             (recording, report)
@@ -113,11 +113,11 @@ impl LoadPod {
     async fn history(&self) -> Result<Recording> {
         let printed = match self.kube.kubectl(&["exec", &self.pod, "--", PROGRAM, "finish"]).await {
             Ok(printed) => printed,
-            // Clients that saw what must not be have ended, and said what it was.
+            // A client that got an invalid response has exited, and logged it.
             Err(error) => return Err(error.context(self.kube.kubectl(&["logs", &self.pod]).await?)),
         };
         let recording = Recording::read(printed.as_bytes())?;
-        // A connection that breaks may end the text between two lines.
+        // A broken connection may truncate the output between two lines.
         let count = format!("{} operations", recording.history.operations.len());
         ensure!(recording.header.about == count, "got {count} of {}", recording.header.about);
         Ok(recording)
@@ -125,7 +125,7 @@ impl LoadPod {
 }
 
 impl LoadReport {
-    /// Reports them, and fails the suite if the gap is too long for a voluntary change.
+    /// Reports the figures, and fails the suite if the gap is too long for a voluntary change.
     pub(crate) fn voluntary(self, suite: &Suite, change: &str) {
         suite.report(&self.to_string());
         suite.bound(&format!("longest write gap, {change}"), self.outage, VOLUNTARY_GAP_MAX);

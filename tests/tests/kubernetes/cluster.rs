@@ -1,4 +1,4 @@
-//! One `HoldfastCluster`: its resource, its pods, and what the nodes themselves say.
+//! One `HoldfastCluster`: its resource, its pods, and the status that its members report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,17 +16,17 @@ use crate::program::CommandOutput;
 use crate::retry::{TIMEOUT, eventually};
 use crate::{pods, table};
 
-/// The program in the image of the nodes.
+/// The binary in the members' image.
 const HOLDFAST: &str = "/usr/local/bin/holdfast";
-/// Its exit code when there is no such key.
+/// Its exit code for a missing key.
 const NOT_FOUND: i32 = 3;
-/// Bound on a request to a pod, which may be on a silent Kubernetes node.
+/// The timeout of a request to a pod, which may be on a silent Kubernetes node.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Members by name, with their ids.
 pub(crate) type Members = BTreeMap<String, NodeId>;
 
-/// A cluster, by its name.
+/// A handle to a `HoldfastCluster`.
 #[derive(Clone, Debug)]
 pub(crate) struct KubeCluster {
     pub(crate) kube: Kube,
@@ -34,12 +34,12 @@ pub(crate) struct KubeCluster {
 }
 
 impl KubeCluster {
-    /// One whose resource exists, or will.
+    /// Returns a handle. The resource need not exist yet.
     pub(crate) fn named(kube: &Kube, name: &str) -> Self {
         Self { kube: kube.clone(), name: name.to_owned() }
     }
 
-    /// Makes the resource.
+    /// Creates the resource.
     pub(crate) async fn create(kube: &Kube, name: &str, spec: &Value) -> Result<Self> {
         kube.make("HoldfastCluster", name, spec).await?;
         Ok(Self::named(kube, name))
@@ -50,22 +50,22 @@ impl KubeCluster {
         format!("holdfastclusters/{}", self.name)
     }
 
-    /// The resource.
+    /// Reads the resource.
     pub(crate) async fn read(&self) -> Result<HoldfastCluster> {
         self.kube.json(&["get", &self.object(), "-o", "json"]).await
     }
 
-    /// Changes a part of the spec; null takes a field away.
+    /// Merges a patch into the spec; null removes a field.
     pub(crate) async fn edit(&self, spec: &Value) -> Result<()> {
         self.kube.patch(&self.object(), &json!({ "spec": spec })).await
     }
 
-    /// Asks for another number of voters.
+    /// Requests another number of voters.
     pub(crate) async fn scale(&self, replicas: u32) -> Result<CommandOutput> {
         self.kube.try_kubectl(&["scale", &self.object(), &format!("--replicas={replicas}")]).await
     }
 
-    /// Waits until the resource says so.
+    /// Waits until the resource satisfies a condition.
     pub(crate) async fn until(&self, what: &str, is_so: impl Fn(&HoldfastCluster) -> bool) -> Result<()> {
         let what = format!("cluster {} {what}", self.name);
         eventually(&what, TIMEOUT, async || {
@@ -76,14 +76,13 @@ impl KubeCluster {
         .await
     }
 
-    /// Waits until all is as the resource wants it, and its columns are what the cluster itself says. That is what the leader
-    /// says in the end.
+    /// Waits until the cluster matches its spec and the columns of `kubectl get` match the cluster. Returns the leader's view.
     pub(crate) async fn settled(&self) -> Result<ClusterView> {
         self.until("to be Ready with all voters", is_settled).await?;
         self.checked().await
     }
 
-    /// Waits until the columns of `kubectl get` are what `GET /v1/cluster` says.
+    /// Waits until the columns of `kubectl get` match `GET /v1/cluster`.
     pub(crate) async fn checked(&self) -> Result<ClusterView> {
         let what = format!("the columns of cluster {} to match the cluster", self.name);
         eventually(&what, TIMEOUT, async || {
@@ -101,12 +100,12 @@ impl KubeCluster {
         .await
     }
 
-    /// What the leader says of the cluster, as soon as there is one.
+    /// Waits for a leader, and returns its view.
     pub(crate) async fn view(&self) -> Result<ClusterView> {
         eventually(&format!("a leader of {}", self.name), TIMEOUT, async || self.view_now().await).await
     }
 
-    /// What the leader says of the cluster. Only it knows how the others do.
+    /// Returns the leader's view. Only the leader knows the health of the other members.
     async fn view_now(&self) -> Result<ClusterView> {
         let mut seen = Vec::new();
         for pod in self.pods().await? {
@@ -119,7 +118,7 @@ impl KubeCluster {
         bail!("no member of {} is the leader: {seen:?}", self.name)
     }
 
-    /// What one node says of the cluster.
+    /// Returns one member's view.
     pub(crate) async fn view_of(&self, pod: &str) -> Result<ClusterView> {
         let namespace = self.kube.namespace();
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:7700/proxy/v1/cluster");
@@ -151,7 +150,7 @@ impl KubeCluster {
         found.with_context(|| format!("there is no pod {name}"))
     }
 
-    /// Waits until another pod has taken the place of this one, and takes requests.
+    /// Waits until this pod is replaced by one that is Ready.
     pub(crate) async fn replaced(&self, old: &Pod) -> Result<Pod> {
         let name = pods::name(old);
         eventually(&format!("another pod {name}"), TIMEOUT, async || {
@@ -163,7 +162,7 @@ impl KubeCluster {
         .await
     }
 
-    /// Waits until this pod is gone, whatever comes after it.
+    /// Waits until this pod is gone, whether or not it is replaced.
     pub(crate) async fn ended(&self, old: &Pod) -> Result<()> {
         eventually(&format!("pod {} to end", pods::name(old)), TIMEOUT, async || {
             let is_left = self.pods().await?.iter().any(|pod| pods::uid(pod) == pods::uid(old));
@@ -173,18 +172,18 @@ impl KubeCluster {
         .await
     }
 
-    /// Which pods run, and how often each was started again: equal as long as nobody was disturbed.
+    /// Returns [`pods::runs`] of its pods.
     pub(crate) async fn runs(&self) -> Result<pods::PodRuns> {
         Ok(pods::runs(&self.pods().await?))
     }
 
-    /// Its claims by name, with their uids.
+    /// Its PVCs by name, with their uids.
     pub(crate) async fn pvcs(&self) -> Result<BTreeMap<String, String>> {
         let pvcs = self.pvc_objects().await?.into_iter();
         Ok(pvcs.filter_map(|pvc| Some((pvc.metadata.name?, pvc.metadata.uid?))).collect())
     }
 
-    /// How large its volumes are.
+    /// The capacities of its volumes.
     pub(crate) async fn capacities(&self) -> Result<Vec<String>> {
         let pvcs = self.pvc_objects().await?;
         let statuses = pvcs.iter().filter_map(|pvc| pvc.status.as_ref());
@@ -221,7 +220,7 @@ impl KubeCluster {
         if output.code == Some(NOT_FOUND) { Ok(None) } else { output.text().map(Some) }
     }
 
-    /// Takes a lock, looks at it, and lets it go: the fencing token of that grant.
+    /// Acquires and releases a lock, and returns the fencing token of that grant.
     pub(crate) async fn token(&self, lock: &str) -> Result<u64> {
         let look = ["lock", "run", lock, "--", HOLDFAST, "lock", "get", lock, "-o", "json"];
         fencing_token(&self.holdfast(&look).await?.text()?)
@@ -251,7 +250,7 @@ pub(crate) fn fencing_token(lock: &str) -> Result<u64> {
     Ok(holder.fencing_token)
 }
 
-/// Who is a member.
+/// The members of a view.
 pub(crate) fn ids(view: &ClusterView) -> Members {
     view.members.iter().map(|member| (member.name.clone(), member.id)).collect()
 }
@@ -261,13 +260,13 @@ pub(crate) fn voters(view: &ClusterView) -> usize {
     view.members.iter().filter(|member| member.role == MemberRole::Voter).count()
 }
 
-/// The name of the leader; nothing when it is unknown.
+/// The name of the leader; empty if it is unknown.
 pub(crate) fn leader(view: &ClusterView) -> &str {
     let leader = view.members.iter().find(|member| Some(member.id) == view.leader);
     leader.map_or("", |member| member.name.as_str())
 }
 
-/// A condition of the resource, as far as it is about the present spec.
+/// A condition of the resource, if it refers to the current generation.
 fn condition<'a>(resource: &'a HoldfastCluster, kind: &str) -> Option<&'a Condition> {
     let conditions = &resource.status.as_ref()?.conditions;
     let present = |found: &&Condition| found.observed_generation == resource.metadata.generation;
@@ -279,7 +278,7 @@ pub(crate) fn is(resource: &HoldfastCluster, kind: &str) -> bool {
     condition(resource, kind).is_some_and(|found| found.status == "True")
 }
 
-/// Whether a guard keeps the next step from being taken.
+/// Whether this guard blocks the next step.
 pub(crate) fn is_blocked_by(resource: &HoldfastCluster, guard: &str) -> bool {
     resource.status.as_ref().is_some_and(|status| status.plan.blocked_by.iter().any(|by| by.guard == guard))
 }
@@ -293,7 +292,7 @@ fn is_settled(resource: &HoldfastCluster) -> bool {
     is_whole && status.observed_generation == resource.metadata.generation && is(resource, "Ready")
 }
 
-/// What the columns must say, by the cluster's own account of itself.
+/// The expected columns, derived from the leader's view.
 fn columns(view: &ClusterView) -> Result<[(&'static str, String); 6]> {
     let voters = voters(view);
     let healthy = |role: Option<MemberRole>| {
@@ -312,7 +311,7 @@ fn columns(view: &ClusterView) -> Result<[(&'static str, String); 6]> {
     ])
 }
 
-/// The state of a cluster in one line, for those who wait in vain.
+/// Summarizes the status in one line, for timeout errors.
 fn status_summary(resource: &HoldfastCluster) -> String {
     let Some(status) = &resource.status else { return "it has no status".to_owned() };
     let conditions = status.conditions.iter().map(|c| format!("{}={} ({})", c.type_, c.status, c.reason));

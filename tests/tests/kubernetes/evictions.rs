@@ -15,7 +15,7 @@ const REFUSED: &str = "disruption budget";
 pub(crate) async fn second_eviction(cluster: &KubeCluster) -> Result<()> {
     let pods = cluster.pods().await?;
     let [first, second, ..] = &pods[..] else { bail!("there are too few pods") };
-    // The budget is counted anew after each change of the pods.
+    // The budget is recomputed after each change of the pods, so the first attempts may fail.
     eventually("the eviction of one pod", TIMEOUT, async || {
         cluster.kube.evict(pods::name(first)).await?.text()
     })
@@ -43,7 +43,7 @@ pub(crate) async fn second_drain(cluster: &KubeCluster, release: &HelmRelease) -
         cluster.put("written/while-drained", "yes").await
     };
     let drained = drained.await;
-    // In any case, for the sake of the other suites.
+    // Even after a failure: the other suites need the nodes.
     cluster.kube.kubectl(&["uncordon", first, second]).await?;
     drained?;
     release.start().await?;

@@ -1,4 +1,4 @@
-//! The life of a release beside a cluster that runs all the time: no change of the operator may disturb it.
+//! Uninstalls, reinstalls and upgrades the Helm release. None of this may disturb a running cluster.
 
 use std::fs;
 use std::path::Path;
@@ -14,10 +14,10 @@ use crate::pods::PodRuns;
 use crate::retry::{TIMEOUT, eventually};
 use crate::suite::Suite;
 
-/// A field that an older definition had under another name.
+/// A field that the simulated older CRD has under another name.
 const FIELD: &str = "replacementsPerHourMax";
 const OLDER_FIELD: &str = "replacementsPerDayMax";
-/// The definition without which there is no cluster.
+/// The CRD whose deletion deletes all clusters.
 const CLUSTER_CRD: &str = "customresourcedefinitions/holdfastclusters.holdfast.dev";
 
 pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
@@ -27,7 +27,7 @@ pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster, release: &He
     suite.step("without crds.keep the CRDs are deleted, and the PVCs stay", removed(cluster, release)).await
 }
 
-/// Changes something that needs no restart, so that the operator has to look, and compares who runs.
+/// Forces a reconcile with an edit that needs no restart, and checks that no pod has restarted.
 pub(crate) async fn undisturbed(cluster: &KubeCluster, grace_seconds: u32, runs: &PodRuns) -> Result<()> {
     cluster.edit(&json!({ "repair": { "graceSeconds": grace_seconds } })).await?;
     cluster.settled().await?;
@@ -87,7 +87,7 @@ async fn removed(cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     Ok(())
 }
 
-/// A copy of the chart whose definition has the field under its older name.
+/// Returns a copy of the chart whose CRD has the field under its older name.
 fn older_chart() -> Result<Scratch> {
     let scratch = Scratch::new()?;
     let is_older = copy_older(&chart(), scratch.path())?;
@@ -95,7 +95,7 @@ fn older_chart() -> Result<Scratch> {
     Ok(scratch)
 }
 
-/// Copies a folder, and says whether anything in it became older.
+/// Copies a folder, renaming the field in CRDs. Returns whether it found one.
 fn copy_older(from: &Path, to: &Path) -> Result<bool> {
     let mut is_older = false;
     for entry in fs::read_dir(from).with_context(|| format!("read {}", from.display()))? {

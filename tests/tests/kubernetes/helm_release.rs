@@ -1,4 +1,4 @@
-//! An installation of the operator by helm.
+//! A Helm release of the operator's chart.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ pub(crate) struct HelmRelease {
 
 /// A file of the repository, by its path from the root.
 pub(crate) fn repository(path: &str) -> PathBuf {
-    // Asked for when it runs: a binary in a shared target directory may be another checkout's.
+    // Read at run time: a binary in a shared target directory may have been built in another checkout.
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     Path::new(&package).join("..").join(path)
 }
@@ -38,23 +38,23 @@ pub(crate) fn chart() -> PathBuf {
     repository("helm/holdfast")
 }
 
-/// Values for the images of the suite.
+/// Values that select the test image with this tag.
 pub(crate) fn values(tag: &str) -> Value {
     json!({ "image": { "repository": REPOSITORY, "tag": tag, "pullPolicy": "IfNotPresent" } })
 }
 
-/// Values for an operator that looks after one namespace only, and leaves the definitions to others.
+/// Values for an operator that manages one namespace and does not install the CRDs.
 pub(crate) fn values_within(namespace: &str) -> Value {
     let mut values = values(TAG);
     values["watchNamespaces"] = json!([namespace]);
     values["crds"] = json!({ "enabled": false });
-    // Without a look at machines and volumes it replaces nobody by itself.
+    // Automatic replacement needs read access to nodes and volumes.
     values["rbac"] = json!({ "clusterReader": true });
     values
 }
 
 impl HelmRelease {
-    /// One that is installed, or will be.
+    /// Returns a handle. The release need not be installed yet.
     pub(crate) fn named(kube: &Kube, name: &str) -> Self {
         Self { kube: kube.clone(), name: name.to_owned() }
     }
@@ -90,7 +90,7 @@ impl HelmRelease {
         Ok(release)
     }
 
-    /// Installs the release, the first time or after it was taken away.
+    /// Installs the release, for the first time or after an uninstall.
     pub(crate) async fn install_again(&self, chart: &Path, values: &Value) -> Result<()> {
         self.put("install", chart, values).await
     }
@@ -110,13 +110,13 @@ impl HelmRelease {
         self.ready().await
     }
 
-    /// Ends the operator, and lets no other one start.
+    /// Scales the operator to zero, and waits until its pod is gone.
     pub(crate) async fn stop(&self) -> Result<()> {
         self.scale_to_zero().await?;
         self.gone().await
     }
 
-    /// Lets no other operator start after the present one.
+    /// Scales the operator to zero, without waiting.
     pub(crate) async fn scale_to_zero(&self) -> Result<()> {
         self.scale("--replicas=0").await
     }
@@ -132,13 +132,13 @@ impl HelmRelease {
         self.kube.kubectl(&["scale", "deployment", &name, replicas]).await.map(drop)
     }
 
-    /// Takes the release away.
+    /// Uninstalls the release, and waits until the operator is gone.
     pub(crate) async fn uninstall(&self) -> Result<()> {
         self.kube.helm(&["uninstall", &self.name]).await?;
         self.gone().await
     }
 
-    /// Waits until no operator is left, not even one that says goodbye.
+    /// Waits until no operator pod is left, not even a terminating one.
     pub(crate) async fn gone(&self) -> Result<()> {
         eventually("the operator to end", TIMEOUT, async || {
             let left = self.operators("").await?.len();
@@ -168,7 +168,7 @@ impl HelmRelease {
         Ok(deployment)
     }
 
-    /// Waits until all of the operator's pods are those that are wanted, and run.
+    /// Waits until the Deployment's rollout is complete.
     async fn ready(&self) -> Result<()> {
         eventually("the operator to run", TIMEOUT, async || {
             let deployment = self.deployment().await?;
@@ -182,7 +182,7 @@ impl HelmRelease {
         .await
     }
 
-    /// The operator's pods in a phase; in any when it is empty.
+    /// The operator's pods in a phase, or all of them if `phase` is empty.
     pub(crate) async fn operators(&self, phase: &str) -> Result<Vec<Pod>> {
         let selector = format!("app.kubernetes.io/instance={}", self.name);
         let mut found: Vec<Pod> = self.kube.list("pods", &selector).await?;
@@ -190,7 +190,7 @@ impl HelmRelease {
             let found = pod.status.as_ref().and_then(|status| status.phase.as_deref());
             phase.is_empty() || found == Some(phase)
         };
-        // The chart's tests are pods as well.
+        // Excludes the pods of the chart's tests.
         let is_of_deployment = |pod: &Pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();
             owners.any(|owner| owner.kind == "ReplicaSet")
@@ -199,7 +199,7 @@ impl HelmRelease {
         Ok(found)
     }
 
-    /// The machines that the operator's pods are on.
+    /// The Kubernetes nodes that run the operator's pods.
     pub(crate) async fn nodes(&self) -> Result<Vec<String>> {
         Ok(self.operators("Running").await?.iter().map(|pod| pods::node(pod).to_owned()).collect())
     }

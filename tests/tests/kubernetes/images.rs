@@ -1,4 +1,4 @@
-//! Images that do not exist: nothing is lost while they are wanted, and everything heals when they are not.
+//! Missing images: no member or data is lost while the spec names one, and the cluster recovers when the edit is reverted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,11 +11,11 @@ use crate::cluster::{KubeCluster, Members, ids, is, voters};
 use crate::kube::Kube;
 use crate::retry::eventually;
 
-/// Longer than every timer of a repair: the operator gives a pod ten minutes before it tries once more.
+/// Longer than every repair timer: the operator waits ten minutes before it retries a pod.
 const STALL_TIME: Duration = Duration::from_secs(630);
 const KEY: &str = "kept/whatever-happens";
 
-/// A cluster whose repairs begin as early as they may.
+/// Returns a spec whose repairs begin as early as allowed.
 pub(crate) fn spec(replicas: u32) -> Value {
     json!({
         "replicas": replicas,
@@ -24,7 +24,7 @@ pub(crate) fn spec(replicas: u32) -> Value {
     })
 }
 
-/// A cluster that is asked for an image that does not exist, while others have their own troubles.
+/// A cluster whose spec names a missing image, while other steps run.
 #[derive(Debug)]
 pub(crate) struct StalledCluster {
     cluster: KubeCluster,
@@ -34,7 +34,7 @@ pub(crate) struct StalledCluster {
 }
 
 impl StalledCluster {
-    /// Breaks a new cluster.
+    /// Creates a cluster, and stalls it.
     pub(crate) async fn begin(kube: &Kube) -> Result<Self> {
         let cluster = KubeCluster::create(kube, "stalled", &spec(3)).await?;
         let members = ids(&cluster.settled().await?);
@@ -45,7 +45,7 @@ impl StalledCluster {
         Ok(Self { cluster, since: Instant::now(), members, pvcs })
     }
 
-    /// Waits until every timer has passed, looks for what is missing, and takes the edit back.
+    /// Waits until every timer has passed, checks that nothing was lost, and reverts the edit.
     pub(crate) async fn end(self) -> Result<()> {
         eventually("the timers to pass", STALL_TIME, async || {
             let passed = self.since.elapsed();
@@ -72,7 +72,7 @@ async fn revert(cluster: &KubeCluster) -> Result<()> {
     cluster.edit(&json!({ "image": { "tag": null } })).await
 }
 
-/// Asks for two more voters and a broken image at once, and takes only the image back.
+/// Requests two more voters and a missing image in one edit, then reverts only the image.
 pub(crate) async fn broken_growth(cluster: &KubeCluster) -> Result<()> {
     let before = ids(&cluster.settled().await?);
     cluster.edit(&json!({ "replicas": 5, "image": { "tag": "missing" } })).await?;

@@ -1,4 +1,4 @@
-//! kubectl and helm, as a person runs them.
+//! Runs kubectl and helm.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::program::{CommandOutput, run};
 use crate::retry::TIMEOUT;
 
-/// A Kubernetes cluster, and the namespace that is meant when none is named.
+/// A Kubernetes cluster, with a default namespace.
 #[derive(Clone, Debug)]
 pub(crate) struct Kube {
     namespace: String,
@@ -37,40 +37,40 @@ impl Kube {
         Self { namespace: namespace.to_owned() }
     }
 
-    /// The namespace that is meant.
+    /// The default namespace.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// Runs kubectl, however it ends.
+    /// Runs kubectl, which may fail.
     pub(crate) async fn try_kubectl(&self, args: &[&str]) -> Result<CommandOutput> {
         run("kubectl", &self.named(args), "").await
     }
 
-    /// What kubectl prints.
+    /// Runs kubectl, which must succeed, and returns its output.
     pub(crate) async fn kubectl(&self, args: &[&str]) -> Result<String> {
         self.try_kubectl(args).await?.text()
     }
 
-    /// What kubectl prints as JSON.
+    /// Runs kubectl, and parses its output as JSON.
     pub(crate) async fn json<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
         let text = self.kubectl(args).await?;
         serde_json::from_str(&text).with_context(|| format!("parse the output of {args:?}"))
     }
 
-    /// The objects of a kind that these labels select.
+    /// Lists the objects of a kind that match a label selector.
     pub(crate) async fn list<T: DeserializeOwned>(&self, kind: &str, selector: &str) -> Result<Vec<T>> {
         let items: Items<T> = self.json(&["get", kind, "--selector", selector, "-o", "json"]).await?;
         Ok(items.items)
     }
 
-    /// Makes or changes objects, given as YAML or JSON.
+    /// Applies a YAML or JSON manifest.
     pub(crate) async fn apply(&self, manifest: &str) -> Result<()> {
         let args = self.named(&["apply", "--filename", "-"]);
         run("kubectl", &args, manifest).await?.text().map(drop)
     }
 
-    /// Makes or changes an object of Holdfast or of the core of Kubernetes.
+    /// Applies an object of Holdfast's API group or of the core group.
     pub(crate) async fn make(&self, kind: &str, name: &str, spec: &Value) -> Result<()> {
         self.apply(&manifest(kind, name, spec).to_string()).await
     }
@@ -87,12 +87,12 @@ impl Kube {
         self.make("Pod", name, &spec).await
     }
 
-    /// Changes a part of an object.
+    /// Applies a merge patch.
     pub(crate) async fn patch(&self, object: &str, change: &Value) -> Result<()> {
         self.kubectl(&["patch", object, "--type=merge", "--patch", &change.to_string()]).await.map(drop)
     }
 
-    /// Asks for the eviction of a pod, as whoever drains a machine does.
+    /// Requests the eviction of a pod, as `kubectl drain` does.
     pub(crate) async fn evict(&self, pod: &str) -> Result<CommandOutput> {
         let Self { namespace } = self;
         let metadata = json!({ "name": pod, "namespace": namespace });
@@ -106,7 +106,7 @@ impl Kube {
         self.kubectl(&["delete", object, "--timeout", &seconds(TIMEOUT)]).await.map(drop)
     }
 
-    /// Waits as people do, and shows the object when that was in vain.
+    /// Runs `kubectl wait`. On a timeout, the error includes the object.
     pub(crate) async fn wait(&self, object: &str, what: &str, limit: Duration) -> Result<()> {
         let waited = self.kubectl(&["wait", object, "--for", what, "--timeout", &seconds(limit)]).await;
         let Err(error) = waited else { return Ok(()) };
@@ -114,7 +114,7 @@ impl Kube {
         Err(error.context(seen.unwrap_or_else(|error| format!("{error:#}"))))
     }
 
-    /// Runs helm with these values, for a command that installs something.
+    /// Runs `helm install` or `helm upgrade` with these values.
     pub(crate) async fn helm_with(&self, args: &[&str], values: &Value) -> Result<()> {
         let mut args = self.named(args);
         args.extend(["--values", "-"]);
@@ -126,7 +126,7 @@ impl Kube {
         run("helm", &self.named(args), "").await?.text()
     }
 
-    /// The same arguments after the namespace.
+    /// Prepends `--namespace` to the arguments.
     fn named<'a>(&'a self, args: &[&'a str]) -> Vec<&'a str> {
         let mut named = vec!["--namespace", self.namespace.as_str()];
         named.extend(args);
@@ -134,13 +134,13 @@ impl Kube {
     }
 }
 
-/// An object of Holdfast or of the core of Kubernetes.
+/// Returns the manifest of an object of Holdfast's API group or of the core group.
 pub(crate) fn manifest(kind: &str, name: &str, spec: &Value) -> Value {
     let version = if kind.starts_with("Holdfast") { "holdfast.dev/v1alpha1" } else { "v1" };
     json!({ "apiVersion": version, "kind": kind, "metadata": { "name": name }, "spec": spec })
 }
 
-/// A time as kubectl takes it.
+/// Formats a duration for kubectl.
 fn seconds(time: Duration) -> String {
     format!("{}s", time.as_secs())
 }

@@ -1,15 +1,16 @@
-//! Holdfast on a real Kubernetes, used as people use it: by helm, by kubectl, and by REST from pods.
+//! End-to-end tests on a real Kubernetes, through helm, kubectl, and REST from pods.
 //!
 //! ```text
-//!   smoke     what CI runs: the beginning of the tour, growth to five voters, and the deletion of the leader's pod
-//!   tour      one installation for all namespaces: the examples, refusals, changes and losses under load, helm
-//!   life      an operator for one namespace: values, backups, and operators that are killed after each kind of step
-//!   mishaps   another one: broken images, claims and status taken away by hand, quotas, two operators at once
+//!   smoke      run by CI: the beginning of the tour, scaling to five voters, and deletion of the leader's pod
+//!   upgrade    operator and members go from the last release to this build, back, and forward again
+//!   tour       a cluster-wide operator: the examples, rejections, changes and node failures under load, Helm
+//!   lifecycle  a namespaced operator: config and backup resources, and a crash after each kind of step
+//!   faults     another one: missing images, deleted PVCs and status, quotas, two operators at once
 //! ```
 //!
-//! The tour has the Kubernetes cluster for itself, because it also measures; then the last two share it. `make e2e` runs
-//! the smoke suite, and `make e2e SUITES=tour,lifecycle` others; `STEPS=drain,rolling` selects steps by parts of their titles.
-//! Without `make e2e` nothing is touched, whatever `KUBECONFIG` may say, and the test passes.
+//! The upgrade suite runs alone because it changes the CRDs, and the tour because it measures times. The last two run together.
+//! `make e2e` runs the smoke suite, and `SUITES=tour,lifecycle` others; `STEPS=drain,rolling` selects steps by parts of their titles.
+//! Without `make e2e` the test passes and touches no cluster, even if `KUBECONFIG` is set.
 
 mod changes;
 mod clients;
@@ -51,14 +52,14 @@ use crate::nodes::NodeControl;
 use crate::retry::TIMEOUT;
 use crate::suite::{STEPS_ENV, Suite};
 
-/// The acts to play, or `all`: every act but the smoke suite, which the tour includes.
+/// The suites to run, or `all`: every suite but the smoke suite, which the tour includes.
 const SUITES_ENV: &str = "HOLDFAST_E2E";
 const SEED_DEFAULT: u64 = 20_260_601;
 const SUITES: [&str; 5] = ["smoke", "upgrade", "tour", "lifecycle", "faults"];
-/// What Holdfast defines.
+/// The plural names of Holdfast's CRDs.
 const CRDS: [&str; 3] = ["holdfastclusters", "holdfastconfigs", "holdfastbackups"];
 
-/// The seed of all choices.
+/// Returns the seed of all random choices.
 fn seed() -> Result<u64> {
     soak::seed(SEED_DEFAULT)
 }
@@ -66,7 +67,7 @@ fn seed() -> Result<u64> {
 #[tokio::test]
 async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     let Ok(wanted) = std::env::var(SUITES_ENV) else {
-        // Not through `println!`, which the test runner keeps to itself.
+        // Not through `println!`, which the test runner captures.
         writeln!(std::io::stdout(), "kubernetes: not run: use `make e2e`")?;
         return Ok(());
     };
@@ -101,8 +102,8 @@ async fn the_selected_suites_pass_on_kubernetes() -> Result<()> {
     Ok(())
 }
 
-/// The suite takes the definitions away, and with them every cluster that there is; and its namespaces, with all that is in
-/// them. So there must be none of these.
+/// Fails if Holdfast's CRDs or the suites' namespaces exist. The tests delete both, and with them every `HoldfastCluster` and
+/// everything in those namespaces.
 async fn reject_used_cluster(kube: &Kube) -> Result<()> {
     let objects = kube.kubectl(&["get", "customresourcedefinitions,namespaces", "-o", "name"]).await?;
     let is_deleted = |object: &&str| {
@@ -115,12 +116,12 @@ async fn reject_used_cluster(kube: &Kube) -> Result<()> {
     Ok(())
 }
 
-/// The release of an operator that looks after one namespace. What it makes for all of them has its name.
+/// The release name of a namespaced operator. It must be unique, because cluster-scoped objects are named after it.
 fn release_within(kube: &Kube) -> String {
     format!("holdfast-{}", kube.namespace())
 }
 
-/// Leaves the Kubernetes cluster as it was. Where something failed, all stays for those who look for the reason.
+/// Removes everything that the suites installed. Not called after a failure, so that the state can be inspected.
 async fn clean_up(kube: &Kube) -> Result<()> {
     for suite in SUITES {
         let kube = kube.within(suite);
@@ -135,7 +136,7 @@ async fn clean_up(kube: &Kube) -> Result<()> {
     Ok(())
 }
 
-/// Makes the definitions as those do who keep them out of the chart.
+/// Installs the CRDs with kubectl, like a user who manages them outside the chart.
 async fn install_crds(kube: &Kube) -> Result<()> {
     for kind in CRDS {
         let path = repository("crds/yaml").join(format!("{kind}.yaml"));

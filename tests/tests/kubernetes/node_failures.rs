@@ -1,5 +1,5 @@
-//! What goes away: the API server for a while, the network between two machines, a machine that comes back with its disk, one that
-//! comes back without what was on it, too many of them at once, and one for ever.
+//! Infrastructure failures: an API server outage, a partition between two Kubernetes nodes, power loss with and without the
+//! disk, loss of a quorum, and a deleted node.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,18 +19,18 @@ use crate::pvcs::replaced;
 use crate::retry::{TIMEOUT, eventually};
 use crate::suite::Suite;
 
-/// Longer than the operator acts without the API server: it has to begin anew.
+/// Longer than the operator keeps acting without the API server, so it has to start over.
 const API_SERVER_OUTAGE: Duration = Duration::from_secs(20);
-/// Bound on the time until it has: it asks again every few seconds.
+/// The time that the operator gets to do so. It retries every few seconds.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bound on the time for which the member of a silent Kubernetes node stays in the Service.
+/// The longest time for which the member on a silent Kubernetes node may stay in the Service.
 const IN_SERVICE_MAX: Duration = Duration::from_secs(10);
 
-/// Machines that may be lost, and one that must not: the operator and the clients are on it.
+/// The Kubernetes nodes that may fail, and the one that runs the operator and the load.
 struct NodeLayout<'a> {
     cluster: &'a KubeCluster,
     nodes: &'a NodeControl,
-    /// Each has one member: the machine, and the member's name.
+    /// Nodes with one member each: the node's name and the member's.
     expendable: Vec<(String, String)>,
     home: String,
 }
@@ -88,8 +88,8 @@ impl<'a> NodeLayout<'a> {
         .await
     }
 
-    /// Measures how long the member of the first expendable machine stays in the Service after `loss`. Then starts the
-    /// machine, and waits until the Service has all members again.
+    /// Measures how long the member on the first expendable node stays in the Service after `loss`. Then starts the
+    /// node, and waits until the Service has all members again.
     async fn silence(&self, suite: &Suite, role: &str, loss: impl Future<Output = Result<()>>) -> Result<()> {
         let (Self { cluster, .. }, lost) = (self, &self.expendable[..1]);
         let (began, member) = (Instant::now(), &lost[0].1);
@@ -111,7 +111,7 @@ impl<'a> NodeLayout<'a> {
         .await
     }
 
-    /// Waits until somebody noticed the loss. The machines are started in any case, for the sake of the others.
+    /// Waits until the status reports the loss. Starts the nodes even after a failure: the other suites need them.
     async fn noticed_and_started(&self, lost: &[(String, String)], is_noticed: StatusCheck) -> Result<()> {
         let seen = self.cluster.until("to report the lost members", is_noticed).await;
         for (node, _) in lost {
@@ -172,7 +172,7 @@ async fn partitioned(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()> {
         eventually("a write meanwhile", TIMEOUT, async || cluster.put("written/apart", "yes").await).await
     };
     let went_on = went_on.await;
-    // In any case, for the sake of the others.
+    // Even after a failure: the other suites need the network.
     nodes.heal(one, other).await?;
     went_on?;
     let healed = cluster.settled().await?;
@@ -211,7 +211,7 @@ async fn wiped(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()> {
     let mut after = ids(&view);
     let new = after.insert(member.clone(), *old);
     ensure!(new != Some(*old) && view.removed.contains(old), "{member} was {old} in {before:?}: {view:?}");
-    // The others are who they were, and the volume is the same though it was emptied.
+    // The other members keep their ids, and the emptied volume keeps its PVC.
     ensure!(after == before, "{before:?} became {after:?}");
     ensure!(cluster.pvcs().await? == pvcs, "a PVC was replaced though its volume was there");
     Ok(())
@@ -230,7 +230,7 @@ async fn quorum_loss(layout: &NodeLayout<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Leaves two members on one machine.
+/// Leaves two members on one Kubernetes node.
 async fn deleted(layout: &NodeLayout<'_>) -> Result<()> {
     let NodeLayout { cluster, nodes, expendable, .. } = layout;
     let (node, member) = &expendable[1];
@@ -242,7 +242,7 @@ async fn deleted(layout: &NodeLayout<'_>) -> Result<()> {
         replaced(cluster, member, &before).await
     };
     let replaced = replaced.await;
-    // In any case, for the sake of the others.
+    // Even after a failure: the other suites need the node.
     nodes.start(node).await?;
     replaced
 }

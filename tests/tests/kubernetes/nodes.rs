@@ -1,4 +1,4 @@
-//! Power over the machines of the Kubernetes cluster, where there is any: see `tests/kube`.
+//! Controls the nodes of the local Kubernetes, through the scripts in `tests/kube`.
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -9,39 +9,39 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use crate::program::run;
 
-/// Names the folder of the scripts that have power over the machines. Without it the scenarios that need it are left out.
+/// Names the folder of those scripts. Without it, the steps that need them are skipped.
 const SCRIPTS_ENV: &str = "HOLDFAST_E2E_NODE_SCRIPTS";
 
-/// The machines.
+/// Injects faults into Kubernetes nodes and the control plane.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeControl {
     scripts: PathBuf,
 }
 
-/// The processes of a pod, found beforehand so that they can be killed at any moment. They are held by descriptors, because the
-/// id of one that has ended may be a stranger's by then.
+/// The processes of a pod, found in advance so that they can be killed without delay. They are held as pidfds, because the
+/// id of an exited process may be reused.
 #[derive(Debug)]
 pub(crate) struct PodProcesses {
     processes: Vec<OwnedFd>,
 }
 
 impl NodeControl {
-    /// Those of the cluster, if the suite has power over them.
+    /// Returns `None` unless the tests run on the local Kubernetes.
     pub(crate) fn find() -> Option<Self> {
         std::env::var_os(SCRIPTS_ENV).map(|scripts| Self { scripts: PathBuf::from(scripts) })
     }
 
-    /// Cuts the power of a machine. No connection to it is reset.
+    /// Cuts the power of a node. No connection to it is reset.
     pub(crate) async fn kill(&self, node: &str) -> Result<()> {
         self.node("kill", node).await
     }
 
-    /// Cuts the power of a machine and empties its volumes.
+    /// Cuts the power of a node and empties its volumes.
     pub(crate) async fn wipe(&self, node: &str) -> Result<()> {
         self.node("wipe", node).await
     }
 
-    /// Starts a machine again, with the volumes that it has.
+    /// Boots a node with its existing volumes.
     pub(crate) async fn start(&self, node: &str) -> Result<()> {
         self.node("start", node).await
     }
@@ -50,12 +50,12 @@ impl NodeControl {
         self.script("node", &[action, number(node)?]).await.map(drop)
     }
 
-    /// Cuts the network between the pods of two machines.
+    /// Partitions the pods of two nodes from each other.
     pub(crate) async fn cut(&self, one: &str, other: &str) -> Result<()> {
         self.between(one, other, "-I").await
     }
 
-    /// Heals the network between two machines.
+    /// Heals the partition between two nodes.
     pub(crate) async fn heal(&self, one: &str, other: &str) -> Result<()> {
         self.between(one, other, "-D").await
     }
@@ -69,7 +69,7 @@ impl NodeControl {
         Ok(())
     }
 
-    /// Lets the API server and the controllers stand still for so long, and waits until they work again.
+    /// Pauses the API server and the controllers for this long, and waits until they work again.
     pub(crate) async fn freeze(&self, time: Duration) -> Result<()> {
         self.script("freeze", &[&time.as_secs().to_string()]).await.map(drop)
     }
@@ -91,7 +91,7 @@ impl NodeControl {
     }
 }
 
-/// The number of a machine, by which the scripts know it.
+/// Returns the number by which the scripts identify a node.
 fn number(node: &str) -> Result<&str> {
     node.strip_prefix("node").with_context(|| format!("{node} has no number"))
 }
@@ -108,7 +108,7 @@ impl PodProcesses {
         stopped.context("stop a process")
     }
 
-    /// Kills them at once (SIGKILL). Whoever has ended before needs no killing.
+    /// Kills them at once (SIGKILL). Ignores those that have exited.
     pub(crate) fn kill(&self) {
         for process in &self.processes {
             let _ = pidfd_send_signal(process, Signal::KILL);

@@ -1,4 +1,4 @@
-//! Whole lives of clusters whose operators are killed after each kind of step: another one has to finish what was begun.
+//! Runs clusters from creation to deletion while the operator is killed after each kind of step. Its successor must go on.
 
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ use crate::resources::BackupFile;
 use crate::retry::{TIMEOUT, eventually};
 use crate::suite::Suite;
 
-/// A step that comes once in a life may be told while no operator is there to be killed for it. So there are other lives.
+/// A step that occurs once per cluster may be missed while no operator is ready to be killed, so several rounds may be needed.
 const ROUNDS_MAX: u32 = 4;
 
 pub(crate) async fn run_steps(
@@ -43,7 +43,7 @@ pub(crate) async fn run_steps(
     bail!("no operator was killed after {:?} in {ROUNDS_MAX} rounds", killer.missing())
 }
 
-/// What goes when the resource does.
+/// Returns a storage spec whose PVCs are deleted with the resource.
 fn storage(size: &str) -> Value {
     json!({ "size": size, "onClusterDelete": "Delete" })
 }
@@ -78,7 +78,7 @@ async fn restored_and_changed(suite: &Suite, round: u32, backup: &BackupFile) ->
     wait_for_pvc_count(&cluster, 0).await
 }
 
-/// Waits until every volume, and what new ones are made of, has this size.
+/// Waits until every volume and the StatefulSet's PVC template have this size.
 async fn grown(cluster: &KubeCluster, size: &str) -> Result<()> {
     let template = "jsonpath={.spec.volumeClaimTemplates[0].spec.resources.requests.storage}";
     let set = format!("statefulsets/{}", cluster.name);

@@ -1,4 +1,4 @@
-//! Kills the operator right after it told a step, again and again, while the suite goes on with something else.
+//! Repeatedly kills the operator right after it reports a step, while other work runs.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use crate::retry::{TIMEOUT, eventually};
 use crate::seed;
 use crate::steps::{STEPS, StepWatch};
 
-/// An event that is older was told too long ago to kill for it: the operator has taken other steps since.
+/// Older events are ignored: the operator has executed further steps since.
 const EVENT_AGE_MAX: SignedDuration = SignedDuration::from_millis(700);
-/// So long an operator lives on after its step at most, so that some die in the midst of what comes next.
+/// The kill follows the step by a random delay up to this, so that some kills interrupt the next step.
 const KILL_DELAY_MS_MAX: u64 = 120;
-/// How often a step costs an operator after which one was killed before.
+/// The probability of a kill after a kind of step that has had one already.
 const REPEAT_PROBABILITY: f64 = 0.1;
-/// How often a lease is left, so that the next operator has to wait for its end.
+/// The probability that the Lease is kept, so that the next operator has to wait for its expiry.
 const KEEP_LEASE_PROBABILITY: f64 = 0.2;
 
-/// Somebody who kills operators, but no members.
+/// Kills operators, never members.
 #[derive(Debug)]
 pub(crate) struct OperatorKiller<'a> {
     release: &'a HelmRelease,
@@ -35,22 +35,22 @@ pub(crate) struct OperatorKiller<'a> {
     killed_after: Vec<String>,
 }
 
-/// An operator that can be killed at any moment.
+/// A running operator, ready to be killed.
 struct OperatorPod {
     pod: String,
-    /// Its processes; none without power over the machines, and then it gets a chance to say goodbye.
+    /// Its processes. Without [`NodeControl`] the pod is only deleted, and the operator can shut down gracefully.
     pod_processes: Option<PodProcesses>,
 }
 
 impl<'a> OperatorKiller<'a> {
-    /// Looks for steps of all clusters in the namespace of the release.
+    /// Watches the steps of all clusters in the namespace of the release.
     pub(crate) fn new(release: &'a HelmRelease, nodes: Option<&'a NodeControl>) -> Result<Self> {
         let steps = StepWatch::follow(&release.kube)?;
         let rng = StdRng::seed_from_u64(seed()?);
         Ok(Self { release, nodes, steps, rng, killed_after: Vec::new() })
     }
 
-    /// Kills one operator after the other until the work is done.
+    /// Kills operators until `work` completes.
     pub(crate) async fn during<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let work = Box::pin(work);
         tokio::select! {
@@ -82,7 +82,7 @@ impl<'a> OperatorKiller<'a> {
             }
             self.killed_after.push(step);
             let kube = &self.release.kube;
-            // The kubelet would start it again ever later; a new pod starts at once.
+            // The kubelet would restart the container with a growing backoff; a new pod starts at once.
             kube.kubectl(&["delete", "pod", &victim.pod, "--grace-period=0", "--force", "--wait=false"])
                 .await?;
             if !self.rng.random_bool(KEEP_LEASE_PROBABILITY) {
@@ -91,7 +91,7 @@ impl<'a> OperatorKiller<'a> {
         }
     }
 
-    /// Waits for an operator that runs.
+    /// Waits for a running operator.
     async fn victim(&self) -> Result<OperatorPod> {
         eventually("an operator to kill", TIMEOUT, async || {
             let running = self.release.operators("Running").await?;
@@ -107,7 +107,7 @@ impl<'a> OperatorKiller<'a> {
         .await
     }
 
-    /// Waits for a step after which an operator is to die.
+    /// Waits for a step after which the operator should be killed.
     async fn next_fatal_step(&mut self) -> Result<String> {
         loop {
             let event = self.steps.next().await?;

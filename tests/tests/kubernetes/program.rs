@@ -1,4 +1,4 @@
-//! Programs that people use, run to their end.
+//! Runs a command to completion, and captures its output.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -7,25 +7,25 @@ use anyhow::{Context, Result, bail, ensure};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// Bound on one program; all that the suite runs are meant to end by themselves.
+/// The timeout of one command. All commands that the suites run should exit by themselves.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
-/// As much of what a program said is shown when it failed.
+/// An error shows at most this much of a failed command's output.
 const SHOWN_CHARS_MAX: usize = 4_000;
 
-/// What a program said, and how it ended.
+/// The output and exit code of a command.
 #[derive(Clone, Debug)]
 #[must_use]
 pub(crate) struct CommandOutput {
     /// The command line.
     command_line: String,
-    /// The exit code; none when a signal ended it.
+    /// The exit code; `None` if a signal ended the command.
     pub(crate) code: Option<i32>,
     text: String,
     stderr: String,
 }
 
 impl CommandOutput {
-    /// What it printed. It must have succeeded.
+    /// Returns stdout. The command must have succeeded.
     pub(crate) fn text(self) -> Result<String> {
         if self.code == Some(0) {
             return Ok(self.text);
@@ -35,7 +35,7 @@ impl CommandOutput {
         bail!("`{command_line}` ended with {code:?}: {}", all.trim_end())
     }
 
-    /// What it complained about. It must have failed.
+    /// Returns stderr. The command must have failed.
     pub(crate) fn failure(self) -> Result<String> {
         let Self { command_line, code, text, stderr } = self;
         ensure!(code != Some(0), "`{command_line}` should have failed, and printed {text}{stderr}");
@@ -45,7 +45,7 @@ impl CommandOutput {
 
 /// Runs a program with this input.
 pub(crate) async fn run(program: &str, args: &[&str], input: &str) -> Result<CommandOutput> {
-    // Boxed, because everybody who asks for anything waits for this.
+    // Boxed, because nearly every future of the suites contains this one.
     Box::pin(run_to_exit(program, args, input)).await
 }
 
@@ -55,7 +55,7 @@ async fn run_to_exit(program: &str, args: &[&str], input: &str) -> Result<Comman
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().with_context(|| format!("run {program}"))?;
     let mut stdin = child.stdin.take().context("the input is a pipe")?;
-    // A program that ends without reading all of it tells more by what it says.
+    // If the command exits without reading its input, its own output explains more than this error.
     let _ = stdin.write_all(input.as_bytes()).await;
     drop(stdin);
     let ended = tokio::time::timeout(COMMAND_TIMEOUT, child.wait_with_output()).await;

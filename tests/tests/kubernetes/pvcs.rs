@@ -1,4 +1,4 @@
-//! Claims, StatefulSets and status that somebody took away by hand.
+//! Recovery from manual deletion of PVCs, the StatefulSet and the status.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_crds::names;
@@ -59,7 +59,7 @@ async fn orphaned(cluster: &KubeCluster) -> Result<()> {
     Ok(())
 }
 
-/// Deletes a slot's claim, and its pod as well if that is not to be left to the operator.
+/// Deletes a slot's PVC. Unless `with_pod`, the operator has to delete the pod.
 async fn delete_pvc(cluster: &KubeCluster, slot: u32, with_pod: bool) -> Result<()> {
     let pvc = format!("persistentvolumeclaims/{}", names::claim(&cluster.name, slot));
     cluster.kube.kubectl(&["delete", &pvc, "--wait=false"]).await?;
@@ -70,7 +70,7 @@ async fn delete_pvc(cluster: &KubeCluster, slot: u32, with_pod: bool) -> Result<
     Ok(())
 }
 
-/// Waits until another node votes under this name, the old one was removed for ever, and the others are who they were.
+/// Waits until the member with this name is removed and a new voter has its name. The others must keep their ids.
 pub(crate) async fn replaced(cluster: &KubeCluster, name: &str, before: &Members) -> Result<()> {
     let old = before.get(name).with_context(|| format!("{name} was a member"))?;
     let what = format!("{old} to be removed");
@@ -124,7 +124,7 @@ async fn terminating(cluster: &KubeCluster) -> Result<()> {
     Ok(())
 }
 
-/// Nobody is there to remember while the status goes, so that the next operator knows only what it finds.
+/// The status is erased while no operator runs, so the next one can rely only on what it observes.
 async fn erased(cluster: &KubeCluster, release: &HelmRelease) -> Result<()> {
     let before = ids(&cluster.settled().await?);
     let cluster_id = cluster.view().await?.cluster_id;

@@ -1,4 +1,4 @@
-//! Values by GitOps, and backups: what other resources than the cluster's own do.
+//! The `HoldfastConfig` and `HoldfastBackup` resources.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_crds::HoldfastBackup;
@@ -10,14 +10,14 @@ use crate::kube::Kube;
 use crate::retry::{TIMEOUT, eventually};
 use crate::suite::Suite;
 
-/// The claim that the example writes its backup to.
+/// The PVC to which the example writes its backup.
 const PVC: &str = "backups";
-/// Where the example of a restore wants the name of the file.
+/// The placeholder for the file name in the restore example.
 const FILE: &str = "FILE";
 const KEY: &str = "kept/through-backup";
 const LOCK: &str = "nightly";
 
-/// A backup, and what a cluster that is made of it must know.
+/// A backup, and the facts to check in a cluster restored from it.
 #[derive(Clone, Debug)]
 pub(crate) struct BackupFile {
     file: String,
@@ -32,12 +32,12 @@ pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster) -> Result<Ba
 }
 
 impl BackupFile {
-    /// What a new cluster has to say to begin with it.
+    /// Returns the `spec.bootstrap` that restores it.
     pub(crate) fn bootstrap(&self) -> Value {
         json!({ "fromBackup": { "claimName": PVC, "file": self.file } })
     }
 
-    /// Whether a new cluster knows what the old one knew, and gives out no token again.
+    /// Checks that a restored cluster has the data, and reissues no fencing token.
     pub(crate) async fn is_in(&self, cluster: &KubeCluster) -> Result<()> {
         let value = cluster.value(KEY).await?;
         ensure!(value.as_deref() == Some("yes"), "the value came back as {value:?}");
@@ -94,7 +94,7 @@ async fn backup(cluster: &KubeCluster) -> Result<BackupFile> {
     let status = event.status.context("it has a status")?;
     let file = status.file.context("it names its file")?;
     ensure!(status.cluster_id == cluster.view().await?.cluster_id, "it is of {:?}", status.cluster_id);
-    // Tokens of after the backup were given out as well, and the backup does not know them.
+    // A token issued after the backup must not be reissued either.
     let last_token = cluster.token(LOCK).await?;
     ensure!(before < last_token, "token {last_token} was issued after {before}");
     for script in restore {

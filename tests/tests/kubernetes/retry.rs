@@ -1,16 +1,16 @@
-//! Waiting for what takes a while on Kubernetes.
+//! Polling with timeouts that suit Kubernetes.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use holdfast_tests::harness::{Polled, poll_every};
 
-/// Pause between two looks. Each starts a program, and the machine has better things to do.
+/// The pause between attempts. It is long because each one starts a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
-/// Bound on what the operator has to bring about, however often it is disturbed.
+/// The time that the operator gets for any change, however often it is interrupted.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(240);
 
-/// Looks until that succeeds. When `limit` has passed, the error is what the last look failed with.
+/// Retries until an attempt succeeds. After `limit`, fails with the last attempt's error.
 pub(crate) async fn eventually<T>(
     what: &str,
     limit: Duration,
@@ -20,6 +20,6 @@ pub(crate) async fn eventually<T>(
         Ok(value) => Polled::Ready(value),
         Err(error) => Polled::NotYet(format!("{error:#}")),
     };
-    // Boxed, because the values are large and whole scenarios wait here.
+    // Boxed, because the values are large and whole steps await this.
     Box::pin(poll_every(POLL_INTERVAL, what, limit, look)).await
 }

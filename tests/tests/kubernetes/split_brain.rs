@@ -1,4 +1,4 @@
-//! Two operators that both believe they are the only one: what happens, happens once.
+//! Two operators that each hold a Lease and both act: every cluster is still bootstrapped only once.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use crate::pods;
 use crate::retry::{TIMEOUT, eventually};
 use crate::suite::Suite;
 
-/// The name of the second operator, and of the lease that only it knows.
+/// The name of the second operator, and of its own Lease.
 const SECOND_OPERATOR: &str = "rival";
-/// What tells an operator which lease makes it the only one.
+/// The variable that names an operator's Lease.
 const LEASE_ENV: &str = "HOLDFAST_OPERATOR_LEASE";
-/// Clusters and their sizes. Several, because the two have to meet in the moment of founding.
+/// Clusters and their sizes. Several, to make a race during bootstrap likely.
 const CLUSTERS: [(&str, u32); 3] = [("twin-a", 3), ("twin-b", 1), ("twin-c", 1)];
 
 pub(crate) async fn run_steps(suite: &Suite, release: &HelmRelease) -> Result<()> {
@@ -49,7 +49,7 @@ async fn bootstrapped_by_two(kube: &Kube, release: &HelmRelease) -> Result<()> {
     Ok(())
 }
 
-/// All nodes and the resource name the same cluster, and nobody was a member who is none.
+/// Checks that all members and the resource have the same cluster id, and that no member was added and removed again.
 async fn has_one_cluster_id(cluster: &KubeCluster) -> Result<()> {
     let view = cluster.settled().await?;
     let reported = cluster.read().await?.status.and_then(|status| status.cluster_id);
@@ -66,7 +66,7 @@ async fn has_one_cluster_id(cluster: &KubeCluster) -> Result<()> {
     Ok(())
 }
 
-/// Starts a copy of the operator that has a lease of its own, as if the other's had been lost without anybody noticing.
+/// Starts a copy of the operator with its own Lease, as if the first one had lost its Lease without noticing.
 async fn start_second_operator(kube: &Kube, release: &HelmRelease) -> Result<()> {
     let mut rival = release.deployment().await?;
     let labels = BTreeMap::from([("app".to_owned(), SECOND_OPERATOR.to_owned())]);
@@ -83,7 +83,7 @@ async fn start_second_operator(kube: &Kube, release: &HelmRelease) -> Result<()>
     environment.retain(|variable| variable.name != LEASE_ENV);
     let lease = Some(SECOND_OPERATOR.to_owned());
     environment.push(EnvVar { name: LEASE_ENV.to_owned(), value: lease, ..EnvVar::default() });
-    // The account may take no lease but that of the first one.
+    // The service account may use only the first operator's Lease.
     let lease = ["--verb=get,update", "--resource=leases.coordination.k8s.io", "--resource-name=rival"];
     kube.kubectl(&[&["create", "role", SECOND_OPERATOR][..], &lease].concat()).await?;
     kube.kubectl(&["create", "rolebinding", SECOND_OPERATOR, "--role=rival", &status_summary]).await?;

@@ -1,4 +1,4 @@
-//! What Kubernetes refuses or leaves unfinished shows in the status, with Kubernetes' own reason, and clears with its cause.
+//! The status reports what Kubernetes rejects or leaves unfinished, with Kubernetes' own reason, until the cause is gone.
 
 use anyhow::{Result, ensure};
 use holdfast_crds::names;

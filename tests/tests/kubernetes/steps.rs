@@ -1,4 +1,4 @@
-//! The operator's steps, as its events tell them.
+//! Reads the operator's steps from its Kubernetes events.
 
 use std::process::Stdio;
 
@@ -11,7 +11,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::cluster::KubeCluster;
 use crate::kube::Kube;
 
-/// All kinds of steps that there are.
+/// All kinds of steps.
 pub(crate) const STEPS: [&str; 18] = [
     "Grant",
     "Restore",
@@ -33,31 +33,31 @@ pub(crate) const STEPS: [&str; 18] = [
     "Release",
 ];
 
-/// What is shown of each event: when it was first, and last if it was repeated, about what kind of object, and its reason.
-/// Tabs would become blanks, because kubectl lines up what it watches.
+/// The fields of an event: its first time, its last time if it was repeated, the kind of its object, and its reason.
+/// The separator is not a tab, because `kubectl get --watch` turns tabs into spaces.
 const EVENT_FORMAT: &str =
     r#"jsonpath={.eventTime}{";"}{.series.lastObservedTime}{";"}{.involvedObject.kind}{";"}{.reason}{"\n"}"#;
 
-/// A step that was taken.
+/// The event of an executed step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StepEvent {
     pub(crate) at: Timestamp,
     /// The name of the step.
     pub(crate) step: String,
-    /// What was said about it; a stream leaves it out.
+    /// The event's message; empty in a watch.
     pub(crate) note: String,
 }
 
-/// Tells steps as soon as they were taken.
+/// A watch of step events.
 #[derive(Debug)]
 pub(crate) struct StepWatch {
     lines: Lines<BufReader<ChildStdout>>,
-    /// Ends with this value.
+    /// Killed on drop.
     _kubectl: Child,
 }
 
 impl StepWatch {
-    /// Those of all clusters of a namespace, from the first one on.
+    /// Watches all clusters of a namespace, starting with the existing events.
     pub(crate) fn follow(kube: &Kube) -> Result<Self> {
         let mut command = Command::new("kubectl");
         command.args(["--namespace", kube.namespace(), "get", "events", "--watch", "--output", EVENT_FORMAT]);
@@ -67,7 +67,7 @@ impl StepWatch {
         Ok(Self { lines: BufReader::new(output).lines(), _kubectl: kubectl })
     }
 
-    /// The next step.
+    /// Waits for the next step.
     pub(crate) async fn next(&mut self) -> Result<StepEvent> {
         loop {
             let line = self.lines.next_line().await.context("read the events")?;
@@ -78,7 +78,7 @@ impl StepWatch {
     }
 }
 
-/// A line that tells a step.
+/// Parses a line of the watch. Returns `None` for other events than steps.
 fn parse_event(line: &str) -> Option<StepEvent> {
     let [first, last, "HoldfastCluster", step] = line.split(';').collect::<Vec<_>>()[..] else {
         return None;
@@ -90,7 +90,7 @@ fn parse_event(line: &str) -> Option<StepEvent> {
     Some(StepEvent { at, step: step.to_owned(), note: String::new() })
 }
 
-/// The steps that were taken with one cluster so far, in order.
+/// Returns the steps executed for one cluster so far, in order.
 pub(crate) async fn steps_of(cluster: &KubeCluster) -> Result<Vec<StepEvent>> {
     let events: Vec<Event> = cluster.kube.list("events", "").await?;
     let is_its_own = |event: &Event| {
@@ -99,7 +99,7 @@ pub(crate) async fn steps_of(cluster: &KubeCluster) -> Result<Vec<StepEvent>> {
     };
     let own = events.into_iter().filter(is_its_own).filter_map(|event| {
         let step = event.reason.filter(|reason| STEPS.contains(&reason.as_str()))?;
-        // A step that was taken again is told by the same event.
+        // A repeated step updates the same event.
         let at = event.series.and_then(|series| series.last_observed_time).or(event.event_time)?;
         Some(StepEvent { at: at.0, step, note: event.message.unwrap_or_default() })
     });

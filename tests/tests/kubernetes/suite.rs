@@ -1,4 +1,4 @@
-//! Acts and their scenes: what is tried, how long it took, and what one needs to see when it failed.
+//! Runs the steps of a suite, reports their times, and dumps the namespace after a failure.
 
 use std::cell::{Cell, RefCell};
 use std::io::Write as _;
@@ -14,11 +14,11 @@ use crate::program::run;
 /// Selects steps by parts of their titles, separated by commas. All steps run if it is unset or empty.
 pub(crate) const STEPS_ENV: &str = "HOLDFAST_E2E_STEPS";
 
-/// Scenes that share a namespace and what is in it. The first that fails ends the act, not the others.
+/// Steps that share a namespace. The first one that fails ends its suite; other suites still run.
 #[derive(Debug)]
 pub(crate) struct Suite {
     name: &'static str,
-    /// The cluster, in the namespace of the act.
+    /// The Kubernetes cluster, with the suite's namespace as the default.
     pub(crate) kube: Kube,
     began: Instant,
     /// Whether any step was selected.
@@ -28,16 +28,16 @@ pub(crate) struct Suite {
 }
 
 impl Suite {
-    /// An act in a namespace of its own name.
+    /// Returns a suite whose namespace has the same name.
     pub(crate) fn new(name: &'static str, kube: &Kube) -> Self {
         let (kube, began) = (kube.within(name), Instant::now());
         Self { name, kube, began, has_steps: Cell::default(), exceeded: RefCell::default() }
     }
 
-    /// Says something, at once: not through `println!`, which the test runner keeps to itself.
+    /// Prints a line at once: not through `println!`, which the test runner captures.
     pub(crate) fn report(&self, text: &str) {
         let seconds = self.began.elapsed().as_secs();
-        // Whoever reads it may have gone; the verdict is the test's own.
+        // A closed stdout must not change the result.
         let _ = writeln!(std::io::stdout(), "{:>8} {seconds:4} s  {text}", self.name);
     }
 
@@ -59,7 +59,7 @@ impl Suite {
         is_selected
     }
 
-    /// Runs a scene that no other depends on, if it is selected.
+    /// Runs a stage that no other depends on, if `STEPS` selects it.
     pub(crate) fn step<'a>(
         &'a self,
         title: &'a str,
@@ -68,7 +68,7 @@ impl Suite {
         if self.selects(title) { self.stage(title, step) } else { Box::pin(async { Ok(()) }) }
     }
 
-    /// Plays a scene that shows what it is called.
+    /// Runs a stage regardless of `STEPS`, and reports its result and time.
     pub(crate) fn stage<'a, T: 'a>(
         &'a self,
         title: &'a str,
@@ -84,8 +84,7 @@ impl Suite {
         })
     }
 
-    /// Plays all scenes, if this act is wanted. When one fails, says why, and shows the namespace as it is then: the answer is
-    /// the name of an act that failed.
+    /// Runs the suite if it is wanted. After a failure, prints the error and a dump of the namespace, and returns the suite's name.
     pub(crate) fn run_if<'a>(
         &'a self,
         is_wanted: bool,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 
-/// The cells of a table's only row, by the names of their columns. A cell may be empty, so its place counts and not its number.
+/// Returns the cells of a table's only row, by column name. Cells are found by their offset, because one may be empty.
 pub(crate) fn only_row(table: &str) -> Result<BTreeMap<String, String>> {
     let lines: Vec<Vec<char>> = table.lines().map(|line| line.chars().collect()).collect();
     let [header, row] = &lines[..] else { bail!("this is not a table with one row:\n{table}") };

@@ -1,4 +1,4 @@
-//! The tour: one installation for all namespaces, from `helm install` to the day when it is taken away.
+//! The tour: one cluster-wide operator, from `helm install` to `helm uninstall`.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use crate::{changes, evictions, helm_changes, node_failures, pods};
 pub(crate) const SYSTEM: &str = "holdfast";
 pub(crate) const RELEASE: &str = "holdfast";
 pub(crate) const CLUSTER: &str = "prod";
-/// So soon after the first command the cluster has to be ready.
+/// The longest time from `helm install` to the first lock.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 /// This step transfers the leadership, which an idle operator reports only at its next periodic reconcile. It comes right
 /// before a change, so that no step waits for that.
@@ -63,7 +63,7 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
     helm_changes::run_steps(suite, &cluster, &release).await
 }
 
-/// Takes away what a tour that ended early left behind, so that no operator meddles with others' clusters.
+/// Removes what a failed tour left behind, so that its operator does not manage the clusters of other suites.
 pub(crate) async fn clean_up(suite: &Suite) -> Result<()> {
     let system = suite.kube.within(SYSTEM);
     system.helm(&["uninstall", RELEASE, "--ignore-not-found"]).await?;
