@@ -85,7 +85,7 @@ fn a_resource_that_says_everything_has_these_objects() {
 #[test]
 fn a_node_reads_every_variable_that_its_pod_has() {
     let sources =
-        ["args", "raft"].map(|file| read(&package().join(format!("../service/src/config/{file}.rs"))));
+        ["args", "raft"].map(|file| read(&package().join(format!("../service/node/src/config/{file}.rs"))));
     let desired = desired("minimal");
     let template = pod_template(&desired.identity, &desired.pods);
     let variables = template.spec.unwrap().containers.remove(0).env.unwrap();
