@@ -23,50 +23,24 @@
 //! All above the line is pure: no clock, no randomness, no input or output. Decisions rest on quorum reads, never on a
 //! cache of a watch: a watch only says when to look.
 
-pub mod desired;
-pub mod observed;
-
-pub mod amount;
-pub mod validate;
-
-pub mod evidence;
-pub mod invariants;
-pub mod plan;
-
-pub mod build;
-
-mod conditions;
-mod stalls;
-mod status;
-
-pub mod kubernetes;
-pub mod members;
-pub mod observe;
-
-mod act;
-mod children;
-mod controller;
-mod events;
-mod invalid;
-mod last_valid;
-mod reconcile;
-
-pub mod entries;
-
 pub mod backup;
+mod cluster;
 pub mod config;
-
 pub mod plugin;
 
 pub mod args;
-pub mod run;
-
 mod ending;
-mod first_cluster;
-mod leadership;
 mod metrics;
-mod ops;
+pub mod run;
 mod telemetry;
+
+pub mod amount;
+pub mod entries;
+pub mod kubernetes;
+pub mod members;
 
 #[cfg(test)]
 mod fixtures;
+
+pub use cluster::plan::invariants;
+pub use cluster::{build, desired, evidence, observe, observed, plan, validate};

@@ -15,7 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::plan::Guard;
+use crate::cluster::plan::Guard;
 
 /// How long what is known of a cluster is told without another look: it may have been deleted.
 const FORGOTTEN: Duration = Duration::from_secs(900);
@@ -247,8 +247,8 @@ mod tests {
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
     use super::{Ended, Metrics};
+    use crate::cluster::plan::Guard;
     use crate::fixtures::at;
-    use crate::plan::Guard;
 
     /// Returns the names of the samples that Prometheus' Python parser finds in a page.
     fn parsed_by_prometheus(text: &str) -> String {

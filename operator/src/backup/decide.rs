@@ -11,7 +11,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::observed::{JobState, Obstacle};
+use crate::cluster::observed::{JobState, Obstacle};
 
 /// What a Job leaves, in its last words and in the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

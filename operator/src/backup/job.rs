@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::ObjectMeta;
 use kube::{Resource, ResourceExt};
 
-use crate::build::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
+use crate::cluster::build::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 use crate::members::API_PORT;
 
 /// Label of a backup's Job and its pods: the uid of the resource. They have none of the cluster, by which its nodes are found.

@@ -18,12 +18,12 @@ use kube::{Api, Resource, ResourceExt};
 use crate::backup::decide::{ClusterSeen, Deed, JobFound, Stage, Start, decide};
 use crate::backup::job::{self, LABEL_BACKUP};
 use crate::backup::{Guarded, standing};
-use crate::build::image_reference;
+use crate::cluster::build::image_reference;
+use crate::cluster::last_valid;
+use crate::cluster::observe::{job_obstacle, job_state};
+use crate::cluster::observed::Obstacle;
 use crate::entries::{EntriesContext, tell};
 use crate::kubernetes::{CallError, failed, is_not_found, making};
-use crate::last_valid;
-use crate::observe::{job_obstacle, job_state};
-use crate::observed::Obstacle;
 
 /// How often a backup that waits looks whether it still has to.
 const WAITING: Duration = Duration::from_secs(10);

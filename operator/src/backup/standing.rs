@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::backup::decide::{Report, Told};
+use crate::cluster::observed::Obstacle;
 use crate::entries::{Said, Truth, say, say_stalled};
-use crate::observed::Obstacle;
 
 /// The condition that says whether the backup is there.
 const READY: &str = "Ready";

@@ -13,17 +13,17 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use serde::Serialize;
 
-use crate::evidence::{
+use crate::cluster::evidence::{
     self, GossipSays, KubernetesSays, MemberEvidence, NodeSays, RaftSays, Sources, role_to_text,
 };
+use crate::cluster::observe;
+use crate::cluster::observed::{NodeAnswer, Observed, Slot};
+use crate::cluster::validate::validate;
 use crate::members::Members;
-use crate::observe;
-use crate::observed::{NodeAnswer, Observed, Slot};
 use crate::plugin::ending::Failure;
 use crate::plugin::output::{self, Format};
 use crate::plugin::target::{NodePod, Place};
 use crate::plugin::why;
-use crate::validate::validate;
 
 /// How long a member may take to answer through a port-forward, which needs some round trips before the question is asked.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
@@ -380,7 +380,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::observed::SlotSeen;
+    use crate::cluster::observed::SlotSeen;
 
     fn cluster() -> HoldfastCluster {
         let member = |name: &str, id: u64, state: &str, reason: &str| {

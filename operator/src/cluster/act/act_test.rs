@@ -1,0 +1,108 @@
+//! Steps that are refused, or meet another world than the one that they were chosen for.
+
+use std::collections::BTreeMap;
+
+use holdfast_crds::HoldfastCluster;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::core::Status;
+use serde_json::{Value, json};
+
+use super::{ActError, Scene, Taken, take};
+use crate::cluster::desired::{Desired, SpecHash};
+use crate::cluster::observe::Look;
+use crate::cluster::observed::Slot;
+use crate::cluster::plan::{DeletionWay, Guard, PodReason, Step};
+use crate::fixtures::api_server::ApiServer;
+use crate::fixtures::{cluster, desired, observed};
+use crate::members::Members;
+
+/// A look at three nodes that do well, whatever the API server has by now.
+struct Stage {
+    kube: kube::Client,
+    desired: Desired,
+    cluster: HoldfastCluster,
+    look: Look,
+}
+
+impl Stage {
+    fn before(server: &ApiServer) -> Self {
+        let desired = desired(|_| {});
+        let observed = observed(&desired, 3);
+        let look = Look { observed, members: Members::new(None), pods: BTreeMap::new() };
+        Self { kube: server.client(), desired, cluster: cluster(|_| {}), look }
+    }
+
+    async fn take(&self, step: &Step) -> Result<Taken, ActError> {
+        let Self { kube, desired, cluster, look } = self;
+        Box::pin(take(Scene { kube, operator: "apps/holdfast", desired, cluster, look }, step)).await
+    }
+}
+
+/// The pod of the second node and its claim, with these uids.
+fn second(pod: &str, claim: &str) -> [(&'static str, Value); 2] {
+    let object = |name: &str, uid: &str| json!({"metadata": {"name": name, "uid": uid}});
+    [
+        ("pods/prod-1", object("prod-1", pod)),
+        ("persistentvolumeclaims/data-prod-1", object("data-prod-1", claim)),
+    ]
+}
+
+fn delete_pod(way: DeletionWay) -> Step {
+    Step::DeletePod { slot: Slot(1), pod_uid: "p1".to_owned(), way, reason: PodReason::Outdated }
+}
+
+/// The guard that holds a step back which the API server refuses like this.
+async fn held_by(step: &Step, code: u16, reason: &'static str) -> Guard {
+    let server = ApiServer::with(second("p1", "c1")).meanwhile(move |asked, _| {
+        let refused = Status::failure("it may not be", reason).with_code(code);
+        (!asked.starts_with("GET")).then_some(refused)
+    });
+    let taken = Stage::before(&server).take(step).await.unwrap();
+    let Taken::Held(blocked) = taken else { panic!("{} is not held back", step.name()) };
+    assert!(blocked.reason.contains("it may not be"), "{}", blocked.reason);
+    blocked.guard
+}
+
+#[tokio::test]
+async fn what_the_api_server_refuses_for_the_moment_is_held_back() {
+    let evict = delete_pod(DeletionWay::Evict);
+    assert_eq!(held_by(&evict, 429, "TooManyRequests").await, Guard::QuorumMargin);
+    let size = Quantity("20Gi".to_owned());
+    let grow = Step::GrowClaim { slot: Slot(1), claim_uid: "c1".to_owned(), size };
+    assert_eq!(held_by(&grow, 403, "Forbidden").await, Guard::VolumeExpansion);
+}
+
+#[tokio::test]
+async fn only_the_pod_that_is_meant_goes() {
+    for way in [DeletionWay::Evict, DeletionWay::Delete] {
+        let server = ApiServer::with(second("p1", "c1"));
+        assert_eq!(Stage::before(&server).take(&delete_pod(way)).await.unwrap(), Taken::Done);
+        assert_eq!(server.object("pods/prod-1"), None, "{way:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_stale_step_changes_nothing() {
+    let set = json!({
+        "metadata": {"name": "prod", "uid": "s1", "resourceVersion": "7"},
+        "spec": {"replicas": 5, "selector": {}, "template": {}},
+    });
+    let others = second("another", "another");
+    let server = ApiServer::with(others.into_iter().chain([("statefulsets/prod", set)]));
+    let stage = Stage::before(&server);
+    let set_replicas = |uid: &str, from, to| Step::SetReplicas { stateful_set_uid: uid.to_owned(), from, to };
+    for step in [
+        Step::CreateStatefulSet { replicas: 3 },
+        set_replicas("s1", 3, 4),
+        set_replicas("s0", 5, 6),
+        Step::UpdateTemplate { stateful_set_uid: "s1".to_owned(), spec_hash: SpecHash("b".to_owned()) },
+        Step::OrphanStatefulSet { stateful_set_uid: "s0".to_owned() },
+        delete_pod(DeletionWay::Evict),
+        delete_pod(DeletionWay::Delete),
+        Step::DeleteClaim { slot: Slot(1), claim_uid: "c1".to_owned(), keeps_volume: false },
+    ] {
+        let error = stage.take(&step).await.unwrap_err();
+        assert!(error.is_stale(), "{}: {error}", step.name());
+    }
+    assert_eq!(server.changes(), Vec::<String>::new());
+}

@@ -1,0 +1,211 @@
+//! Carries one step out: one change at the API server, or one call to the members.
+//!
+//! By now the step is written down in `status`, everything was read again and the invariants hold. Each step names what
+//! it is about by uid or id, so that it changes nothing else, and may be repeated: whoever finds it half done does it
+//! again.
+
+mod claims;
+mod finalizer;
+mod founding;
+mod membership;
+mod pods;
+mod stateful_set;
+
+#[cfg(test)]
+mod act_test;
+
+use std::fmt::Debug;
+
+use holdfast_api::client::{BuildError, ClientError};
+use holdfast_crds::{HoldfastCluster, HoldfastClusterStatus};
+use k8s_openapi::NamespaceResourceScope;
+use kube::api::{DeleteParams, Patch, Preconditions};
+use kube::{Api, Resource, ResourceExt};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::cluster::desired::Desired;
+use crate::cluster::observe::Look;
+use crate::cluster::plan::{Blocked, Step};
+use crate::kubernetes::{CallError, changing, failed, making};
+
+pub(crate) use finalizer::{FINALIZER, set_finalizer};
+
+/// Where a step is taken.
+#[derive(Clone, Copy)]
+pub(crate) struct Scene<'a> {
+    pub(crate) kube: &'a kube::Client,
+    /// This installation of the operator.
+    pub(crate) operator: &'a str,
+    pub(crate) desired: &'a Desired,
+    /// The resource as it was read last, with the step in its status.
+    pub(crate) cluster: &'a HoldfastCluster,
+    /// The look after that.
+    pub(crate) look: &'a Look,
+}
+
+/// How it went.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Taken {
+    /// It was asked for, and not refused.
+    Done,
+    /// It was asked for before, and takes its time.
+    UnderWay,
+    /// Somebody who has a say in it refuses for the moment.
+    Held(Blocked),
+}
+
+/// Why a step was not taken.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ActError {
+    /// What it is about has changed since the last look.
+    #[error("{0}")]
+    Stale(&'static str),
+    /// The API server refused, or did not answer.
+    #[error(transparent)]
+    Kubernetes(#[from] CallError),
+    /// A member refused, or did not answer.
+    #[error("{doing}: {source}")]
+    Member {
+        /// What it was asked for.
+        doing: &'static str,
+        /// What it said.
+        #[source]
+        source: Box<ClientError>,
+    },
+    /// A member cannot even be asked.
+    #[error("create a client for a member: {0}")]
+    Client(#[from] BuildError),
+}
+
+impl ActError {
+    /// Whether another look will tell what to do instead.
+    pub(crate) fn is_stale(&self) -> bool {
+        match self {
+            Self::Stale(_) => true,
+            Self::Kubernetes(error) => error.is_stale(),
+            // A node that went away or lost the lead: the next look knows who leads.
+            Self::Member { source, .. } => source.is_retryable(),
+            Self::Client(_) => false,
+        }
+    }
+}
+
+/// Takes a step.
+///
+/// # Errors
+/// [`ActError`] says why it was not taken, or why nobody knows.
+pub(crate) async fn take(scene: Scene<'_>, step: &Step) -> Result<Taken, ActError> {
+    match step {
+        Step::Grant => founding::grant(scene).await,
+        Step::Restore => founding::restore(scene).await,
+        Step::DeleteRestoreJob { job_uid } => founding::delete_restore_job(scene, job_uid).await,
+        Step::CreateStatefulSet { replicas } => stateful_set::create(scene, *replicas).await,
+        Step::BindGrant { claim_uid, node } => founding::bind_grant(scene, claim_uid, *node).await,
+        Step::Bootstrap { slot, node, cluster_id } => {
+            founding::bootstrap(scene, *slot, *node, cluster_id).await
+        }
+        Step::Latch { cluster_id } => founding::latch(scene, cluster_id).await,
+        Step::SetReplicas { stateful_set_uid, from, to } => {
+            stateful_set::set_replicas(scene, stateful_set_uid, *from, *to).await
+        }
+        Step::UpdateTemplate { stateful_set_uid, spec_hash } => {
+            stateful_set::update_template(scene, stateful_set_uid, spec_hash).await
+        }
+        Step::OrphanStatefulSet { stateful_set_uid } => stateful_set::orphan(scene, stateful_set_uid).await,
+        Step::GrowClaim { slot, claim_uid, size } => claims::grow(scene, *slot, claim_uid, size).await,
+        Step::AddMember { slot, node, membership_log_id } => {
+            membership::add(scene, *slot, *node, membership_log_id).await
+        }
+        Step::Promote { node, membership_log_id } => {
+            membership::promote(scene, *node, membership_log_id).await
+        }
+        Step::RemoveMember { node, membership_log_id } => {
+            membership::remove(scene, *node, membership_log_id).await
+        }
+        Step::TransferLeader { from, to } => membership::transfer(scene, *from, *to).await,
+        Step::DeletePod { slot, pod_uid, way, reason: _ } => pods::delete(scene, *slot, pod_uid, *way).await,
+        Step::DeleteClaim { slot, claim_uid, keeps_volume } => {
+            claims::delete(scene, *slot, claim_uid, *keeps_volume).await
+        }
+        Step::Release => {
+            set_finalizer(scene.kube, scene.cluster, false).await?;
+            Ok(Taken::Done)
+        }
+    }
+}
+
+/// Writes a status, unless somebody else has changed the resource since it was read. Returns the resource as it is then.
+///
+/// # Errors
+/// [`CallError`], which is stale when somebody was faster.
+pub(crate) async fn write_status(
+    kube: &kube::Client,
+    cluster: &HoldfastCluster,
+    status: HoldfastClusterStatus,
+) -> Result<HoldfastCluster, CallError> {
+    let clusters: Api<HoldfastCluster> =
+        Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
+    let next = HoldfastCluster { status: Some(status), ..cluster.clone() };
+    clusters.replace_status(&next.name_any(), &making(), &next).await.map_err(failed("update the status"))
+}
+
+impl Scene<'_> {
+    /// Objects of the cluster's namespace.
+    fn api<K>(self) -> Api<K>
+    where
+        K: Resource<Scope = NamespaceResourceScope>,
+        K::DynamicType: Default,
+    {
+        Api::namespaced(self.kube.clone(), &self.desired.identity.namespace)
+    }
+}
+
+/// Makes an object, unless it is there.
+async fn make<K>(api: &Api<K>, object: &K, doing: &'static str) -> Result<(), ActError>
+where
+    K: Clone + DeserializeOwned + serde::Serialize + Debug,
+{
+    let Err(error) = api.create(&making(), object).await else { return Ok(()) };
+    let exists = matches!(&error, kube::Error::Api(status) if status.is_already_exists());
+    if exists { Ok(()) } else { Err(failed(doing)(error).into()) }
+}
+
+/// Deletes the object that has this uid, and no other one of its name.
+async fn delete<K>(
+    api: &Api<K>,
+    name: &str,
+    uid: &str,
+    how: DeleteParams,
+    doing: &'static str,
+) -> Result<Taken, ActError>
+where
+    K: Clone + DeserializeOwned + Debug,
+{
+    let itself = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
+    api.delete(name, &how.preconditions(itself)).await.map_err(failed(doing))?;
+    Ok(Taken::Done)
+}
+
+/// Reads the object that has this uid.
+async fn read<K>(api: &Api<K>, name: &str, uid: &str, doing: &'static str) -> Result<K, ActError>
+where
+    K: Resource + Clone + DeserializeOwned + Debug,
+{
+    let object = api.get(name).await.map_err(failed(doing))?;
+    if object.uid().as_deref() == Some(uid) {
+        Ok(object)
+    } else {
+        Err(ActError::Stale("the object was replaced by another of the same name"))
+    }
+}
+
+/// Changes an object that was read, unless somebody else has changed it since.
+async fn change<K>(api: &Api<K>, object: &K, mut patch: Value, doing: &'static str) -> Result<(), ActError>
+where
+    K: Resource + Clone + DeserializeOwned + Debug,
+{
+    patch["metadata"]["resourceVersion"] = json!(object.resource_version());
+    api.patch(&object.name_any(), &changing(), &Patch::Merge(patch)).await.map_err(failed(doing))?;
+    Ok(())
+}

@@ -1,0 +1,52 @@
+//! Pods: the StatefulSet makes them again, so deleting one is how a node gets another template, or a start.
+
+use holdfast_crds::names;
+use k8s_openapi::api::core::v1::Pod;
+use kube::Api;
+use kube::api::DeleteParams;
+use kube::core::Status;
+use serde_json::json;
+
+use crate::cluster::act::{ActError, Scene, Taken, delete as delete_object};
+use crate::cluster::observed::Slot;
+use crate::cluster::plan::{Blocked, DeletionWay, Guard};
+use crate::kubernetes::{failed, making};
+
+pub(super) async fn delete(
+    scene: Scene<'_>,
+    slot: Slot,
+    uid: &str,
+    way: DeletionWay,
+) -> Result<Taken, ActError> {
+    let seen = scene.look.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
+    let Some(pod) = seen.filter(|pod| pod.uid == uid) else {
+        return Err(ActError::Stale("the pod no longer exists"));
+    };
+    if pod.is_deleting {
+        return Ok(Taken::UnderWay);
+    }
+    let (pods, name): (Api<Pod>, _) = (scene.api(), names::pod(&scene.desired.identity.name, slot.0));
+    match way {
+        DeletionWay::Evict => evict(&pods, &name, uid).await,
+        // A pod is never forced: without its kubelet's word it may still run.
+        DeletionWay::Delete => {
+            delete_object(&pods, &name, uid, DeleteParams::default(), "delete the pod").await
+        }
+    }
+}
+
+/// Asks the eviction API, which counts with the disruption budget.
+///
+/// The body names no version: the server takes it as the one that it has, `policy/v1` or an older one.
+async fn evict(pods: &Api<Pod>, name: &str, uid: &str) -> Result<Taken, ActError> {
+    let eviction = json!({"metadata": {"name": name}, "deleteOptions": {"preconditions": {"uid": uid}}});
+    let evicted = pods.create_subresource::<_, Status>("eviction", name, &making(), &eviction).await;
+    match evicted.map_err(failed("evict the pod")) {
+        Ok(_) => Ok(Taken::Done),
+        Err(error) if error.is_too_many_requests() => {
+            let reason = format!("the PodDisruptionBudget does not allow evicting {name} yet ({error})");
+            Ok(Taken::Held(Blocked { guard: Guard::QuorumMargin, reason }))
+        }
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,123 @@
+//! The PodDisruptionBudget.
+//!
+//! It selects pods by the labels of their template, so it covers a pod that restarts while the operator is down. It
+//! therefore cannot distinguish voters from other pods, and counts every pod that is Ready or can become so.
+
+use std::collections::BTreeSet;
+
+use holdfast_api::cluster::MemberRole;
+use holdfast_crds::names;
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::cluster::build::{matching, owned, selected};
+use crate::cluster::desired::Desired;
+use crate::cluster::observed::Observed;
+
+/// The numbers that a budget is made of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Headcount {
+    /// The voters.
+    pub voters: usize,
+    /// The voters, and all other pods that can be Ready before the next reconcile.
+    pub pods: usize,
+}
+
+impl Headcount {
+    /// Counts them, if the cluster has a leader. A pod that waits to join counts already: it is Ready as soon as it is
+    /// a learner, and the operator may stop right after adding it. A pod that does not run cannot be added.
+    #[must_use]
+    pub fn of(cluster: &str, observed: &Observed) -> Option<Self> {
+        let members = &observed.led()?.members;
+        let voters = members.iter().filter(|member| member.role == MemberRole::Voter).count();
+        let counted = members.iter().filter(|member| {
+            member.role == MemberRole::Voter || names::slot_of_pod(cluster, &member.name).is_some()
+        });
+        let running = observed.slots.iter().filter(|(_, seen)| {
+            seen.pod.as_ref().is_some_and(|pod| !pod.is_deleting && (pod.is_ready || seen.answer.is_some()))
+        });
+        let running = running.map(|(slot, _)| names::pod(cluster, slot.0));
+        let pods: BTreeSet<String> = counted.map(|member| member.name.clone()).chain(running).collect();
+        Some(Self { voters, pods: pods.len().max(voters) })
+    }
+}
+
+/// Builds the budget of a cluster whose pods are all voters. See [`budget_for`].
+#[must_use]
+pub fn budget(desired: &Desired, voters: u32) -> Option<PodDisruptionBudget> {
+    let voters = usize::try_from(voters).ok()?;
+    budget_for(desired, Headcount { voters, pods: voters })
+}
+
+/// Builds a budget that allows one pod to be unavailable, or none while the cluster has or is about to have fewer than
+/// three voters. A single pod has no budget, because its Kubernetes node could never be drained.
+#[must_use]
+pub fn budget_for(desired: &Desired, Headcount { voters, pods }: Headcount) -> Option<PodDisruptionBudget> {
+    if pods < 2 {
+        return None;
+    }
+    let tolerates_failure = 3 <= voters && 3 <= desired.size.voters();
+    let needed = i32::try_from(pods - usize::from(tolerates_failure)).ok()?;
+    Some(PodDisruptionBudget {
+        metadata: owned(&desired.identity, names::stateful_set(&desired.identity.name)),
+        spec: Some(PodDisruptionBudgetSpec {
+            min_available: Some(IntOrString::Int(needed)),
+            selector: Some(matching(selected(&desired.identity))),
+            ..PodDisruptionBudgetSpec::default()
+        }),
+        ..PodDisruptionBudget::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+    use super::{Headcount, budget_for};
+    use crate::cluster::observed::Slot;
+    use crate::cluster::plan::model::{Reach, World};
+    use crate::fixtures::{NAME, desired, observed};
+
+    fn min_available(world: &World) -> Option<usize> {
+        let budget = budget_for(&world.desired, Headcount::of(NAME, &world.observe())?)?;
+        let Some(IntOrString::Int(needed)) = budget.spec?.min_available else { panic!("not a count") };
+        usize::try_from(needed).ok()
+    }
+
+    #[test]
+    fn a_settled_cluster_allows_one_eviction() {
+        let needed = [1, 3, 5, 7].map(|voters| min_available(&World::founded(voters)));
+        assert_eq!(needed, [None, Some(2), Some(4), Some(6)]);
+    }
+
+    #[test]
+    fn a_new_pod_that_cannot_start_does_not_block_drains() {
+        let mut observed = observed(&desired(|_| {}), 3);
+        let mut pending = observed.slots[&Slot(2)].clone();
+        pending.answer = None;
+        pending.pod.as_mut().unwrap().is_ready = false;
+        observed.slots.insert(Slot(3), pending);
+        assert_eq!(Headcount::of(NAME, &observed), Some(Headcount { voters: 3, pods: 3 }));
+    }
+
+    /// The operator applies the budget, executes one step and stops. Drains then evict as many voters as they may.
+    #[test]
+    fn the_budget_keeps_the_quorum_if_the_operator_stops_after_any_step() {
+        for (from, to) in [(1, 3), (3, 5), (5, 3), (3, 1)] {
+            let mut world = World::founded(from);
+            world.resize(to);
+            for _ in 0..40 {
+                let needed = min_available(&world);
+                world.look(Reach::Acts);
+                world.tick();
+                let observed = world.observe();
+                let pods = observed.slots.values().filter_map(|seen| seen.pod.as_ref());
+                let ready = pods.filter(|pod| pod.is_ready).count();
+                let voters = world.membership().unwrap().voters.len();
+                let evicted = ready.saturating_sub(needed.unwrap_or(0));
+                assert!(voters == 1 || evicted <= (voters - 1) / 2, "{from} to {to}: {}", world.account());
+            }
+            assert_eq!(world.membership().unwrap().voters.len(), usize::try_from(to).unwrap());
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The objects of a whole cluster, byte for byte, and what they have to do with each other.
+//!
+//! A difference here may restart every pod of every cluster, and a StatefulSet refuses another selector or claim template. Run
+//! with `HOLDFAST_BLESS=1` to accept it, and say so in the commit.
+
+use std::path::{Path, PathBuf};
+
+use holdfast_crds::HoldfastCluster;
+use holdfast_crds::cluster::ImageSpec;
+use serde::Serialize;
+
+use super::{
+    budget, client_service, first_claim, keys, labels, matching, nodes_service, pod_template, restore_job,
+    selected, selector, service_monitor, spec_hash, stateful_set,
+};
+use crate::cluster::desired::Desired;
+use crate::cluster::validate::validate;
+
+/// The package's own folder, also when another checkout built the test.
+fn package() -> PathBuf {
+    std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into()).into()
+}
+
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()))
+}
+
+/// What the resource in a folder of golden files wants.
+fn desired(name: &str) -> Desired {
+    let text = read(&package().join("tests/golden").join(name).join("cluster.yaml"));
+    let cluster: HoldfastCluster = serde_yaml::from_str(&text).expect("the file is a cluster");
+    let operator = ImageSpec {
+        repository: Some("example/holdfast".to_owned()),
+        tag: Some("1.0.0".to_owned()),
+        ..ImageSpec::default()
+    };
+    validate(&cluster, &operator).expect("the resource is valid")
+}
+
+fn yaml(object: &impl Serialize) -> String {
+    serde_yaml::to_string(object).expect("an object is plain data")
+}
+
+/// Every object that the operator makes for a resource.
+fn objects(desired: &Desired) -> String {
+    let voters = desired.size.voters();
+    let random = [[1; 32], [2; 32], [3; 32]];
+    let mut objects =
+        vec![yaml(&keys(desired, random)), yaml(&nodes_service(desired)), yaml(&client_service(desired))];
+    if let Some(backup) = &desired.from_backup {
+        objects.extend([yaml(&first_claim(desired)), yaml(&restore_job(desired, backup))]);
+    }
+    objects.push(yaml(&stateful_set(desired, voters, Some("c-1"), "holdfast-system/holdfast")));
+    objects.extend(budget(desired, voters).map(|budget| yaml(&budget)));
+    if desired.has_service_monitor {
+        objects.push(yaml(&service_monitor(desired)));
+    }
+    objects.join("---\n")
+}
+
+fn check(name: &str) {
+    let path = package().join("tests/golden").join(name).join("objects.yaml");
+    let text = objects(&desired(name));
+    if std::env::var_os("HOLDFAST_BLESS").is_some() {
+        std::fs::write(&path, &text).expect("the folder of golden files is there");
+    }
+    let golden = std::fs::read_to_string(&path).unwrap_or_default();
+    let differs = golden.lines().zip(text.lines()).enumerate().find(|(_, (golden, built))| golden != built);
+    let differs =
+        differs.map(|(line, (golden, built))| format!("line {}: {golden:?}, now {built:?}", line + 1));
+    assert!(golden == text, "{} differs: {differs:?}", path.display());
+}
+
+#[test]
+fn a_resource_that_says_nothing_has_these_objects() {
+    check("minimal");
+}
+
+#[test]
+fn a_resource_that_says_everything_has_these_objects() {
+    check("full");
+}
+
+/// A setting that a node does not know changes nothing, and nobody notices.
+#[test]
+fn a_node_reads_every_variable_that_its_pod_has() {
+    let sources =
+        ["args", "raft"].map(|file| read(&package().join(format!("../service/node/src/config/{file}.rs"))));
+    let desired = desired("minimal");
+    let template = pod_template(&desired.identity, &desired.pods);
+    let variables = template.spec.unwrap().containers.remove(0).env.unwrap();
+    assert!(10 < variables.len());
+    for variable in variables {
+        let declared = format!("env = \"{}\"", variable.name);
+        assert!(sources.iter().any(|source| source.contains(&declared)), "nothing reads {}", variable.name);
+    }
+}
+
+#[test]
+fn a_hash_is_of_the_template_without_itself() {
+    let desired = desired("minimal");
+    let template = pod_template(&desired.identity, &desired.pods);
+    assert_eq!(spec_hash(&template), desired.spec_hash);
+    let mut other = template;
+    other.spec.as_mut().unwrap().containers[0].image = Some("example/holdfast:2.0.0".to_owned());
+    assert_ne!(spec_hash(&other), desired.spec_hash);
+}
+
+#[test]
+fn what_finds_nodes_finds_nothing_else() {
+    let desired = desired("full");
+    let found_by = selected(&desired.identity);
+    let finds = |labels: std::collections::BTreeMap<String, String>| {
+        found_by.iter().all(|(label, value)| labels.get(label) == Some(value))
+    };
+    let node = pod_template(&desired.identity, &desired.pods).metadata.unwrap().labels.unwrap();
+    let claim = first_claim(&desired).metadata.labels.unwrap();
+    let job = restore_job(&desired, desired.from_backup.as_ref().unwrap());
+    let restoring = job.spec.unwrap().template.metadata.unwrap().labels.unwrap();
+    assert!(finds(node) && finds(claim) && finds(labels(&desired.identity)));
+    assert!(!finds(restoring));
+    let set = stateful_set(&desired, 5, None, "o");
+    assert_eq!(set.spec.selector, matching(found_by));
+    assert_eq!(selector(&desired.identity), "app.kubernetes.io/name=holdfast-node,holdfast.dev/cluster=full");
+}
+
+/// The hashes of release 7091c85. Never change them: a pod with another hash is outdated, and the operator restarts it.
+#[test]
+fn an_operator_upgrade_restarts_no_pod() {
+    assert_eq!(desired("minimal").spec_hash.0, "65b1b9719b7a3e6e");
+    assert_eq!(desired("full").spec_hash.0, "83d471de17d9aac3");
+}
+
+#[test]
+fn the_budget_and_the_services_select_pods_by_their_template() {
+    let desired = desired("full");
+    let template = pod_template(&desired.identity, &desired.pods).metadata.unwrap().labels.unwrap();
+    let budget = budget(&desired, 5).unwrap().spec.unwrap().selector.unwrap();
+    assert_eq!(budget.match_expressions, None);
+    let services =
+        [client_service(&desired), nodes_service(&desired)].map(|service| service.spec.unwrap().selector);
+    for selector in services.into_iter().chain([budget.match_labels]) {
+        assert!(selector.unwrap().iter().all(|(label, value)| template.get(label) == Some(value)));
+    }
+}

@@ -1,0 +1,30 @@
+//! The Secret with what guards a cluster.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use holdfast_crds::names::{self, SECRET_ADMIN_TOKEN, SECRET_GOSSIP_KEY, SECRET_PEER_KEY};
+use k8s_openapi::api::core::v1::Secret;
+
+use crate::cluster::build::owned;
+use crate::cluster::desired::Desired;
+
+/// The Secret with the keys of peers and gossip and the admin token, of 32 random bytes each. It is made once: nodes that have
+/// other keys than the rest cannot speak to them.
+#[must_use]
+pub fn keys(desired: &Desired, random: [[u8; 32]; 3]) -> Secret {
+    let [peer, gossip, admin] = random;
+    let texts = BTreeMap::from([
+        (SECRET_PEER_KEY.to_owned(), STANDARD.encode(peer)),
+        (SECRET_GOSSIP_KEY.to_owned(), STANDARD.encode(gossip)),
+        // People paste it into shells and headers.
+        (SECRET_ADMIN_TOKEN.to_owned(), URL_SAFE_NO_PAD.encode(admin)),
+    ]);
+    Secret {
+        metadata: owned(&desired.identity, names::keys_secret(&desired.identity.name)),
+        string_data: Some(texts),
+        type_: Some("Opaque".to_owned()),
+        ..Secret::default()
+    }
+}

@@ -1,0 +1,88 @@
+//! The StatefulSet and the claims that it makes.
+
+use std::collections::BTreeMap;
+
+use holdfast_crds::names::{
+    self, ANNOTATION_CLUSTER_ID, ANNOTATION_CLUSTER_UID, ANNOTATION_OPERATOR, DATA_VOLUME,
+};
+use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
+use k8s_openapi::api::core::v1::{
+    PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use crate::cluster::build::{labels, matching, owned, pod_template, selected};
+use crate::cluster::desired::{Desired, Identity};
+
+/// The StatefulSet with so many pods. It only makes pods that are missing: which pod goes, and when, is the operator's decision.
+///
+/// `cluster_id` is the Holdfast cluster that has begun in it, and `operator` the installation that owns it.
+#[must_use]
+pub fn stateful_set(
+    desired: &Desired,
+    replicas: u32,
+    cluster_id: Option<&str>,
+    operator: &str,
+) -> StatefulSet {
+    let identity = &desired.identity;
+    let mut annotations = made_by(identity);
+    annotations.insert(ANNOTATION_OPERATOR.to_owned(), operator.to_owned());
+    annotations.extend(cluster_id.map(|id| (ANNOTATION_CLUSTER_ID.to_owned(), id.to_owned())));
+    StatefulSet {
+        metadata: ObjectMeta {
+            annotations: Some(annotations),
+            ..owned(identity, names::stateful_set(&identity.name))
+        },
+        spec: StatefulSetSpec {
+            // Never left out: Kubernetes would make it 1, and delete the other pods.
+            replicas: Some(i32::try_from(replicas).unwrap_or(i32::MAX)),
+            selector: matching(selected(identity)),
+            service_name: Some(names::nodes_service(&identity.name)),
+            pod_management_policy: Some("Parallel".to_owned()),
+            update_strategy: Some(StatefulSetUpdateStrategy {
+                type_: Some("OnDelete".to_owned()),
+                ..StatefulSetUpdateStrategy::default()
+            }),
+            template: pod_template(identity, &desired.pods),
+            volume_claim_templates: Some(vec![claim(desired, DATA_VOLUME.to_owned())]),
+            ..StatefulSetSpec::default()
+        },
+        ..StatefulSet::default()
+    }
+}
+
+/// The claim of slot 0 as the StatefulSet would make it, for a backup that is restored before there is one.
+#[must_use]
+pub fn first_claim(desired: &Desired) -> PersistentVolumeClaim {
+    let mut claim = claim(desired, names::claim(&desired.identity.name, 0));
+    claim.metadata.namespace = Some(desired.identity.namespace.clone());
+    claim
+}
+
+/// A claim of a node's data. Nobody owns it: data outlives the resource unless that says otherwise.
+fn claim(desired: &Desired, name: String) -> PersistentVolumeClaim {
+    let size = BTreeMap::from([("storage".to_owned(), desired.storage.size.clone())]);
+    PersistentVolumeClaim {
+        metadata: ObjectMeta {
+            name: Some(name),
+            labels: Some(labels(&desired.identity)),
+            annotations: Some(made_by(&desired.identity)),
+            ..ObjectMeta::default()
+        },
+        spec: Some(PersistentVolumeClaimSpec {
+            access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
+            resources: Some(VolumeResourceRequirements {
+                requests: Some(size),
+                ..VolumeResourceRequirements::default()
+            }),
+            storage_class_name: desired.storage.class_name.clone(),
+            ..PersistentVolumeClaimSpec::default()
+        }),
+        ..PersistentVolumeClaim::default()
+    }
+}
+
+/// The annotation by which data is known to be this resource's, and not that of an earlier one of the same name.
+fn made_by(identity: &Identity) -> BTreeMap<String, String> {
+    BTreeMap::from([(ANNOTATION_CLUSTER_UID.to_owned(), identity.uid.clone())])
+}

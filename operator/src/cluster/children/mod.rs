@@ -1,0 +1,246 @@
+//! What stands around the pods: Services, keys, the disruption budget, a ServiceMonitor, and marks on the pods.
+//!
+//! None of it decides anything, and nothing here keeps a member from being repaired: what fails is told and tried again
+//! with the next look. A cluster shares its name with some of these, and so may somebody else's objects: those are left
+//! as they are.
+
+mod marks;
+mod monitor;
+mod readiness;
+
+use std::fmt::Debug;
+
+use holdfast_crds::names;
+use k8s_openapi::api::core::v1::{Secret, Service};
+use kube::api::{DeleteParams, DynamicObject, Patch, Preconditions};
+use kube::core::ApiResource;
+use kube::{Api, ResourceExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::cluster::build::{self, Headcount};
+use crate::cluster::desired::Desired;
+use crate::cluster::observed::Observed;
+use crate::kubernetes::{Abilities, CallError, changing, failed, is_forbidden, making};
+
+pub(crate) use marks::mark;
+pub(crate) use monitor::Monitor;
+
+/// Why something around the pods is not as it is wanted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChildError {
+    /// The API server refused, or did not answer.
+    #[error(transparent)]
+    Kubernetes(#[from] CallError),
+    /// An object of that name is there, and was not made for a cluster.
+    #[error(
+        "{doing}: an object named {name} already exists and does not belong to this cluster; delete it, or \
+         use another name for the HoldfastCluster"
+    )]
+    Foreign {
+        /// What could not be done.
+        doing: &'static str,
+        /// The name.
+        name: String,
+    },
+    /// This Kubernetes has no such kind of object.
+    #[error(
+        "spec.monitoring.serviceMonitor is set, but the ServiceMonitor CRD is not installed; install the \
+         Prometheus operator, or unset the field"
+    )]
+    NoServiceMonitors,
+}
+
+impl ChildError {
+    /// Whether another look will find it done, or do it.
+    pub(crate) fn is_stale(&self) -> bool {
+        match self {
+            Self::Kubernetes(error) => error.is_stale(),
+            Self::Foreign { .. } | Self::NoServiceMonitors => false,
+        }
+    }
+
+    /// Whether the cluster lacks an object until a user acts. A ServiceMonitor is promised only where its CRD exists.
+    pub(crate) fn needs_user(&self) -> bool {
+        match self {
+            Self::Kubernetes(error) => error.is_rejected(),
+            Self::Foreign { .. } => true,
+            Self::NoServiceMonitors => false,
+        }
+    }
+}
+
+/// Makes everything around the pods as it is wanted. `headcount` is unknown without a leader.
+///
+/// Returns what could not be done.
+pub(crate) async fn apply(
+    kube: &kube::Client,
+    abilities: &Abilities,
+    desired: &Desired,
+    headcount: Option<Headcount>,
+) -> Vec<ChildError> {
+    let services: Api<Service> = Api::namespaced(kube.clone(), &desired.identity.namespace);
+    let (nodes, clients) = (plain(&build::nodes_service(desired)), plain(&build::client_service(desired)));
+    let (nodes, clients, budget, monitor) = tokio::join!(
+        put(&services, desired, &nodes, "apply the headless Service"),
+        put(&services, desired, &clients, "apply the client Service"),
+        budget(kube, abilities, desired, headcount),
+        service_monitor(kube, abilities, desired),
+    );
+    [nodes, clients, budget, monitor].into_iter().filter_map(Result::err).collect()
+}
+
+fn plain(object: &impl Serialize) -> Value {
+    serde_json::to_value(object).expect("an object is plain data, which always is JSON")
+}
+
+fn name_of(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
+
+/// Applies an object, unless there is one of its name that is no cluster's. That one would not do any more what it is
+/// for, and would be deleted with the cluster.
+async fn put<K>(
+    api: &Api<K>,
+    desired: &Desired,
+    object: &Value,
+    doing: &'static str,
+) -> Result<(), ChildError>
+where
+    K: Clone + DeserializeOwned + Debug,
+{
+    let name = name_of(object);
+    let found = api.get_metadata_opt(name).await.map_err(failed(doing))?;
+    let labels = found.map(|found| found.metadata.labels.unwrap_or_default());
+    if labels.is_some_and(|labels| labels.get(names::LABEL_CLUSTER) != Some(&desired.identity.name)) {
+        return Err(ChildError::Foreign { doing, name: name.to_owned() });
+    }
+    api.patch(name, &changing().force(), &Patch::Apply(object)).await.map_err(failed(doing))?;
+    Ok(())
+}
+
+async fn budget(
+    kube: &kube::Client,
+    abilities: &Abilities,
+    desired: &Desired,
+    headcount: Option<Headcount>,
+) -> Result<(), ChildError> {
+    // Nobody knows how many vote: then the budget stays as strict as it is.
+    let (Some(kind), Some(headcount)) = (&abilities.budgets, headcount) else { return Ok(()) };
+    let Some(budget) = build::budget_for(desired, headcount) else {
+        return remove(kube, kind, desired, &names::stateful_set(&desired.identity.name)).await;
+    };
+    let mut budget = plain(&budget);
+    budget["apiVersion"] = Value::String(kind.api_version.clone());
+    put(&objects(kube, kind, desired), desired, &budget, "apply the PodDisruptionBudget").await
+}
+
+async fn service_monitor(
+    kube: &kube::Client,
+    abilities: &Abilities,
+    desired: &Desired,
+) -> Result<(), ChildError> {
+    let Some(kind) = &abilities.service_monitors else {
+        return if desired.has_service_monitor { Err(ChildError::NoServiceMonitors) } else { Ok(()) };
+    };
+    let monitor = build::service_monitor(desired);
+    if desired.has_service_monitor {
+        return put(&objects(kube, kind, desired), desired, &monitor, "apply the ServiceMonitor").await;
+    }
+    remove(kube, kind, desired, name_of(&monitor)).await
+}
+
+fn objects(kube: &kube::Client, kind: &ApiResource, desired: &Desired) -> Api<DynamicObject> {
+    Api::namespaced_with(kube.clone(), &desired.identity.namespace, kind)
+}
+
+/// Deletes an object that is not wanted, if it is the cluster's own.
+async fn remove(
+    kube: &kube::Client,
+    kind: &ApiResource,
+    desired: &Desired,
+    name: &str,
+) -> Result<(), ChildError> {
+    let objects = objects(kube, kind, desired);
+    let found = match objects.get_metadata_opt(name).await {
+        Ok(Some(found)) => found,
+        Ok(None) => return Ok(()),
+        // Who may not look has never made one.
+        Err(error) if is_forbidden(&error) => return Ok(()),
+        Err(error) => {
+            return Err(failed("check for an obsolete PodDisruptionBudget or ServiceMonitor")(error).into());
+        }
+    };
+    if !found.owner_references().iter().any(|owner| owner.uid == desired.identity.uid) {
+        return Ok(());
+    }
+    let itself = Preconditions { uid: found.uid(), resource_version: None };
+    let deleted = objects.delete(name, &DeleteParams::background().preconditions(itself)).await;
+    match deleted.map_err(failed("delete an obsolete PodDisruptionBudget or ServiceMonitor")) {
+        Ok(_) => Ok(()),
+        Err(error) if error.is_stale() => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Whether keys may be made: there are none, and no node runs that has others.
+pub(crate) fn may_make_keys(observed: &Observed) -> bool {
+    // A pod gets its address when its volumes are mounted, the keys among them.
+    let runs = observed.slots.values().any(|slot| slot.pod.as_ref().is_some_and(|pod| pod.ip.is_some()));
+    !observed.has_keys && !runs
+}
+
+/// Makes the Secret with the keys, once and for ever: nothing is ever written over it.
+///
+/// # Errors
+/// [`CallError`], also when it exists by now.
+pub(crate) async fn make_keys(kube: &kube::Client, desired: &Desired) -> Result<(), CallError> {
+    let secrets: Api<Secret> = Api::namespaced(kube.clone(), &desired.identity.namespace);
+    let random = [(); 3].map(|()| rand::random::<[u8; 32]>());
+    secrets
+        .create(&making(), &build::keys(desired, random))
+        .await
+        .map_err(failed("create the keys Secret"))?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{apply, may_make_keys};
+    use crate::cluster::observed::Slot;
+    use crate::fixtures::api_server::ApiServer;
+    use crate::fixtures::{desired, observed};
+    use crate::kubernetes::Abilities;
+
+    #[tokio::test]
+    async fn a_service_of_somebody_else_stays_as_it_is() {
+        let theirs = json!({"metadata": {"name": "prod"}, "spec": {"selector": {"app": "shop"}}});
+        let server = ApiServer::with([("services/prod", theirs.clone())]);
+        let desired = desired(|spec| spec.monitoring.service_monitor = true);
+        let abilities = Abilities { budgets: None, service_monitors: None };
+        let kube = server.client();
+        let troubles = Box::pin(apply(&kube, &abilities, &desired, None)).await;
+        let troubles: Vec<String> = troubles.iter().map(ToString::to_string).collect();
+        let [foreign, missing] = &troubles[..] else { panic!("{troubles:?}") };
+        assert!(
+            foreign.starts_with("apply the client Service: an object named prod already exists"),
+            "{foreign}"
+        );
+        assert!(missing.contains("ServiceMonitor CRD is not installed"), "{missing}");
+        assert_eq!(server.object("services/prod"), Some(theirs));
+        assert_eq!(server.changes(), ["PATCH services/prod-nodes"]);
+    }
+
+    #[test]
+    fn keys_are_made_only_while_no_node_runs_with_others() {
+        let mut observed = observed(&desired(|_| {}), 1);
+        assert!(!may_make_keys(&observed), "they are there");
+        observed.has_keys = false;
+        assert!(!may_make_keys(&observed), "a node runs");
+        observed.slots.get_mut(&Slot(0)).unwrap().pod.as_mut().unwrap().ip = None;
+        assert!(may_make_keys(&observed), "a pod that waits for them does not run");
+    }
+}

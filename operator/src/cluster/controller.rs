@@ -1,0 +1,117 @@
+//! Watches clusters and what belongs to them, and has a look where something happens. A watch says when to look and
+//! nothing else: what is done rests on what is read then.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::future::ready;
+use holdfast_crds::names::LABEL_CLUSTER;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::PartialObjectMeta;
+use kube::runtime::controller::{self, Action, Controller};
+use kube::runtime::reflector::ObjectRef;
+use kube::runtime::watcher;
+use kube::{Resource, ResourceExt};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, error, info, warn};
+
+use crate::cluster::reconcile::{Context, Guarded, ReconcileError, reconcile};
+use crate::entries::{run_in_each, within};
+use crate::metrics::Ended;
+
+/// How many clusters are looked at at the same time.
+const CONCURRENCY: u16 = 16;
+/// How long a look may take, with its step: two rounds of questions, and a change of the membership.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// When to look again after something has changed under the operator's hands.
+const STALE_RETRY: Duration = Duration::from_millis(200);
+/// The longest time between two looks that fail.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Looks after the clusters of these namespaces, or of all, until it is told to stop.
+pub(crate) async fn run(context: Arc<Context>, namespaces: &[String], stop: CancellationToken) {
+    tokio::select! {
+        () = run_in_each(namespaces, &stop, |scope| Box::pin(watch(Arc::clone(&context), scope))) => {}
+        () = Box::pin(context.monitor.run(&context.kube)) => {}
+    }
+}
+
+async fn watch(context: Arc<Context>, scope: Option<String>) {
+    let (kube, scope) = (context.kube.clone(), scope.as_deref());
+    let of_clusters = || watcher::Config::default().labels(LABEL_CLUSTER);
+    let config = controller::Config::default().concurrency(CONCURRENCY);
+    let shared = Arc::clone(&context);
+    Controller::new(within::<Guarded>(&kube, scope), watcher::Config::default())
+        .with_config(config)
+        .watches(within::<PartialObjectMeta<StatefulSet>>(&kube, scope), of_clusters(), cluster_of)
+        .watches(within::<PartialObjectMeta<Pod>>(&kube, scope), of_clusters(), cluster_of)
+        .watches(within::<PartialObjectMeta<PersistentVolumeClaim>>(&kube, scope), of_clusters(), cluster_of)
+        .run(visit, after_failure, context)
+        .for_each(|ended| {
+            note(&shared, ended);
+            ready(())
+        })
+        .await;
+}
+
+/// The cluster that an object says it belongs to.
+fn cluster_of<K: Resource>(object: PartialObjectMeta<K>) -> Option<ObjectRef<Guarded>> {
+    let cluster = object.labels().get(LABEL_CLUSTER)?;
+    Some(ObjectRef::new(cluster).within(&object.namespace()?))
+}
+
+async fn visit(cluster: Arc<Guarded>, context: Arc<Context>) -> Result<Action, ReconcileError> {
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let reference = cluster.object_ref(&());
+    let began = Instant::now();
+    let looked = tokio::time::timeout(PATIENCE, Box::pin(reconcile(&context, &namespace, &name))).await;
+    let looked = looked.unwrap_or(Err(ReconcileError::Silent(PATIENCE)));
+    let ended = match &looked {
+        Ok(_) => Ended::Ok,
+        Err(error) if error.is_stale() => Ended::Stale,
+        Err(_) => Ended::Error,
+    };
+    context.metrics.reconciled(ended, began.elapsed());
+    if let Err(error) = &looked
+        && ended == Ended::Error
+    {
+        context.warn(&reference, "ReconcileFailed", error.to_string()).await;
+    }
+    if looked.is_ok() && 1 < context.memories.succeeded(&reference) {
+        info!(cluster = name, namespace, "reconcile succeeded after earlier failures");
+    }
+    Ok(looked?.map_or_else(Action::await_change, Action::requeue))
+}
+
+/// When to try again, and a word about it the first time.
+fn after_failure(cluster: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>) -> Action {
+    if error.is_stale() {
+        return Action::requeue(STALE_RETRY);
+    }
+    let failures = context.memories.failed(&cluster.object_ref(&()));
+    let (name, namespace) = (cluster.name_any(), cluster.namespace());
+    if failures == 2 {
+        warn!(cluster = name, namespace, %error, "reconcile failed; retrying with backoff");
+    } else {
+        debug!(cluster = name, namespace, %error, failures, "reconcile failed");
+    }
+    Action::requeue(RETRY_MAX.min(Duration::from_secs(1 << failures.min(5))))
+}
+
+/// Notes what a look came to where that is no cluster's own trouble.
+fn note<T>(context: &Context, ended: Result<T, controller::Error<ReconcileError, watcher::Error>>) {
+    match ended {
+        // Failed looks are told where they fail.
+        Ok(_) | Err(controller::Error::ReconcilerFailed(..)) => {}
+        // What belongs to a deleted cluster outlives it for a while.
+        Err(controller::Error::ObjectNotFound(gone)) => {
+            let namespace = gone.namespace.as_deref().unwrap_or_default();
+            context.memories.forget(namespace, &gone.name);
+            context.monitor.forget(namespace, &gone.name);
+        }
+        Err(controller::Error::QueueError(error)) => debug!(%error, "Kubernetes watch failed; restarting it"),
+        Err(controller::Error::RunnerError(error)) => error!(%error, "cluster controller stopped"),
+    }
+}

@@ -1,0 +1,80 @@
+//! Reports resources that are invalid and have no earlier valid spec to continue with. Their pods, if any, keep running.
+
+use holdfast_crds::HoldfastCluster;
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::api::{ApiResource, DynamicObject, Patch};
+use kube::core::error_boundary::InvalidObject;
+use kube::{Api, Resource, ResourceExt};
+use serde_json::json;
+
+use crate::cluster::act::write_status;
+use crate::cluster::conditions;
+use crate::cluster::events::Told;
+use crate::cluster::plan::Guard;
+use crate::cluster::reconcile::{Context, now};
+use crate::cluster::status::{self, Difference};
+use crate::cluster::validate::InvalidSpec;
+use crate::kubernetes::{CallError, changing, failed};
+
+/// All errors of a spec in one message.
+pub(crate) fn describe(faults: &[InvalidSpec]) -> String {
+    faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
+/// Says what is wrong with a resource, in its status and once as an event.
+///
+/// # Errors
+/// [`CallError`] when the status cannot be written.
+pub(crate) async fn tell(
+    context: &Context,
+    cluster: &HoldfastCluster,
+    faults: &[InvalidSpec],
+) -> Result<(), CallError> {
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    context.metrics.left_alone(&namespace, &name, Guard::InvalidSpec);
+    let message = describe(faults);
+    let earlier = cluster.status.clone().unwrap_or_default();
+    let next = status::of_invalid(&earlier, &message, cluster.metadata.generation, now());
+    if status::difference(&earlier, &next) == Difference::None {
+        return Ok(());
+    }
+    write_status(&context.kube, cluster, next).await?;
+    event(context, &cluster.object_ref(&()), message).await;
+    Ok(())
+}
+
+/// The same for an object that is not even a `HoldfastCluster`. Only its conditions are written, because nobody knows
+/// the rest.
+///
+/// # Errors
+/// [`CallError`] when they cannot be read or written.
+pub(crate) async fn tell_unreadable(context: &Context, broken: &InvalidObject) -> Result<(), CallError> {
+    let InvalidObject { error, metadata } = broken;
+    let name = metadata.name.as_deref().unwrap_or_default();
+    let namespace = metadata.namespace.as_deref().unwrap_or_default();
+    context.metrics.left_alone(namespace, name, Guard::InvalidSpec);
+    let kind = ApiResource::erase::<HoldfastCluster>(&());
+    let clusters: Api<DynamicObject> = Api::namespaced_with(context.kube.clone(), namespace, &kind);
+    let raw = clusters.get(name).await.map_err(failed("read the invalid HoldfastCluster"))?;
+    let earlier = raw.data["status"]["conditions"].clone();
+    let earlier: Vec<Condition> = serde_json::from_value(earlier).unwrap_or_default();
+    let mut next = earlier.clone();
+    conditions::invalid(&mut next, error, metadata.generation, now());
+    if next == earlier {
+        return Ok(());
+    }
+    let patch = json!({
+        "metadata": {"resourceVersion": raw.metadata.resource_version},
+        "status": {"observedGeneration": metadata.generation, "conditions": next, "phase": Guard::InvalidSpec.name()},
+    });
+    let patched = clusters.patch_status(name, &changing(), &Patch::Merge(patch)).await;
+    patched.map_err(failed("update the status of the invalid HoldfastCluster"))?;
+    event(context, &raw.object_ref(&kind), error.clone()).await;
+    Ok(())
+}
+
+async fn event(context: &Context, cluster: &ObjectReference, note: String) {
+    let told = Told { is_warning: true, reason: Guard::InvalidSpec.name(), note };
+    context.events.tell(cluster, None, told).await;
+}

@@ -1,0 +1,20 @@
+//! The controller for `HoldfastCluster`.
+
+pub mod build;
+mod conditions;
+pub mod desired;
+pub mod evidence;
+pub mod observed;
+pub mod plan;
+mod stalls;
+mod status;
+pub mod validate;
+
+mod act;
+pub(crate) mod children;
+pub(crate) mod controller;
+pub(crate) mod events;
+mod invalid;
+pub(crate) mod last_valid;
+pub mod observe;
+pub(crate) mod reconcile;

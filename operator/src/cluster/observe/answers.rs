@@ -1,0 +1,67 @@
+//! What a node answers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use holdfast_api::client::Client;
+use holdfast_crds::names;
+use tracing::debug;
+
+use crate::cluster::observe::Look;
+use crate::cluster::observed::{NodeAnswer, Observed, Slot};
+
+/// Clients of all pods of a cluster that have an address. They keep their connections between requests.
+#[derive(Debug)]
+pub(crate) struct Probes {
+    cluster: String,
+    namespace: String,
+    clients: BTreeMap<Slot, Client>,
+}
+
+impl Probes {
+    /// Creates clients whose requests end within `timeout`.
+    pub(crate) fn new(look: &Look, cluster: &str, namespace: &str, timeout: Duration) -> Self {
+        let clients = look.observed.slots.iter().filter_map(|(slot, seen)| {
+            let address = seen.pod.as_ref()?.ip.as_deref()?;
+            let client = look.members.client(address);
+            let client =
+                client.inspect_err(|error| debug!(address, %error, "failed to create a client for a member"));
+            Some((*slot, client.ok()?.with_attempt_timeout(timeout).with_deadline(timeout)))
+        });
+        Self { cluster: cluster.to_owned(), namespace: namespace.to_owned(), clients: clients.collect() }
+    }
+
+    /// The client of the pod in a slot.
+    pub(crate) fn client(&self, slot: Slot) -> Option<&Client> {
+        self.clients.get(&slot)
+    }
+
+    /// Requests the status of all pods in parallel, and stores the responses in `observed`.
+    pub(crate) async fn ask(&self, observed: &mut Observed) {
+        let requests = self.clients.keys().copied().map(|slot| async move { (slot, self.of(slot).await) });
+        for (slot, answer) in join_all(requests).await {
+            observed.slots.entry(slot).or_default().answer = answer;
+        }
+    }
+
+    /// The response of the pod in a slot, unless another member responds there: pod addresses are reused.
+    async fn of(&self, slot: Slot) -> Option<NodeAnswer> {
+        let pod = names::pod(&self.cluster, slot.0);
+        let answer = answer(self.client(slot)?, &pod).await?;
+        let host = format!("{pod}.{}.{}.", names::nodes_service(&self.cluster), self.namespace);
+        let (name, api) = (&answer.cluster.name, &answer.cluster.this_node.api);
+        if *name != pod || !api.starts_with(&host) {
+            debug!(pod, name, api, "a different member responded at the pod's address");
+            return None;
+        }
+        Some(answer)
+    }
+}
+
+/// What a node answers, if it does in time.
+pub(crate) async fn answer(client: &Client, pod: &str) -> Option<NodeAnswer> {
+    let (cluster, gossip) = tokio::join!(Box::pin(client.cluster()), Box::pin(client.gossip()));
+    let cluster = cluster.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?;
+    Some(NodeAnswer { cluster: cluster.value, gossip: gossip.ok().map(|gossip| gossip.value) })
+}

@@ -1,0 +1,144 @@
+//! One look at a cluster: quorum reads of its objects, and what its nodes answer. No cache of a watch has a part in it.
+//!
+//! ```text
+//!   objects()   StatefulSet · pods · claims · keys · restoring Job     what the API server has
+//!               machines · volumes · storage class                     as far as the operator may look: else "unknown"
+//!               events of objects that are behind                      why Kubernetes makes no progress
+//!   Probes      GET /v1/cluster · /v1/cluster/gossip of each pod       in parallel, 2 s each, by the pod's own address
+//! ```
+
+mod affinity;
+mod answers;
+mod machines;
+mod objects;
+mod obstacles;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use holdfast_crds::{HoldfastCluster, names};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use kube::api::ListParams;
+use kube::{Api, ResourceExt};
+
+use crate::cluster::observed::{ClaimSeen, Observed, PodSeen, Slot, SlotSeen};
+use crate::kubernetes::{CallError, failed};
+use crate::members::{Members, QUESTION, admin_token};
+
+pub(crate) use answers::{Probes, answer};
+pub(crate) use objects::job_state;
+pub(crate) use obstacles::of_job as job_obstacle;
+
+/// One look.
+#[derive(Debug)]
+pub struct Look {
+    /// What decisions rest on.
+    pub observed: Observed,
+    /// How the nodes are reached.
+    pub members: Members,
+    /// The pods as the API server has them.
+    pub(crate) pods: BTreeMap<Slot, Pod>,
+}
+
+/// Everything that decisions rest on, with what is needed to act. `cluster` has to be read just before: its status is part
+/// of it.
+///
+/// # Errors
+/// [`CallError`] names what could not be read. Nodes that do not answer are no error.
+pub(crate) async fn look(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Look, CallError> {
+    let mut look = Box::pin(objects(kube, cluster)).await?;
+    let probes = Probes::new(&look, &cluster.name_any(), &cluster.namespace().unwrap_or_default(), QUESTION);
+    probes.ask(&mut look.observed).await;
+    Ok(look)
+}
+
+/// What the API server has of a cluster. Nobody was asked for an answer yet.
+///
+/// # Errors
+/// [`CallError`] names what could not be read.
+pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Look, CallError> {
+    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let sets: Api<StatefulSet> = Api::namespaced(kube.clone(), &namespace);
+    let pods: Api<Pod> = Api::namespaced(kube.clone(), &namespace);
+    let claims: Api<PersistentVolumeClaim> = Api::namespaced(kube.clone(), &namespace);
+    let secrets: Api<Secret> = Api::namespaced(kube.clone(), &namespace);
+    let (set, pods, claims, keys, restore) = tokio::try_join!(
+        async { sets.get_opt(&names::stateful_set(&name)).await.map_err(failed("read the StatefulSet")) },
+        async {
+            let of_cluster = ListParams::default().labels(&format!("{}={name}", names::LABEL_CLUSTER));
+            pods.list(&of_cluster).await.map_err(failed("list the pods"))
+        },
+        // By name and not by label: a StatefulSet takes any claim that has the right name, so no such claim may be
+        // overlooked.
+        async { claims.list(&ListParams::default()).await.map_err(failed("list the PVCs")) },
+        async { secrets.get_opt(&names::keys_secret(&name)).await.map_err(failed("read the keys Secret")) },
+        restoring_job(kube, cluster, &name, &namespace),
+    )?;
+    let mut restore_seen = restore.as_ref().map(objects::job);
+    if let (Some(seen), Some(job)) = (&mut restore_seen, &restore) {
+        seen.obstacle = Box::pin(obstacles::of_job(kube, job, &pods.items)).await;
+    }
+    let in_slots = |pod: Pod| Some((Slot(names::slot_of_pod(&name, &pod.name_any())?), pod));
+    let pods: BTreeMap<Slot, Pod> = pods.items.into_iter().filter_map(in_slots).collect();
+    let in_slots =
+        |claim: PersistentVolumeClaim| Some((Slot(names::slot_of_claim(&name, &claim.name_any())?), claim));
+    let claims: BTreeMap<Slot, PersistentVolumeClaim> =
+        claims.items.into_iter().filter_map(in_slots).collect();
+    let (slots, can_grow_volumes) =
+        tokio::join!(slots(kube, &pods, &claims), machines::can_grow(kube, cluster, &claims));
+    let mut stateful_set = set.as_ref().map(objects::stateful_set);
+    if let (Some(seen), Some(set)) = (&mut stateful_set, &set) {
+        seen.obstacle = Box::pin(obstacles::of_stateful_set(kube, set, &pods)).await;
+    }
+    let observed = Observed {
+        status: cluster.status.clone().unwrap_or_default(),
+        stateful_set,
+        slots,
+        has_keys: keys.as_ref().is_some_and(objects::has_keys),
+        restore: restore_seen,
+        can_grow_volumes,
+    };
+    Ok(Look { observed, members: Members::new(keys.as_ref().and_then(admin_token)), pods })
+}
+
+/// Only a cluster that begins with a backup has one. Somebody else's Job may have that name, and is not ours to delete.
+async fn restoring_job(
+    kube: &kube::Client,
+    cluster: &HoldfastCluster,
+    name: &str,
+    namespace: &str,
+) -> Result<Option<Job>, CallError> {
+    if cluster.spec.bootstrap.is_none() {
+        return Ok(None);
+    }
+    let jobs: Api<Job> = Api::namespaced(kube.clone(), namespace);
+    let found = jobs.get_opt(&names::restore_job(name)).await.map_err(failed("read the restore Job"))?;
+    Ok(found.filter(|job| job.labels().get(names::LABEL_CLUSTER).is_some_and(|cluster| cluster == name)))
+}
+
+async fn slots(
+    kube: &kube::Client,
+    pods: &BTreeMap<Slot, Pod>,
+    claims: &BTreeMap<Slot, PersistentVolumeClaim>,
+) -> BTreeMap<Slot, SlotSeen> {
+    let machines: BTreeSet<&str> = pods.values().filter_map(objects::machine_of).collect();
+    let claims = claims.iter().map(|(slot, claim)| async move {
+        let is_in_use = pods.get(slot).is_some_and(objects::is_ready);
+        let volume = machines::volume(kube, claim, is_in_use).await;
+        let obstacle = obstacles::of_claim(kube, claim).await;
+        (*slot, ClaimSeen { obstacle, ..objects::claim(claim, volume) })
+    });
+    let obstacles = pods.values().map(|pod| obstacles::of_pod(kube, pod));
+    let (machines, claims, obstacles) =
+        tokio::join!(machines::states(kube, machines), join_all(claims), join_all(obstacles));
+    let mut slots: BTreeMap<Slot, SlotSeen> = BTreeMap::new();
+    for ((slot, pod), obstacle) in pods.iter().zip(obstacles) {
+        slots.entry(*slot).or_default().pod = Some(PodSeen { obstacle, ..objects::pod(pod, &machines) });
+    }
+    for (slot, claim) in claims {
+        slots.entry(slot).or_default().claim = Some(claim);
+    }
+    slots
+}

@@ -1,0 +1,322 @@
+//! From objects of the API server to what decisions rest on.
+
+use std::collections::BTreeMap;
+
+use holdfast_crds::{HoldfastCluster, names};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{
+    ContainerState, ContainerStatus, PersistentVolumeClaim, Pod, PodCondition, Secret,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::{Resource, ResourceExt};
+use serde::Deserialize;
+
+use crate::cluster::desired::SpecHash;
+use crate::cluster::observed::{
+    ClaimSeen, JobSeen, JobState, LastEnd, Machine, MachineState, PodSeen, StatefulSetSeen, VolumeState,
+};
+
+/// The finalizer by which Kubernetes keeps a claim while a pod uses it.
+const PVC_PROTECTION: &str = "kubernetes.io/pvc-protection";
+
+fn annotation(metadata: &ObjectMeta, name: &str) -> Option<String> {
+    metadata.annotations.as_ref()?.get(name).cloned()
+}
+
+fn spec_hash(metadata: &ObjectMeta) -> Option<SpecHash> {
+    annotation(metadata, names::ANNOTATION_SPEC_HASH).map(SpecHash)
+}
+
+/// The object that controls this one.
+fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
+    let owners = metadata.owner_references.as_deref().unwrap_or_default();
+    owners.iter().find(|owner| owner.controller == Some(true))
+}
+
+pub(super) fn stateful_set(set: &StatefulSet) -> StatefulSetSeen {
+    let template = set.spec.template.metadata.as_ref();
+    let claims = set.spec.volume_claim_templates.as_deref().unwrap_or_default();
+    let cluster = controller(&set.metadata).filter(|owner| owner.kind == HoldfastCluster::kind(&()));
+    StatefulSetSeen {
+        uid: set.uid().unwrap_or_default(),
+        is_deleting: set.metadata.deletion_timestamp.is_some(),
+        // The API server fills in 1 where there is none.
+        replicas: set.spec.replicas.map_or(1, |replicas| u32::try_from(replicas).unwrap_or(0)),
+        spec_hash: template.and_then(spec_hash),
+        claim_size: claims.first().and_then(requested),
+        cluster_uid: annotation(&set.metadata, names::ANNOTATION_CLUSTER_UID)
+            .or_else(|| cluster.map(|cluster| cluster.uid.clone())),
+        cluster_id: annotation(&set.metadata, names::ANNOTATION_CLUSTER_ID),
+        operator: annotation(&set.metadata, names::ANNOTATION_OPERATOR),
+        obstacle: None,
+    }
+}
+
+/// How large a claim is to be.
+pub(super) fn requested(claim: &PersistentVolumeClaim) -> Option<Quantity> {
+    claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage").cloned()
+}
+
+/// The current size of a PVC's volume.
+pub(super) fn capacity(claim: &PersistentVolumeClaim) -> Option<Quantity> {
+    claim.status.as_ref()?.capacity.as_ref()?.get("storage").cloned()
+}
+
+pub(super) fn claim(claim: &PersistentVolumeClaim, volume: VolumeState) -> ClaimSeen {
+    let foreign = claim.finalizers().iter().filter(|finalizer| *finalizer != PVC_PROTECTION);
+    ClaimSeen {
+        uid: claim.uid().unwrap_or_default(),
+        is_deleting: claim.metadata.deletion_timestamp.is_some(),
+        volume,
+        requested: requested(claim),
+        capacity: capacity(claim),
+        obstacle: None,
+        cluster_id: annotation(&claim.metadata, names::ANNOTATION_CLUSTER_ID),
+        cluster_uid: annotation(&claim.metadata, names::ANNOTATION_CLUSTER_UID),
+        foreign_finalizers: foreign.cloned().collect(),
+    }
+}
+
+pub(super) fn machine_of(pod: &Pod) -> Option<&str> {
+    pod.spec.as_ref()?.node_name.as_deref()
+}
+
+fn readiness(pod: &Pod) -> Option<&PodCondition> {
+    let conditions = pod.status.as_ref()?.conditions.as_deref()?;
+    conditions.iter().find(|condition| condition.type_ == "Ready")
+}
+
+pub(super) fn is_ready(pod: &Pod) -> bool {
+    readiness(pod).is_some_and(|condition| condition.status == "True")
+}
+
+/// Whether a pod has been ready since its container was started. None is ready at that moment, so a later change is one to ready
+/// or back from it, also when the machine no longer answers and Kubernetes takes the readiness back.
+fn has_been_ready(pod: &Pod, container: &ContainerStatus) -> bool {
+    let started = container.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.as_ref());
+    let changed = readiness(pod).and_then(|condition| condition.last_transition_time.as_ref());
+    started.zip(changed).is_some_and(|(started, changed)| started < changed)
+}
+
+pub(super) fn pod(pod: &Pod, machines: &BTreeMap<String, MachineState>) -> PodSeen {
+    let status = pod.status.as_ref();
+    let containers = status.and_then(|status| status.container_statuses.as_deref()).unwrap_or_default();
+    let node = containers.iter().find(|container| container.name == names::CONTAINER);
+    let machine = |name: &str| Machine {
+        name: name.to_owned(),
+        state: machines.get(name).copied().unwrap_or(MachineState::Unknown),
+    };
+    PodSeen {
+        uid: pod.uid().unwrap_or_default(),
+        ip: status.and_then(|status| status.pod_ip.clone()).filter(|ip| !ip.is_empty()),
+        is_ready: is_ready(pod),
+        is_deleting: pod.metadata.deletion_timestamp.is_some(),
+        is_pending: machine_of(pod).is_none(),
+        spec_hash: spec_hash(&pod.metadata),
+        owner_uid: controller(&pod.metadata).map(|owner| owner.uid.clone()),
+        waiting_reason: node.and_then(|container| container.state.as_ref()?.waiting.as_ref()?.reason.clone()),
+        last_end: node.and_then(last_end),
+        has_been_ready: node.is_some_and(|container| has_been_ready(pod, container)),
+        restarts: node.map_or(0, |container| u32::try_from(container.restart_count).unwrap_or(0)),
+        machine: machine_of(pod).map(machine),
+        created: pod.creation_timestamp().map(|time| time.0),
+        obstacle: None,
+    }
+}
+
+/// The last words of a node, as it writes them for Kubernetes: a line of JSON.
+#[derive(Deserialize)]
+struct LastWords {
+    ending: String,
+    message: String,
+}
+
+fn last_end(container: &ContainerStatus) -> Option<LastEnd> {
+    let terminated = |state: Option<&ContainerState>| state.and_then(|state| state.terminated.clone());
+    let end = terminated(container.state.as_ref()).or_else(|| terminated(container.last_state.as_ref()))?;
+    let text = end.message.unwrap_or_default();
+    let words = text.lines().rev().find_map(|line| serde_json::from_str::<LastWords>(line).ok());
+    let (ending, message) = match words {
+        Some(LastWords { ending, message }) => (Some(ending), message),
+        // Killed, or never begun: then Kubernetes says why.
+        None if text.trim().is_empty() => (None, end.reason.unwrap_or_default()),
+        None => (None, text),
+    };
+    Some(LastEnd { exit_code: end.exit_code, ending, message, at: end.finished_at.map(|time| time.0) })
+}
+
+/// Whether all keys are there.
+pub(super) fn has_keys(secret: &Secret) -> bool {
+    let data = secret.data.as_ref();
+    let has = |key: &str| data.and_then(|data| data.get(key)).is_some_and(|value| !value.0.is_empty());
+    [names::SECRET_PEER_KEY, names::SECRET_GOSSIP_KEY, names::SECRET_ADMIN_TOKEN].into_iter().all(has)
+}
+
+pub(super) fn job(job: &Job) -> JobSeen {
+    JobSeen { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None }
+}
+
+/// How a Job stands, by its conditions.
+pub(crate) fn job_state(job: &Job) -> JobState {
+    let conditions = job.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
+    let holds = |kind: &str| conditions.iter().find(|one| one.type_ == kind && one.status == "True");
+    if holds("Complete").is_some() {
+        JobState::Succeeded
+    } else if let Some(failed) = holds("Failed") {
+        let why = failed.message.clone().or_else(|| failed.reason.clone());
+        JobState::Failed(why.unwrap_or_else(|| "the Job failed without giving a reason".to_owned()))
+    } else {
+        JobState::Running
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use k8s_openapi::api::core::v1::Pod;
+    use serde_json::{Value, from_value, json};
+
+    use super::{JobState, MachineState, VolumeState, claim, job_state, pod, stateful_set};
+    use crate::cluster::desired::SpecHash;
+
+    fn pod_with(container: &Value) -> Pod {
+        from_value(json!({
+            "metadata": {
+                "name": "prod-1", "uid": "u1",
+                "annotations": {"holdfast.dev/spec-hash": "5f"},
+                "ownerReferences": [
+                    {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "prod", "uid": "s1", "controller": true},
+                ],
+            },
+            "spec": {"containers": [], "nodeName": "m1"},
+            "status": {
+                "podIP": "10.0.0.7",
+                "conditions": [{"type": "Ready", "status": "True"}],
+                "containerStatuses": [container],
+            },
+        }))
+        .unwrap()
+    }
+
+    fn container(state: &Value) -> Value {
+        json!({"name": "holdfast", "image": "", "imageID": "", "ready": false, "restartCount": 3, "lastState": state})
+    }
+
+    #[test]
+    fn a_pod_is_told_with_its_machine_and_its_template() {
+        let machines = BTreeMap::from([("m1".to_owned(), MachineState::Ready)]);
+        let seen = pod(&pod_with(&container(&json!({}))), &machines);
+        assert_eq!(seen.spec_hash, Some(SpecHash("5f".to_owned())));
+        assert_eq!(seen.owner_uid.as_deref(), Some("s1"));
+        assert_eq!(seen.machine.map(|machine| machine.state), Some(MachineState::Ready));
+        assert!(seen.is_ready && !seen.is_pending && !seen.is_deleting);
+        assert_eq!((seen.restarts, seen.last_end), (3, None));
+    }
+
+    #[test]
+    fn the_last_words_of_a_node_are_its_last_line_of_json() {
+        let line = json!({"level": "FATAL", "ending": "data-damaged", "exit_code": 14, "message": "entry 7"});
+        let words = format!("something else\n{line}\n");
+        let state = json!({"terminated": {"exitCode": 14, "message": words, "reason": "Error"}});
+        let end = pod(&pod_with(&container(&state)), &BTreeMap::new()).last_end.unwrap();
+        assert_eq!(
+            (end.exit_code, end.ending.as_deref(), end.message.as_str()),
+            (14, Some("data-damaged"), "entry 7")
+        );
+    }
+
+    #[test]
+    fn a_node_that_was_killed_has_no_words_of_its_own() {
+        let state = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
+        let end = pod(&pod_with(&container(&state)), &BTreeMap::new()).last_end.unwrap();
+        assert_eq!((end.exit_code, end.ending, end.message.as_str()), (137, None, "OOMKilled"));
+    }
+
+    #[test]
+    fn a_pod_has_been_ready_if_that_changed_after_its_container_was_started() {
+        let has_been_ready = |state: &Value, changed: &str| {
+            let node = json!({
+                "name": "holdfast", "image": "", "imageID": "", "ready": false, "restartCount": 1, "state": state,
+                "lastState": {"terminated": {"exitCode": 14, "finishedAt": "2025-01-01T00:00:07Z"}},
+            });
+            let ready = json!({"type": "Ready", "status": "False", "lastTransitionTime": changed});
+            let status = json!({"conditions": [ready], "containerStatuses": [node]});
+            pod(&from_value(json!({"metadata": {}, "status": status})).unwrap(), &BTreeMap::new())
+                .has_been_ready
+        };
+        let running = json!({"running": {"startedAt": "2025-01-01T00:00:08Z"}});
+        // It was ready until the first container ended, and the second one has not got there.
+        assert!(!has_been_ready(&running, "2025-01-01T00:00:07Z"));
+        assert!(!has_been_ready(&running, "2025-01-01T00:00:08Z"));
+        assert!(has_been_ready(&running, "2025-03-01T00:00:00Z"));
+        let waiting = json!({"waiting": {"reason": "CrashLoopBackOff"}});
+        assert!(!has_been_ready(&waiting, "2025-03-01T00:00:00Z"));
+    }
+
+    #[test]
+    fn only_finalizers_of_others_have_a_say_in_a_claim() {
+        let seen = claim(
+            &from_value(json!({
+                "metadata": {"uid": "c1", "finalizers": ["kubernetes.io/pvc-protection", "example.com/keep"]},
+                "spec": {"resources": {"requests": {"storage": "10Gi"}}},
+            }))
+            .unwrap(),
+            VolumeState::Bound,
+        );
+        assert_eq!(seen.foreign_finalizers, ["example.com/keep"]);
+        assert_eq!(seen.requested.map(|size| size.0).as_deref(), Some("10Gi"));
+    }
+
+    #[test]
+    fn a_stateful_set_is_told_by_its_annotations() {
+        let seen = stateful_set(
+            &from_value(json!({
+                "metadata": {"uid": "s1", "annotations": {
+                    "holdfast.dev/cluster-id": "c",
+                    "holdfast.dev/cluster-uid": "u",
+                    "holdfast.dev/operator": "ns/holdfast",
+                }},
+                "spec": {
+                    "replicas": 3, "selector": {}, "serviceName": "prod-nodes",
+                    "template": {"metadata": {"annotations": {"holdfast.dev/spec-hash": "5f"}}},
+                    "volumeClaimTemplates": [{"metadata": {}, "spec": {"resources": {"requests": {"storage": "1Gi"}}}}],
+                },
+            }))
+            .unwrap(),
+        );
+        assert_eq!((seen.replicas, seen.spec_hash), (3, Some(SpecHash("5f".to_owned()))));
+        assert_eq!(seen.cluster_uid.as_deref(), Some("u"));
+        assert_eq!(seen.operator.as_deref(), Some("ns/holdfast"));
+        assert_eq!(seen.claim_size.map(|size| size.0).as_deref(), Some("1Gi"));
+    }
+
+    #[test]
+    fn a_stateful_set_is_a_clusters_only_if_a_cluster_made_it() {
+        let made_by = |kind: &str| {
+            let owner =
+                json!({"apiVersion": "v1", "kind": kind, "name": "prod", "uid": "u", "controller": true});
+            let set =
+                json!({"metadata": {"ownerReferences": [owner]}, "spec": {"selector": {}, "template": {}}});
+            stateful_set(&from_value(set).unwrap()).cluster_uid
+        };
+        assert_eq!(made_by("HoldfastCluster").as_deref(), Some("u"));
+        assert_eq!(made_by("Database"), None);
+    }
+
+    #[test]
+    fn a_job_ends_by_its_conditions() {
+        let state = |conditions: Value| {
+            job_state(&from_value(json!({"metadata": {}, "status": {"conditions": conditions}})).unwrap())
+        };
+        assert_eq!(state(json!([])), JobState::Running);
+        assert_eq!(state(json!([{"type": "Failed", "status": "False"}])), JobState::Running);
+        assert_eq!(state(json!([{"type": "Complete", "status": "True"}])), JobState::Succeeded);
+        let failed = json!([{"type": "Failed", "status": "True", "reason": "BackoffLimitExceeded"}]);
+        assert_eq!(state(failed), JobState::Failed("BackoffLimitExceeded".to_owned()));
+        let told = json!([{"type": "Failed", "status": "True", "reason": "DeadlineExceeded", "message": "too long"}]);
+        assert_eq!(state(told), JobState::Failed("too long".to_owned()));
+    }
+}

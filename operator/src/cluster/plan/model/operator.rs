@@ -1,0 +1,233 @@
+//! Operators: one look after the other, as the real one does them, and steps that are taken as the API server and the nodes
+//! take them.
+
+use holdfast_api::cluster::NodeId;
+use holdfast_crds::cluster::{Grant, MemberStatus, Outcome, PastStep};
+use holdfast_crds::names;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::{Claim, Disk, Set, World};
+use crate::cluster::evidence::{MemberEvidence, assess, role_to_text};
+use crate::cluster::observed::{JobSeen, JobState, Slot};
+use crate::cluster::plan::invariants::check;
+use crate::cluster::plan::{Decision, Plan, Standing, Step, plan, remember, standing};
+
+/// How far an operator gets with the step of a look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// It takes it.
+    Acts,
+    /// It writes it down and dies.
+    WritesDown,
+}
+
+/// So many looks are enough for anything.
+const LOOKS_MAX: usize = 600;
+
+impl World {
+    /// One look, and what it leads to.
+    pub(crate) fn look(&mut self, reach: Reach) -> Decision {
+        self.close_intent();
+        let observed = self.observe();
+        self.remember_members();
+        let Plan { decision, activity, .. } = plan(&self.desired, &observed, self.now);
+        match &decision {
+            Decision::Step(step) => {
+                self.status.intent = Some(step.intent(self.now, activity.name()));
+                if reach == Reach::Acts {
+                    self.take(step);
+                }
+            }
+            Decision::Hold(hold) if hold.reasons.is_empty() => {
+                self.violations.push(format!("nothing says why {:?} waits", hold.next));
+            }
+            Decision::Hold(_) | Decision::Done => {}
+        }
+        decision
+    }
+
+    /// Looks until there is nothing left to do, and there still is nothing a moment later. The steps that it took.
+    pub(crate) fn settle(&mut self) -> Vec<String> {
+        let before = self.steps.len();
+        let (mut last, mut calm) = (Decision::Done, 0);
+        for _ in 0..LOOKS_MAX {
+            last = self.look(Reach::Acts);
+            self.tick();
+            calm = if last == Decision::Done { calm + 1 } else { 0 };
+            if calm == 2 {
+                return self.steps[before..].to_vec();
+            }
+        }
+        panic!("it never comes to rest: {last:?}\n{}", self.account());
+    }
+
+    /// Looks for so long, whatever there is to do.
+    pub(crate) fn pass(&mut self, looks: usize) -> Decision {
+        let mut last = Decision::Done;
+        for _ in 0..looks {
+            last = self.look(Reach::Acts);
+            self.tick();
+        }
+        last
+    }
+
+    /// Takes a step that was chosen some time ago, if it still may be.
+    pub(crate) fn take(&mut self, step: &Step) {
+        if check(step, &self.desired, &self.observe(), self.now).is_ok() {
+            self.act(step);
+        }
+    }
+
+    /// Writes down how the members do, and since when.
+    pub(crate) fn remember_members(&mut self) {
+        let members = assess(&self.desired, &self.observe(), self.now);
+        self.status.members = members.iter().filter_map(member_status).collect();
+    }
+
+    fn close_intent(&mut self) {
+        let Some(intent) = self.status.intent.take() else { return };
+        let outcome = match standing(&intent, &self.desired, &self.observe()) {
+            Standing::Pending => {
+                self.status.intent = Some(intent);
+                return;
+            }
+            Standing::Done => Outcome::Done,
+            Standing::Void => Outcome::Void,
+        };
+        let slot =
+            intent.slot.map(|slot| names::pod(&self.desired.identity.name, u32::try_from(slot).unwrap()));
+        let (step, reason) = (intent.step, intent.reason);
+        let (ended, about) = (Time(self.now), slot.unwrap_or_default());
+        remember(&mut self.status.past_steps, PastStep { step, ended, about, outcome, reason });
+    }
+
+    /// Does what a step says, with the checks that the API server and the nodes make, and no others.
+    pub(crate) fn act(&mut self, step: &Step) {
+        let about = step.about(&self.desired.identity.name, &self.observe());
+        self.steps.push(format!("{} {about}", step.name()));
+        let had_quorum = self.has_quorum() && self.membership().is_some_and(|now| 1 < now.voters.len());
+        self.change(step);
+        let is_to_end = self.desired.is_hibernating || self.desired.is_deleting;
+        if had_quorum && !is_to_end && !self.has_quorum() {
+            self.violations.push(format!("{} cost the quorum", step.name()));
+        }
+    }
+
+    fn change(&mut self, step: &Step) {
+        match step {
+            Step::Grant => {
+                let cluster_id = self.uid("cluster");
+                self.status.grant = Some(Grant { cluster_id, slot: 0, claim_uid: None, node_id: None });
+            }
+            Step::Restore => self.restore_backup(),
+            Step::DeleteRestoreJob { .. } => self.restore = None,
+            Step::CreateStatefulSet { replicas } => {
+                let claim_size = self.desired.storage.size.clone();
+                let spec_hash = self.desired.spec_hash.clone();
+                let cluster_id = self.status.cluster_id.clone();
+                let set =
+                    Set { uid: self.uid("set"), replicas: *replicas, spec_hash, claim_size, cluster_id };
+                self.set = Some(set);
+            }
+            Step::BindGrant { claim_uid, node } => {
+                if let Some(grant) = &mut self.status.grant {
+                    grant.claim_uid = Some(claim_uid.clone());
+                    grant.node_id = Some(node.to_string());
+                }
+            }
+            Step::Bootstrap { slot, cluster_id, .. } => self.begin_cluster(slot.0, cluster_id),
+            Step::Latch { cluster_id } => {
+                self.status.cluster_id = Some(cluster_id.clone());
+                if let Some(set) = &mut self.set {
+                    set.cluster_id = Some(cluster_id.clone());
+                }
+                for claim in self.claims.values_mut().filter(|claim| claim.disk.membership.is_some()) {
+                    claim.cluster_id = Some(cluster_id.clone());
+                }
+            }
+            Step::SetReplicas { to, .. } => {
+                if let Some(set) = &mut self.set {
+                    set.replicas = *to;
+                }
+                for (_, pod) in self.pods.range_mut(*to..) {
+                    pod.is_deleting = true;
+                }
+            }
+            Step::UpdateTemplate { spec_hash, .. } => {
+                if let Some(set) = &mut self.set {
+                    set.spec_hash = spec_hash.clone();
+                }
+            }
+            Step::OrphanStatefulSet { .. } => self.orphan(),
+            Step::GrowClaim { slot, size, .. } => {
+                if let Some(claim) = self.claims.get_mut(&slot.0) {
+                    claim.size = size.clone();
+                }
+            }
+            Step::AddMember { slot, node, membership_log_id } => {
+                let name = names::pod(&self.desired.identity.name, slot.0);
+                self.change_members(membership_log_id, |members| {
+                    members.learners.insert(*node);
+                    members.names.insert(*node, name);
+                });
+            }
+            Step::Promote { node, membership_log_id } => self.change_members(membership_log_id, |members| {
+                members.learners.remove(node);
+                members.voters.insert(*node);
+            }),
+            Step::RemoveMember { node, membership_log_id } => {
+                self.change_members(membership_log_id, |members| {
+                    members.learners.remove(node);
+                    members.voters.remove(node);
+                    members.names.remove(node);
+                    members.removed.insert(*node);
+                })
+            }
+            Step::TransferLeader { to, .. } => self.hand_over(*to),
+            Step::DeletePod { slot, pod_uid, .. } => {
+                if let Some(pod) = self.pods.get_mut(&slot.0).filter(|pod| pod.uid == *pod_uid) {
+                    pod.is_deleting = true;
+                }
+            }
+            Step::DeleteClaim { slot, claim_uid, .. } => {
+                if let Some(claim) = self.claims.get_mut(&slot.0).filter(|claim| claim.uid == *claim_uid) {
+                    claim.is_deleting = true;
+                }
+            }
+            Step::Release => self.is_released = true,
+        }
+    }
+
+    /// Deletes the StatefulSet and leaves its pods.
+    pub(crate) fn orphan(&mut self) {
+        self.set = None;
+        for pod in self.pods.values_mut() {
+            pod.is_owned = false;
+        }
+    }
+
+    fn restore_backup(&mut self) {
+        let (node, uid) = (NodeId(self.number()), self.uid("claim"));
+        let size = self.desired.storage.size.clone();
+        let disk = Disk { node: Some(node), ..Disk::default() };
+        let claim = Claim { uid, is_deleting: false, machine: None, size, cluster_id: None, disk };
+        self.claims.insert(0, claim);
+        self.begin_cluster(0, "restored");
+        self.restore = Some(JobSeen { uid: self.uid("job"), state: JobState::Running, obstacle: None });
+    }
+}
+
+/// As `status` keeps it. Members whose slot has another node are not in it.
+fn member_status(member: &MemberEvidence) -> Option<MemberStatus> {
+    let Slot(slot) = member.slot?;
+    Some(MemberStatus {
+        name: member.name.clone(),
+        slot: i32::try_from(slot).unwrap(),
+        node_id: member.node.map(|node| node.to_string()),
+        role: role_to_text(member.role).to_owned(),
+        state: member.state,
+        since: Time(member.since),
+        reason: member.reason.clone(),
+        node: None,
+    })
+}

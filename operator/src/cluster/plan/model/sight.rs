@@ -1,0 +1,198 @@
+//! What an operator sees of the world: the same types that it gets of a real one.
+
+use std::collections::BTreeSet;
+
+use holdfast_api::cluster::{
+    AccessPolicy, ClusterView, Health, MemberRole, MemberView, NodeId, NodeView, Phase,
+};
+use holdfast_api::gossip::{GossipNode, GossipView, NodeRecord, NodeStatus, RaftRole};
+use holdfast_crds::names;
+
+use super::{BROKEN, Claim, Disk, Membership, Pod, World};
+use crate::cluster::observed::{
+    ClaimSeen, LastEnd, Machine, MachineState, NodeAnswer, Observed, PodSeen, Slot, SlotSeen,
+    StatefulSetSeen, VolumeState,
+};
+
+impl World {
+    pub(crate) fn observe(&self) -> Observed {
+        let slots: BTreeSet<u32> = self.pods.keys().chain(self.claims.keys()).copied().collect();
+        let seen = |slot: u32| SlotSeen {
+            pod: self.pods.get(&slot).map(|pod| self.pod_seen(slot, pod)),
+            claim: self.claims.get(&slot).map(|claim| self.claim_seen(claim)),
+            answer: self.runs(slot).then(|| self.answer(slot)),
+        };
+        let set = self.set.as_ref().map(|set| StatefulSetSeen {
+            uid: set.uid.clone(),
+            is_deleting: false,
+            replicas: set.replicas,
+            spec_hash: Some(set.spec_hash.clone()),
+            claim_size: Some(set.claim_size.clone()),
+            cluster_uid: Some(self.desired.identity.uid.clone()),
+            cluster_id: set.cluster_id.clone(),
+            operator: None,
+            obstacle: None,
+        });
+        Observed {
+            status: self.status.clone(),
+            stateful_set: set,
+            slots: slots.into_iter().map(|slot| (Slot(slot), seen(slot))).collect(),
+            has_keys: true,
+            restore: self.restore.clone(),
+            can_grow_volumes: Some(self.can_grow_volumes),
+        }
+    }
+
+    fn pod_seen(&self, slot: u32, pod: &Pod) -> PodSeen {
+        let is_damaged = self.claims.get(&slot).is_some_and(|claim| claim.disk.is_damaged);
+        let waiting_reason = match pod.machine {
+            Some(_) if pod.is_started => None,
+            Some(_) if pod.spec_hash.0 == BROKEN => Some("ImagePullBackOff"),
+            Some(_) if is_damaged => Some("CrashLoopBackOff"),
+            Some(_) => Some("ContainerCreating"),
+            None => None,
+        };
+        let last_end = is_damaged.then(|| LastEnd {
+            exit_code: 14,
+            ending: Some("data-damaged".to_owned()),
+            message: "entry 7 is damaged".to_owned(),
+            at: Some(self.now),
+        });
+        let machine = |machine: usize| Machine {
+            name: format!("machine-{machine}"),
+            state: self.machines[machine].map_or(MachineState::Ready, MachineState::NotReady),
+        };
+        PodSeen {
+            uid: pod.uid.clone(),
+            ip: Some("10.0.0.1".to_owned()),
+            is_ready: self.runs(slot) && self.phase(slot) == Phase::Serving,
+            is_deleting: pod.is_deleting,
+            is_pending: pod.machine.is_none(),
+            spec_hash: Some(pod.spec_hash.clone()),
+            owner_uid: self.set.as_ref().filter(|_| pod.is_owned).map(|set| set.uid.clone()),
+            waiting_reason: waiting_reason.map(str::to_owned),
+            restarts: if last_end.is_some() { 5 } else { 0 },
+            last_end,
+            has_been_ready: pod.is_started,
+            machine: pod.machine.map(machine),
+            created: Some(pod.created),
+            obstacle: None,
+        }
+    }
+
+    fn claim_seen(&self, claim: &Claim) -> ClaimSeen {
+        ClaimSeen {
+            uid: claim.uid.clone(),
+            is_deleting: claim.is_deleting,
+            volume: if claim.machine.is_some() { VolumeState::Bound } else { VolumeState::Pending },
+            requested: Some(claim.size.clone()),
+            capacity: Some(claim.size.clone()),
+            obstacle: None,
+            cluster_id: claim.cluster_id.clone(),
+            cluster_uid: Some(self.desired.identity.uid.clone()),
+            foreign_finalizers: Vec::new(),
+        }
+    }
+
+    fn phase(&self, slot: u32) -> Phase {
+        let disk = &self.claims[&slot].disk;
+        let removed = self.membership().map(|now| &now.removed);
+        let is_removed = disk.node.is_some_and(|node| removed.is_some_and(|removed| removed.contains(&node)));
+        match disk.membership {
+            None => Phase::Waiting,
+            Some(_) if is_removed => Phase::Removed,
+            Some(_) if self.leader_slot().is_some() => Phase::Serving,
+            Some(_) => Phase::Electing,
+        }
+    }
+
+    fn answer(&self, slot: u32) -> NodeAnswer {
+        let disk = &self.claims[&slot].disk;
+        let node = disk.node.unwrap();
+        let name = names::pod(&self.desired.identity.name, slot);
+        let leader = self.leader_slot().filter(|_| disk.membership.is_some());
+        let members = disk.membership.as_ref().map(|now| self.members(now, leader == Some(slot)));
+        let address = format!("{name}:1");
+        let this_node = NodeView {
+            id: node,
+            name: name.clone(),
+            api: address.clone(),
+            peer: address.clone(),
+            gossip: address.clone(),
+            ops: address,
+        };
+        let cluster = ClusterView {
+            cluster_id: disk.cluster_id.clone(),
+            node_id: node,
+            name,
+            leader: leader.and_then(|leader| self.claims[&leader].disk.node),
+            term: 1,
+            phase: self.phase(slot),
+            revision: 1,
+            applied_index: u64::try_from(disk.log.len()).unwrap(),
+            membership_log_id: disk.membership.as_ref().map(|now| now.log_id.clone()),
+            members: members.unwrap_or_default(),
+            this_node,
+            policy: AccessPolicy::Open,
+            disk: None,
+            joint: None,
+            removed: disk.membership.iter().flat_map(|now| now.removed.iter().copied()).collect(),
+            quorum_ack_ms: None,
+            snapshot_progress: None,
+            version: None,
+        };
+        NodeAnswer { cluster, gossip: Some(self.gossip(disk)) }
+    }
+
+    fn members(&self, now: &Membership, leads: bool) -> Vec<MemberView> {
+        let view = |(node, name): (&NodeId, &String)| {
+            let runs = self.running().any(|(_, disk)| disk.node == Some(*node));
+            MemberView {
+                id: *node,
+                name: name.clone(),
+                role: if now.voters.contains(node) { MemberRole::Voter } else { MemberRole::Learner },
+                api: String::new(),
+                peer: String::new(),
+                gossip: String::new(),
+                matched_index: None,
+                lag: leads.then_some(0),
+                health: leads.then_some(if runs { Health::Ok } else { Health::Unreachable }),
+                last_ack_ms: None,
+                version: None,
+                state_hash_ok: None,
+            }
+        };
+        now.names.iter().map(view).collect()
+    }
+
+    /// Everybody hears those who run, and remembers the other members of its cluster.
+    fn gossip(&self, own: &Disk) -> GossipView {
+        let running: BTreeSet<NodeId> = self.running().filter_map(|(_, disk)| disk.node).collect();
+        let known = own.membership.iter().flat_map(|now| now.names.keys().copied());
+        let nodes: BTreeSet<NodeId> = running.iter().copied().chain(known).collect();
+        let node = |id: NodeId| GossipNode {
+            id,
+            name: String::new(),
+            status: if running.contains(&id) { NodeStatus::Alive } else { NodeStatus::Dead },
+            phi: 0.0,
+            dead_by: 0,
+            alive_by: 0,
+            since_ms: 0,
+            record: NodeRecord {
+                api: String::new(),
+                peer: String::new(),
+                gossip: String::new(),
+                role: RaftRole::Follower,
+                term: 1,
+                applied_index: 0,
+                lag: 0,
+                fsync_p99_us: None,
+                disk_free_bytes: None,
+                quorum_ack_ms: None,
+                version: String::new(),
+                leaving: false,
+            },
+        };
+        GossipView { nodes: nodes.into_iter().map(node).collect() }
+    }
+}

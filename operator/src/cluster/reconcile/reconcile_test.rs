@@ -1,0 +1,266 @@
+//! What a look changes, in which order, and when it changes nothing.
+
+use std::sync::Arc;
+
+use holdfast_crds::cluster::{BootstrapSpec, FromBackup, HoldfastClusterSpec};
+use holdfast_crds::names::ANNOTATION_LAST_VALID_SPEC;
+use kube::core::Status;
+use serde_json::{Value, json};
+
+use super::{AT_ONCE, Context, Memories, reconcile};
+use crate::cluster::children::Monitor;
+use crate::cluster::events::Events;
+use crate::fixtures::api_server::ApiServer;
+use crate::fixtures::{NAME, cluster, image};
+use crate::kubernetes::KnownAbilities;
+use crate::metrics::Metrics;
+
+const CLUSTER: &str = "holdfastclusters/prod";
+
+/// An API server with a resource that nobody has looked at yet, and keys for its nodes.
+fn server(change: impl FnOnce(&mut HoldfastClusterSpec)) -> ApiServer {
+    let mut cluster = serde_json::to_value(cluster(change)).unwrap();
+    cluster["metadata"]["resourceVersion"] = json!("1");
+    let keys = json!({"peer-key": "eA==", "gossip-key": "eA==", "admin-token": "eA=="});
+    ApiServer::with([(CLUSTER, cluster), ("secrets/prod-keys", json!({"metadata": {}, "data": keys}))])
+}
+
+fn context(server: &ApiServer) -> Context {
+    let kube = server.client();
+    Context {
+        operator: "apps/holdfast".to_owned(),
+        image: image(),
+        events: Events::new(kube.clone(), "operator-0"),
+        metrics: Arc::new(Metrics::new()),
+        abilities: KnownAbilities::default(),
+        memories: Memories::default(),
+        monitor: Monitor::default(),
+        kube,
+    }
+}
+
+/// What was changed, but for events, Services and the record of the last valid spec.
+fn changes(server: &ApiServer) -> Vec<String> {
+    let mut changes = server.changes();
+    changes.retain(|change| !change.contains(" events") && !change.contains(" services"));
+    changes.retain(|change| *change != format!("PATCH {CLUSTER}"));
+    changes
+}
+
+#[tokio::test]
+async fn a_step_is_written_down_before_it_is_taken() {
+    let server = server(|_| {});
+    let context = context(&server);
+    for _ in 0..2 {
+        Box::pin(reconcile(&context, "apps", NAME)).await.unwrap();
+    }
+    let expected = [
+        "PUT holdfastclusters/prod/status: Grant",
+        // The grant itself, which is a part of the status.
+        "PUT holdfastclusters/prod/status: Grant",
+        "PUT holdfastclusters/prod/status: CreateStatefulSet",
+        "POST statefulsets",
+    ];
+    assert_eq!(changes(&server), expected);
+}
+
+#[tokio::test]
+async fn nothing_is_done_when_somebody_else_was_faster() {
+    let server = server(|_| {}).meanwhile(|asked, objects| {
+        if asked.starts_with("PUT") {
+            objects.get_mut(CLUSTER).unwrap()["metadata"]["resourceVersion"] = json!("2");
+        }
+        None
+    });
+    let error = Box::pin(reconcile(&context(&server), "apps", NAME)).await.unwrap_err();
+    assert!(error.is_stale(), "{error}");
+    assert_eq!(changes(&server), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn a_step_is_not_taken_when_the_resource_was_edited_since_it_was_chosen() {
+    let server = server(|_| {}).meanwhile(|asked, objects| {
+        let cluster = objects.get_mut(CLUSTER).unwrap();
+        if asked.starts_with("GET holdfastclusters") && cluster["status"]["intent"].is_object() {
+            cluster["metadata"]["generation"] = json!(8);
+        }
+        None
+    });
+    let next = Box::pin(reconcile(&context(&server), "apps", NAME)).await.unwrap();
+    assert_eq!(next, Some(AT_ONCE));
+    assert_eq!(changes(&server), ["PUT holdfastclusters/prod/status: Grant"]);
+}
+
+#[tokio::test]
+async fn the_job_of_somebody_else_is_never_taken_for_the_restoring_one() {
+    let from_backup = FromBackup { claim_name: "backups".to_owned(), file: "monday".to_owned() };
+    let server = server(|spec| spec.bootstrap = Some(BootstrapSpec { from_backup }));
+    let server = server.meanwhile(|_, objects| {
+        let theirs = json!({"metadata": {"name": "prod-restore", "uid": "j1"}});
+        objects.entry("jobs/prod-restore".to_owned()).or_insert(theirs);
+        None
+    });
+    let context = context(&server);
+    for _ in 0..3 {
+        Box::pin(reconcile(&context, "apps", NAME)).await.unwrap();
+    }
+    let expected = [
+        "PUT holdfastclusters/prod/status: Grant",
+        "PUT holdfastclusters/prod/status: Grant",
+        "PUT holdfastclusters/prod/status: Restore",
+        "POST persistentvolumeclaims",
+        // Tells what is in the way.
+        "PUT holdfastclusters/prod/status: Restore",
+    ];
+    assert_eq!(changes(&server), expected);
+    let cluster = server.object(CLUSTER).unwrap();
+    assert_eq!(cluster["status"]["plan"]["blockedBy"][0]["guard"], "RestoreFailed");
+}
+
+#[tokio::test]
+async fn what_lasts_is_not_warned_of_with_every_look() {
+    // There are no ServiceMonitors.
+    let server = server(|spec| spec.monitoring.service_monitor = true);
+    let context = context(&server);
+    for _ in 0..2 {
+        Box::pin(reconcile(&context, "apps", NAME)).await.unwrap();
+    }
+    let mut events = server.changes();
+    events.retain(|change| change.contains(" events"));
+    assert_eq!(events, ["POST events"; 3], "one warning and two steps");
+}
+
+/// Reconciles so many times with one operator process.
+async fn run(context: &Context, times: usize) {
+    for _ in 0..times {
+        Box::pin(reconcile(context, "apps", NAME)).await.unwrap();
+    }
+}
+
+/// Edits the resource as a user does.
+fn edit(server: &ApiServer, change: impl FnOnce(&mut Value)) {
+    server.edit(|objects| {
+        let cluster = objects.get_mut(CLUSTER).unwrap();
+        cluster["metadata"]["generation"] = json!(8);
+        change(cluster);
+    });
+}
+
+#[track_caller]
+fn assert_stalled(server: &ApiServer, reason: &str, text: &str) {
+    let cluster = server.object(CLUSTER).unwrap();
+    assert_eq!(cluster["status"]["observedGeneration"], cluster["metadata"]["generation"]);
+    let conditions = cluster["status"]["conditions"].as_array().unwrap();
+    let condition = |kind: &str| conditions.iter().find(|one| one["type"] == kind).unwrap();
+    assert_eq!(condition("Reconciling")["status"], "False");
+    for (kind, status) in [("Ready", "False"), ("Stalled", "True")] {
+        let found = condition(kind);
+        assert!(found["status"] == status && found["reason"] == reason, "{found}");
+        assert!(found["message"].as_str().unwrap().contains(text), "{found}");
+    }
+}
+
+/// The log level in the StatefulSet's pod template.
+fn log_level(server: &ApiServer) -> Option<Value> {
+    let set = server.object("statefulsets/prod")?;
+    let variables = set["spec"]["template"]["spec"]["containers"][0]["env"].as_array().unwrap();
+    variables.iter().find(|one| one["name"] == "HOLDFAST_LOG_LEVEL").map(|one| one["value"].clone())
+}
+
+fn make_invalid(cluster: &mut Value) {
+    cluster["spec"]["log"]["level"] = json!("debug");
+    cluster["spec"]["podTemplate"]["labels"] = json!({"team": "not valid!"});
+}
+
+#[tokio::test]
+async fn a_restarted_operator_continues_with_the_last_valid_spec() {
+    let server = server(|_| {});
+    run(&context(&server), 1).await;
+    edit(&server, make_invalid);
+    run(&context(&server), 2).await;
+    assert_eq!(log_level(&server), Some(json!("info")), "no part of the edit applies");
+    assert_stalled(&server, "InvalidSpec", "spec.podTemplate.labels.team");
+    let cluster = server.object(CLUSTER).unwrap();
+    assert_eq!(
+        (&cluster["status"]["phase"], &cluster["status"]["replicas"]),
+        (&json!("InvalidSpec"), &json!(1))
+    );
+}
+
+#[tokio::test]
+async fn the_last_valid_spec_survives_a_replace_of_the_resource() {
+    let server = server(|_| {});
+    let operator = context(&server);
+    run(&operator, 1).await;
+    edit(&server, |cluster| {
+        make_invalid(cluster);
+        cluster["metadata"]["annotations"] = json!({});
+    });
+    run(&operator, 1).await;
+    assert_eq!(log_level(&server), Some(json!("info")));
+    assert!(
+        server.object(CLUSTER).unwrap()["metadata"]["annotations"][ANNOTATION_LAST_VALID_SPEC].is_string()
+    );
+}
+
+#[tokio::test]
+async fn an_invalid_spec_can_pause_the_operator_and_a_copied_record_does_not_count() {
+    for (pointer, value) in [("/spec/paused", json!(true)), ("/metadata/uid", json!("u2"))] {
+        let server = server(|_| {});
+        run(&context(&server), 1).await;
+        edit(&server, |cluster| {
+            make_invalid(cluster);
+            *cluster.pointer_mut(pointer).unwrap() = value;
+        });
+        run(&context(&server), 2).await;
+        assert_eq!(log_level(&server), None, "{pointer}");
+        assert_stalled(&server, "InvalidSpec", "spec.podTemplate.labels.team");
+    }
+}
+
+/// An API server that rejects one request.
+fn rejecting(request: &'static str, code: u16, message: &'static str) -> ApiServer {
+    server(|_| {})
+        .meanwhile(move |asked, _| (asked == request).then(|| Status::failure(message, "").with_code(code)))
+}
+
+#[tokio::test]
+async fn a_pod_template_that_the_api_server_rejects_is_an_invalid_edit() {
+    let server = rejecting("PATCH statefulsets/prod", 422, "denied by a policy");
+    let operator = context(&server);
+    run(&operator, 1).await;
+    edit(&server, |cluster| cluster["spec"]["log"]["level"] = json!("debug"));
+    run(&operator, 2).await;
+    assert_eq!(log_level(&server), Some(json!("info")));
+    assert_stalled(&server, "InvalidSpec", "denied by a policy");
+}
+
+#[tokio::test]
+async fn a_rejected_step_or_child_object_stalls_the_cluster_with_the_servers_message() {
+    for request in ["POST statefulsets", "PATCH services/prod"] {
+        let server = rejecting(request, 403, "exceeded quota");
+        run(&context(&server), 3).await;
+        assert_stalled(&server, "ApplyFailed", "exceeded quota");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_that_a_quota_rejects_is_reported_with_the_event() {
+    let server = server(|_| {});
+    let operator = context(&server);
+    run(&operator, 2).await;
+    server.edit(|objects| {
+        objects.get_mut("statefulsets/prod").unwrap()["metadata"]["uid"] = json!("s1");
+        let event = json!({"metadata": {}, "reason": "FailedCreate", "message": "exceeded quota"});
+        objects.insert("events/e1".to_owned(), event);
+    });
+    run(&operator, 1).await;
+    edit(&server, |cluster| {
+        let mut conditions = cluster["status"]["conditions"].as_array_mut().unwrap().iter_mut();
+        let blocked = conditions.find(|one| one["type"] == "PodsBlocked").unwrap();
+        assert_eq!(blocked["reason"], "FailedCreate");
+        blocked["lastTransitionTime"] = json!("2020-01-01T00:00:00Z");
+    });
+    run(&operator, 1).await;
+    assert_stalled(&server, "PodBlocked", "StatefulSet prod: FailedCreate: exceeded quota");
+}

@@ -1,0 +1,297 @@
+//! The next `status` of a cluster: what is told, and what the operator has to remember.
+//!
+//! Everything that is told is made anew from one look. What is remembered is carried over: the lineage, the grant, the
+//! step that is being taken and the last ones, the image that was filled in, and since when something has been so.
+
+use std::collections::BTreeSet;
+
+use holdfast_api::cluster::{ClusterView, Health, MemberRole};
+use holdfast_crds::HoldfastClusterStatus;
+use holdfast_crds::cluster::{
+    BlockedBy, Intent, LeaderStatus, MemberStatus, MembershipStatus, Outcome, PastStep, PlanStatus,
+    QuorumStatus, VersionRange,
+};
+use holdfast_crds::names;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::cluster::build;
+use crate::cluster::conditions::{self, Facts};
+use crate::cluster::desired::Desired;
+use crate::cluster::evidence::{MemberEvidence, role_to_text};
+use crate::cluster::observed::Observed;
+use crate::cluster::plan::{Activity, Decision, Guard, Plan, Standing, Step, remember, standing};
+
+/// How many slots are shown: the definition takes no more. Claims are known by their names, so there may be any number of
+/// somebody else's.
+const MEMBERS_MAX: usize = 16;
+/// How many removed ids are shown.
+const REMOVED_MAX: usize = 20;
+/// How many reasons are shown.
+const REASONS_MAX: usize = 16;
+
+/// The next status. The intent stays as it is: [`begin`] writes another one.
+pub(crate) fn next(
+    desired: &Desired,
+    observed: &Observed,
+    evidence: &[MemberEvidence],
+    plan: &Plan,
+    now: Timestamp,
+) -> HoldfastClusterStatus {
+    let earlier = &observed.status;
+    let led = observed.led();
+    let members = evidence.iter().filter_map(|member| told(member, observed));
+    let members: Vec<MemberStatus> = members.take(MEMBERS_MAX).collect();
+    let membership = led.map(membership).or_else(|| earlier.membership.clone());
+    // Nobody misses the quorum of nodes that are to stop, and no alert should say so.
+    let is_at_rest = (desired.is_hibernating || desired.is_deleting) && led.is_none();
+    let voting = membership.as_ref().filter(|_| !is_at_rest);
+    let quorum = voting.map(|membership| quorum(membership, observed));
+    let facts = Facts { desired, observed, members: &members, quorum: quorum.as_ref(), plan };
+    let conditions = conditions::of(facts, now);
+    let pods = observed.slots.values().filter_map(|slot| slot.pod.as_ref());
+    HoldfastClusterStatus {
+        observed_generation: Some(desired.identity.generation),
+        phase: Some(phase(desired, observed, plan).to_owned()),
+        cluster_id: earlier.cluster_id.clone(),
+        selector: Some(build::selector(&desired.identity)),
+        replicas: observed.stateful_set.as_ref().map_or(0, |set| count(set.replicas)),
+        ready_replicas: count(pods.filter(|pod| pod.is_ready).count()),
+        image: earlier.image.clone(),
+        version: versions(observed).or_else(|| earlier.version.clone()),
+        leader: led.map(leader),
+        membership,
+        quorum,
+        members,
+        grant: earlier.grant.clone(),
+        intent: earlier.intent.clone(),
+        past_steps: earlier.past_steps.clone(),
+        plan: plan_status(desired, observed, plan, now),
+        conditions,
+    }
+}
+
+/// The status of an invalid resource that has no earlier valid spec: the last known state, and what is wrong.
+pub(crate) fn of_invalid(
+    earlier: &HoldfastClusterStatus,
+    message: &str,
+    generation: Option<i64>,
+    now: Timestamp,
+) -> HoldfastClusterStatus {
+    let mut next = earlier.clone();
+    let guard = Guard::InvalidSpec.name().to_owned();
+    let since = earlier.plan.blocked_by.iter().find(|blocked| blocked.guard == guard);
+    let since = since.map_or(Time(now), |blocked| blocked.since.clone());
+    conditions::invalid(&mut next.conditions, message, generation, now);
+    next.phase = Some(guard.clone());
+    next.plan = PlanStatus {
+        next_step: "continue once the spec is valid".to_owned(),
+        blocked_by: vec![BlockedBy { guard, reason: message.to_owned(), since }],
+    };
+    next.observed_generation = generation;
+    next
+}
+
+/// A count of things of which there are few.
+fn count(of: impl TryInto<i32>) -> i32 {
+    of.try_into().unwrap_or(i32::MAX)
+}
+
+/// What is told of the node in a slot. A member whose place another node has taken is named by the membership alone.
+fn told(member: &MemberEvidence, observed: &Observed) -> Option<MemberStatus> {
+    let slot = member.slot?;
+    let pod = observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
+    Some(MemberStatus {
+        name: member.name.clone(),
+        slot: count(slot.0),
+        node_id: member.node.map(|node| node.to_string()),
+        role: role_to_text(member.role).to_owned(),
+        state: member.state,
+        since: Time(member.since),
+        reason: member.reason.clone(),
+        node: pod.and_then(|pod| Some(pod.machine.as_ref()?.name.clone())),
+    })
+}
+
+fn leader(led: &ClusterView) -> LeaderStatus {
+    let term = i64::try_from(led.term).unwrap_or(i64::MAX);
+    LeaderStatus { member: led.name.clone(), node_id: led.node_id.to_string(), term }
+}
+
+fn membership(led: &ClusterView) -> MembershipStatus {
+    let of = |votes: bool| {
+        let members = led.members.iter().filter(move |member| (member.role == MemberRole::Voter) == votes);
+        members.map(|member| member.id.to_string()).collect()
+    };
+    let shown = led.removed.len().saturating_sub(REMOVED_MAX);
+    MembershipStatus {
+        log_id: led.membership_log_id.clone().unwrap_or_default(),
+        joint: led.joint.is_some(),
+        voters: of(true),
+        learners: of(false),
+        removed: led.removed.iter().skip(shown).map(ToString::to_string).collect(),
+    }
+}
+
+/// What the voters can still lose: by the leader's word, or, while nobody leads, by who answers.
+fn quorum(membership: &MembershipStatus, observed: &Observed) -> QuorumStatus {
+    let healthy = match observed.led() {
+        Some(led) => {
+            let acknowledges =
+                |health: Option<Health>| health.is_some_and(|health| health != Health::Unreachable);
+            let voters = led.members.iter().filter(|member| member.role == MemberRole::Voter);
+            voters.filter(|voter| acknowledges(voter.health)).count()
+        }
+        None => {
+            let answers = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
+            let nodes: BTreeSet<String> = answers.map(|answer| answer.cluster.node_id.to_string()).collect();
+            membership.voters.iter().filter(|voter| nodes.contains(*voter)).count()
+        }
+    };
+    let (voters, healthy_voters) = (count(membership.voters.len()), count(healthy));
+    let size = voters / 2 + 1;
+    QuorumStatus { voters, size, healthy_voters, margin: healthy_voters - size }
+}
+
+/// The oldest and the newest version that nodes run, as they say.
+fn versions(observed: &Observed) -> Option<VersionRange> {
+    let answers = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
+    let mut versions: Vec<&str> = answers.filter_map(|answer| answer.cluster.version.as_deref()).collect();
+    versions.sort_by_key(|&version| age(version));
+    let (lowest, highest) = (versions.first()?, versions.last()?);
+    Some(VersionRange { lowest: (*lowest).to_owned(), highest: (*highest).to_owned() })
+}
+
+/// Sorts versions as people count them: 0.10 comes after 0.9, and 1.0 after 1.0-rc.1.
+fn age(version: &str) -> (Vec<u64>, bool, &str) {
+    let (numbers, rest) = version.split_once('-').unwrap_or((version, ""));
+    let numbers = numbers.split('.').map(|number| number.parse().unwrap_or(0)).collect();
+    (numbers, rest.is_empty(), rest)
+}
+
+/// All of it in one word.
+fn phase(desired: &Desired, observed: &Observed, plan: &Plan) -> &'static str {
+    if desired.is_deleting {
+        return "Deleting";
+    }
+    if let Decision::Hold(hold) = &plan.decision {
+        let telling = [
+            Guard::InvalidSpec,
+            Guard::Paused,
+            Guard::AllDataLost,
+            Guard::ForeignData,
+            Guard::QuorumLost,
+            Guard::Unreachable,
+        ];
+        let mut guards = hold.reasons.iter().map(|blocked| blocked.guard);
+        if let Some(guard) = guards.find(|guard| telling.contains(guard)) {
+            return guard.name();
+        }
+    }
+    if plan.activity != Activity::Idle {
+        return plan.activity.name();
+    }
+    match (desired.is_hibernating, observed.led()) {
+        (true, _) => "Hibernated",
+        (false, Some(_)) => "Running",
+        (false, None) => "Unavailable",
+    }
+}
+
+fn plan_status(desired: &Desired, observed: &Observed, plan: &Plan, now: Timestamp) -> PlanStatus {
+    let hold = match &plan.decision {
+        Decision::Done => return PlanStatus::default(),
+        Decision::Step(step) => {
+            let next_step = step.in_words(&desired.identity.name, observed);
+            return PlanStatus { next_step, blocked_by: Vec::new() };
+        }
+        Decision::Hold(hold) => hold,
+    };
+    let blocked_by = hold.reasons.iter().take(REASONS_MAX).map(|blocked| {
+        let guard = blocked.guard.name();
+        let since = observed.status.plan.blocked_by.iter().find(|earlier| earlier.guard == guard);
+        BlockedBy {
+            guard: guard.to_owned(),
+            reason: blocked.reason.clone(),
+            since: since.map_or(Time(now), |earlier| earlier.since.clone()),
+        }
+    });
+    PlanStatus { next_step: hold.next.clone(), blocked_by: blocked_by.collect() }
+}
+
+/// Takes the intent out of what was read if its step has ended, one way or the other.
+pub(crate) fn settle(desired: &Desired, observed: &mut Observed, now: Timestamp) {
+    let Some(intent) = &observed.status.intent else { return };
+    let outcome = match standing(intent, desired, observed) {
+        Standing::Pending => return,
+        Standing::Done => Outcome::Done,
+        Standing::Void => Outcome::Void,
+    };
+    end(&mut observed.status, &desired.identity.name, outcome, now);
+}
+
+/// Writes down that a step is being taken, unless it is the one that was begun already.
+pub(crate) fn begin(
+    status: &mut HoldfastClusterStatus,
+    step: &Step,
+    cluster: &str,
+    why: &str,
+    now: Timestamp,
+) {
+    let intent = step.intent(now, why);
+    let is_same = |earlier: &Intent| {
+        let (since, reason) = (earlier.since.clone(), earlier.reason.clone());
+        Intent { since, reason, ..intent.clone() } == *earlier
+    };
+    if status.intent.as_ref().is_some_and(is_same) {
+        return;
+    }
+    // Another step is taken instead of the one that was begun.
+    end(status, cluster, Outcome::Void, now);
+    status.intent = Some(intent);
+}
+
+fn end(status: &mut HoldfastClusterStatus, cluster: &str, outcome: Outcome, now: Timestamp) {
+    let Some(intent) = status.intent.take() else { return };
+    let about = match intent.slot.and_then(|slot| u32::try_from(slot).ok()) {
+        Some(slot) => names::pod(cluster, slot),
+        None => {
+            let about = intent.target.or(intent.node_id);
+            let member = status.members.iter().find(|member| about.is_some() && member.node_id == about);
+            member.map(|member| member.name.clone()).or(about).unwrap_or_default()
+        }
+    };
+    let (step, reason) = (intent.step, intent.reason);
+    remember(&mut status.past_steps, PastStep { step, ended: Time(now), about, outcome, reason });
+}
+
+/// How a status differs from another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Difference {
+    /// Not at all.
+    None,
+    /// Only in words for people, which may change with every look.
+    Words,
+    /// In what is the case.
+    Facts,
+}
+
+/// How the next status differs from the last.
+pub(crate) fn difference(earlier: &HoldfastClusterStatus, next: &HoldfastClusterStatus) -> Difference {
+    if earlier == next {
+        return Difference::None;
+    }
+    if without_words(earlier) == without_words(next) { Difference::Words } else { Difference::Facts }
+}
+
+fn without_words(status: &HoldfastClusterStatus) -> HoldfastClusterStatus {
+    let mut status = status.clone();
+    status.members.iter_mut().for_each(|member| member.reason.clear());
+    status.conditions.iter_mut().for_each(|condition| condition.message.clear());
+    status.plan.next_step.clear();
+    status.plan.blocked_by.iter_mut().for_each(|blocked| blocked.reason.clear());
+    status
+}
+
+#[cfg(test)]
+mod status_test;

@@ -1,0 +1,317 @@
+//! What is wanted, from a `HoldfastCluster`: its fields are checked, and what it leaves out of its image is filled in.
+//!
+//! All that is wrong is told at once. The definition's own rules are evaluated here too, for API servers that have none, and the
+//! operator's own rules follow, which no definition can have: they compare amounts, or say more than a schema can.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use holdfast_crds::HoldfastCluster;
+use holdfast_crds::cluster::{HoldfastClusterSpec, ImageSpec, PullPolicy, ResourcesSpec};
+use kube::CustomResourceExt;
+use kube::core::cel::{CompiledSchema, compile_schema, validate_compiled};
+use serde_json::json;
+
+use crate::amount::Amount;
+use crate::cluster::build::{image_reference, pod_template, spec_hash};
+use crate::cluster::desired::{ClusterSize, Desired, Identity, Image, PodShape, Storage};
+
+#[cfg(test)]
+mod validate_test;
+
+/// One thing that is wrong with a resource.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {reason}")]
+pub struct InvalidSpec {
+    /// Where, such as `spec.replicas`.
+    pub field: String,
+    /// What is wrong, and what would be right.
+    pub reason: String,
+}
+
+/// The least memory that a node can be limited to: its caches and a snapshot that it receives need as much.
+const MEMORY_MIN: Amount = Amount::mebibytes(256);
+
+/// The rules of the definition.
+static RULES: LazyLock<CompiledSchema> = LazyLock::new(|| {
+    let definition = HoldfastCluster::crd();
+    let mut versions = definition.spec.versions.into_iter();
+    let schema = versions.find_map(|version| version.schema?.open_api_v3_schema);
+    compile_schema(&serde_json::to_value(schema).expect("a schema is plain data"))
+});
+
+/// What a resource wants. `defaults` is the operator's own image.
+///
+/// A resource that is being deleted is always valid: nothing is made of it any more, and nobody has to mend what should go.
+///
+/// # Errors
+/// Everything that is wrong with it.
+pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desired, Vec<InvalidSpec>> {
+    let HoldfastClusterSpec {
+        replicas,
+        image,
+        paused,
+        hibernate,
+        storage,
+        resources,
+        raft,
+        snapshot_megabytes_per_second,
+        log,
+        repair,
+        scheduling,
+        service,
+        pod_template: own,
+        monitoring,
+        bootstrap,
+    } = &cluster.spec;
+    let mut faults = Faults::default();
+    let identity = identity(cluster, &mut faults);
+    check_rules(cluster, &mut faults);
+    let size = size(*replicas, &mut faults);
+    let image = whole_image(image, &inherited_image(cluster, defaults), &mut faults);
+    let resources = with_defaults_adjusted(resources);
+    check_resources(&resources, &mut faults);
+    check_labels("spec.podTemplate.labels", &own.labels, &mut faults);
+    check_keys("spec.podTemplate.annotations", &own.annotations, &mut faults);
+    check_labels("spec.scheduling.nodeSelector", &scheduling.node_selector, &mut faults);
+    check_keys("spec.service.annotations", &service.annotations, &mut faults);
+    let is_deleting = cluster.metadata.deletion_timestamp.is_some();
+    if !is_deleting && !faults.0.is_empty() {
+        return Err(faults.0);
+    }
+    let pods = PodShape {
+        image,
+        resources,
+        raft: raft.clone(),
+        snapshot_megabytes_per_second: *snapshot_megabytes_per_second,
+        log: log.clone(),
+        scheduling: scheduling.clone(),
+        own: own.clone(),
+    };
+    Ok(Desired {
+        is_deleting,
+        size,
+        is_paused: *paused,
+        is_hibernating: *hibernate,
+        spec_hash: spec_hash(&pod_template(&identity, &pods)),
+        identity,
+        pods,
+        storage: Storage {
+            size: storage.size.clone(),
+            class_name: storage.class_name.clone(),
+            on_cluster_delete: storage.on_cluster_delete,
+            on_scale_in: storage.on_scale_in,
+            adopt_existing: storage.adopt_existing,
+        },
+        repair: repair.clone(),
+        service: service.clone(),
+        has_service_monitor: monitoring.service_monitor,
+        from_backup: bootstrap.as_ref().map(|bootstrap| bootstrap.from_backup.clone()),
+    })
+}
+
+/// What a resource gets where it leaves something out of its image: what `status.image` remembers of the time when the cluster
+/// was made, else the operator's own. `status` has to remember it before the first pod is made, or the next version of the
+/// operator restarts everybody.
+#[must_use]
+pub fn inherited_image(cluster: &HoldfastCluster, defaults: &ImageSpec) -> ImageSpec {
+    let own = ImageSpec {
+        pull_policy: defaults.pull_policy.or(Some(PullPolicy::IfNotPresent)),
+        ..defaults.clone()
+    };
+    match cluster.status.as_ref().and_then(|status| status.image.as_ref()) {
+        Some(remembered) => {
+            ImageSpec { pull_secrets: remembered.pull_secrets.clone(), ..over(remembered, &own) }
+        }
+        None => own,
+    }
+}
+
+/// One image over another: what the upper one leaves out comes from the lower one. A tag and a digest are one thing: the digest
+/// of one image would beat the tag of another.
+fn over(upper: &ImageSpec, lower: &ImageSpec) -> ImageSpec {
+    let version = if upper.tag.is_none() && upper.digest.is_none() { lower } else { upper };
+    let secrets = if upper.pull_secrets.is_empty() { lower } else { upper };
+    ImageSpec {
+        repository: upper.repository.clone().or_else(|| lower.repository.clone()),
+        tag: version.tag.clone(),
+        digest: version.digest.clone(),
+        pull_policy: upper.pull_policy.or(lower.pull_policy),
+        pull_secrets: secrets.pull_secrets.clone(),
+    }
+}
+
+/// What was found to be wrong.
+#[derive(Default)]
+struct Faults(Vec<InvalidSpec>);
+
+impl Faults {
+    fn add(&mut self, field: impl Into<String>, reason: impl Into<String>) {
+        self.0.push(InvalidSpec { field: field.into(), reason: reason.into() });
+    }
+}
+
+fn identity(cluster: &HoldfastCluster, faults: &mut Faults) -> Identity {
+    let metadata = &cluster.metadata;
+    let mut given = |field: &str, value: &Option<String>| {
+        value.clone().unwrap_or_else(|| {
+            faults.add(format!("metadata.{field}"), "missing; the resource was not read from an API server");
+            String::new()
+        })
+    };
+    Identity {
+        name: given("name", &metadata.name),
+        namespace: given("namespace", &metadata.namespace),
+        uid: given("uid", &metadata.uid),
+        generation: metadata.generation.unwrap_or(0),
+    }
+}
+
+/// The rules of the definition. Those on changes are left out: they need what was there before.
+fn check_rules(cluster: &HoldfastCluster, faults: &mut Faults) {
+    let judged = json!({"metadata": {"name": cluster.metadata.name}, "spec": cluster.spec});
+    let Err(broken) = validate_compiled(&RULES, &judged, None) else { return };
+    for error in broken {
+        // Rules on the whole resource are all about its name.
+        let is_of_whole = error.field_path.is_empty();
+        faults.add(if is_of_whole { "metadata.name".to_owned() } else { error.field_path }, error.message);
+    }
+}
+
+fn size(replicas: i32, faults: &mut Faults) -> ClusterSize {
+    ClusterSize::new(replicas).unwrap_or_else(|| {
+        let reason = match replicas {
+            0 => {
+                "must be at least 1; set `spec.hibernate` to stop all members and keep their data".to_owned()
+            }
+            ..0 => "must be 1, 3, 5 or 7".to_owned(),
+            2 | 4 | 6 => {
+                let fewer = replicas - 1;
+                let more = replicas + 1;
+                format!("{replicas} members tolerate no more failures than {fewer}; use {fewer} or {more}")
+            }
+            _ => "must be at most 7, because every write waits for a quorum".to_owned(),
+        };
+        faults.add("spec.replicas", reason);
+        ClusterSize::ALL[0]
+    })
+}
+
+/// The image of the nodes: the resource's own over what it inherits.
+fn whole_image(own: &ImageSpec, inherited: &ImageSpec, faults: &mut Faults) -> Image {
+    let image = over(own, inherited);
+    let reference = image_reference(&image).unwrap_or_else(|| {
+        faults.add("spec.image.repository", "required, because the operator has no default repository");
+        String::new()
+    });
+    if image.tag.is_none() && image.digest.is_none() {
+        faults.add("spec.image.tag", "a tag or digest is required, because the operator has no default");
+    }
+    Image {
+        reference,
+        pull_policy: image.pull_policy.unwrap_or(PullPolicy::IfNotPresent),
+        pull_secrets: image.pull_secrets.into_iter().map(|secret| secret.name).collect(),
+    }
+}
+
+/// Resolves a request above its limit in favour of the side that differs from the default. The API server fills in
+/// defaults before the operator reads the spec, so a map that equals its default counts as omitted.
+fn with_defaults_adjusted(resources: &ResourcesSpec) -> ResourcesSpec {
+    let (defaults, mut adjusted) = (ResourcesSpec::default(), resources.clone());
+    for (name, limit) in &resources.limits {
+        let Some(request) = resources.requests.get(name) else { continue };
+        if Amount::of(request).zip(Amount::of(limit)).is_none_or(|(request, limit)| request <= limit) {
+            continue;
+        }
+        if resources.limits == defaults.limits {
+            adjusted.limits.insert(name.clone(), request.clone());
+        } else if resources.requests == defaults.requests {
+            adjusted.requests.insert(name.clone(), limit.clone());
+        }
+    }
+    adjusted
+}
+
+fn check_resources(resources: &ResourcesSpec, faults: &mut Faults) {
+    let ResourcesSpec { requests, limits } = resources;
+    for (part, amounts) in [("requests", requests), ("limits", limits)] {
+        for (name, quantity) in amounts {
+            let field = || format!("spec.resources.{part}.{name}");
+            if !is_resource(name) {
+                faults.add(
+                    field(),
+                    "unknown resource; use cpu, memory, ephemeral-storage, hugepages-<size> or a \
+                     domain-prefixed name",
+                );
+            }
+            if Amount::of(quantity).is_none_or(|amount| amount < Amount::ZERO) {
+                faults.add(
+                    field(),
+                    format!("{:?} is not a non-negative quantity, such as 250m or 512Mi", quantity.0),
+                );
+            }
+        }
+    }
+    for (name, limit) in limits {
+        let field = || format!("spec.resources.limits.{name}");
+        let Some(most) = Amount::of(limit) else { continue };
+        if let Some(request) = requests.get(name)
+            && Amount::of(request).is_some_and(|least| most < least)
+        {
+            let reason = format!(
+                "the limit {} is below the request {}; raise the limit or lower the request",
+                limit.0, request.0
+            );
+            faults.add(field(), reason);
+        }
+        if name == "memory" && most < MEMORY_MIN {
+            faults.add(field(), format!("{} is too low; a member needs at least 256Mi", limit.0));
+        }
+    }
+}
+
+/// Whether Kubernetes knows what this is an amount of.
+fn is_resource(name: &str) -> bool {
+    matches!(name, "cpu" | "memory" | "ephemeral-storage")
+        || name.starts_with("hugepages-")
+        || name.contains('/')
+}
+
+fn check_labels(field: &str, labels: &BTreeMap<String, String>, faults: &mut Faults) {
+    check_keys(field, labels, faults);
+    for (key, value) in labels.iter().filter(|(_, value)| !is_label(value)) {
+        let reason = format!(
+            "{value:?} is not a valid label value; use up to 63 letters, digits, '-', '_' and '.', starting \
+             and ending with a letter or digit"
+        );
+        faults.add(format!("{field}.{key}"), reason);
+    }
+}
+
+fn check_keys(field: &str, map: &BTreeMap<String, String>, faults: &mut Faults) {
+    for key in map.keys().filter(|key| !is_key(key)) {
+        faults.add(
+            field,
+            format!("{key:?} is not a valid key; use a name such as `team` or `example.com/team`"),
+        );
+    }
+}
+
+/// Whether a label may have this value.
+fn is_label(text: &str) -> bool {
+    let is_edge = |c: char| c.is_ascii_alphanumeric();
+    let is_inner = |c: char| is_edge(c) || matches!(c, '-' | '_' | '.');
+    let is_framed = text.is_empty() || (text.starts_with(is_edge) && text.ends_with(is_edge));
+    text.len() <= 63 && text.chars().all(is_inner) && is_framed
+}
+
+/// Whether a label or an annotation may have this name.
+fn is_key(text: &str) -> bool {
+    let is_name = |name: &str| !name.is_empty() && is_label(name);
+    let is_of_domain =
+        |part: &str| is_name(part) && !part.contains(|c: char| c == '_' || c.is_ascii_uppercase());
+    match text.split_once('/') {
+        Some((domain, name)) => domain.len() <= 253 && domain.split('.').all(is_of_domain) && is_name(name),
+        None => is_name(text),
+    }
+}

@@ -1,0 +1,151 @@
+//! The process of the operator: its parts, and how it ends.
+
+mod first_cluster;
+mod leadership;
+mod ops;
+
+use std::future::pending;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use kube::{Api, Client, Config};
+use tokio::net::TcpListener;
+use tokio::runtime::Builder;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::args::RunArgs;
+use crate::cluster::children::Monitor;
+use crate::cluster::controller;
+use crate::cluster::events::Events;
+use crate::cluster::reconcile::{Context, Memories};
+use crate::ending::Ending;
+use crate::entries::EntriesContext;
+use crate::kubernetes::{KnownAbilities, account, client};
+use crate::metrics::Metrics;
+use crate::run::first_cluster::FirstCluster;
+use crate::run::leadership::{Candidate, lead};
+use crate::run::ops::{Health, serve};
+use crate::{backup, config, telemetry};
+
+/// Is the operator until it is told to stop.
+#[must_use]
+pub fn main(args: &RunArgs) -> ExitCode {
+    telemetry::start(&args.log_level, args.log_format);
+    telemetry::exit_on_panic();
+    let runtime = match Builder::new_multi_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return Ending::Defect(format!("start the async runtime: {error}")).report(),
+    };
+    let ended = runtime.block_on(run(args));
+    // Calls that are under way may end anywhere.
+    runtime.shutdown_background();
+    match ended {
+        Ok(()) => {
+            telemetry::flush();
+            ExitCode::SUCCESS
+        }
+        Err(ending) => ending.report(),
+    }
+}
+
+async fn run(args: &RunArgs) -> Result<(), Ending> {
+    let config = Config::infer().await.map_err(|error| Ending::Usage(error.to_string()))?;
+    let kube = client(config).map_err(|error| Ending::Usage(account(&error)))?;
+    let addr = args.addr;
+    let listener = TcpListener::bind(addr).await.map_err(|source| Ending::Address { addr, source })?;
+    let (namespace, identity) = (args.namespace(kube.default_namespace()), args.name());
+    let (metrics, is_ready) = (Arc::new(Metrics::new()), Arc::new(AtomicBool::new(false)));
+    let candidate = Candidate {
+        leases: Api::namespaced(kube.clone(), &namespace),
+        lease: args.lease.clone(),
+        identity: identity.clone(),
+        metrics: Arc::clone(&metrics),
+        is_ready: Arc::clone(&is_ready),
+    };
+    let first_cluster = args.first_cluster().map(|config_map| FirstCluster {
+        kube: kube.clone(),
+        namespace: namespace.clone(),
+        config_map,
+    });
+    let unchecked = first_cluster.as_ref().map(|_| "the first cluster has not been checked yet".to_owned());
+    let (unready, first_cluster_error) = watch::channel(unchecked);
+    if let Some(first_cluster) = first_cluster.clone() {
+        tokio::spawn(async move { Box::pin(first_cluster.check(&unready)).await });
+    }
+    let work =
+        Work { args: args.clone(), kube, namespace, identity, metrics: Arc::clone(&metrics), first_cluster };
+    let stop = CancellationToken::new();
+    tokio::select! {
+        led = lead(&candidate, &stop, |term| Box::pin(work.clone().until(term))) => {
+            led.map_err(|ended| Ending::Defect(ended.to_string()))
+        }
+        served = serve(listener, Health { metrics, is_ready, first_cluster_error }) => match served {
+            Ok(()) => Err(Ending::Defect("the server for probes and metrics stopped".to_owned())),
+            Err(source) => Err(Ending::Address { addr, source }),
+        },
+        error = cancel_on_signal(&stop) => Err(Ending::Defect(format!("install signal handlers: {error}"))),
+    }
+}
+
+/// Cancels when the process is told to end. Returns only if it can never be told.
+async fn cancel_on_signal(stop: &CancellationToken) -> std::io::Error {
+    let signals = signal(SignalKind::terminate())
+        .and_then(|terminate| Ok((terminate, signal(SignalKind::interrupt())?)));
+    let (mut terminate, mut interrupt) = match signals {
+        Ok(signals) => signals,
+        Err(error) => return error,
+    };
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    stop.cancel();
+    pending().await
+}
+
+/// All that the copy does that acts.
+#[derive(Clone)]
+struct Work {
+    args: RunArgs,
+    kube: Client,
+    namespace: String,
+    identity: String,
+    metrics: Arc<Metrics>,
+    first_cluster: Option<FirstCluster>,
+}
+
+impl Work {
+    /// Does it until the end of the term. Nothing is kept from one term to the next.
+    async fn until(self, term: CancellationToken) {
+        let Self { args, kube, namespace, identity, metrics, first_cluster } = self;
+        let context = Context {
+            kube: kube.clone(),
+            operator: args.id(&namespace),
+            image: args.image(),
+            events: Events::new(kube.clone(), &identity),
+            metrics,
+            abilities: KnownAbilities::default(),
+            memories: Memories::default(),
+            monitor: Monitor::default(),
+        };
+        let namespaces = args.namespaces();
+        let entries = EntriesContext { kube, namespaces: namespaces.clone(), image: args.image() };
+        let recorder = entries.recorder();
+        let first_cluster = async {
+            match first_cluster {
+                Some(first_cluster) => first_cluster.run(&recorder).await,
+                None => pending().await,
+            }
+        };
+        // None of them ends before the term does. If one did, nobody would do its work, so then all end.
+        tokio::select! {
+            () = Box::pin(controller::run(Arc::new(context), &namespaces, term.clone())) => {}
+            () = Box::pin(config::run(entries.clone(), term.clone())) => {}
+            () = Box::pin(backup::run(entries, term.clone())) => {}
+            () = Box::pin(first_cluster) => {}
+        }
+    }
+}
