@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use kube::Config;
 use kube::api::{ApiResource, PatchParams, PostParams};
 use kube::client::ClientBuilder;
@@ -32,6 +33,11 @@ pub(crate) fn client(mut config: Config) -> Result<kube::Client, kube::Error> {
     config.read_timeout = Some(SILENCE);
     // A watch is answered when it begins, and looks by itself whether it still hears something.
     Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).build())
+}
+
+/// The time in whole seconds: the API server keeps no more, and what it has is compared with.
+pub(crate) fn now() -> Timestamp {
+    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// Signs what is made.

@@ -35,6 +35,7 @@ pub mod run;
 mod telemetry;
 
 pub mod amount;
+mod condition;
 pub mod entries;
 pub mod kubernetes;
 pub mod members;

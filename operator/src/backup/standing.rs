@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::backup::decide::{Report, Told};
 use crate::cluster::observed::Obstacle;
-use crate::entries::{Said, Truth, say, say_stalled};
+use crate::condition::{Said, Truth, say, say_stalled};
 
 /// The condition that says whether the backup is there.
 const READY: &str = "Ready";

@@ -26,7 +26,7 @@ use crate::cluster::desired::Desired;
 use crate::cluster::observed::{Observed, SlotSeen, VolumeState};
 use crate::cluster::plan::{Activity, Decision, Guard, Plan};
 use crate::cluster::stalls;
-use crate::entries::{Said, Truth, say};
+use crate::condition::{Said, Truth, say};
 
 /// Everything that conditions are made of.
 #[derive(Clone, Copy)]

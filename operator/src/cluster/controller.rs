@@ -17,7 +17,8 @@ use kube::{Resource, ResourceExt};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use crate::cluster::reconcile::{Context, Guarded, ReconcileError, reconcile};
+use crate::cluster::context::Context;
+use crate::cluster::reconcile::{Guarded, ReconcileError, reconcile};
 use crate::entries::{run_in_each, within};
 use crate::metrics::Ended;
 

@@ -10,12 +10,12 @@ use serde_json::json;
 
 use crate::cluster::act::write_status;
 use crate::cluster::conditions;
+use crate::cluster::context::Context;
 use crate::cluster::events::Told;
 use crate::cluster::plan::Guard;
-use crate::cluster::reconcile::{Context, now};
 use crate::cluster::status::{self, Difference};
 use crate::cluster::validate::InvalidSpec;
-use crate::kubernetes::{CallError, changing, failed};
+use crate::kubernetes::{CallError, changing, failed, now};
 
 /// All errors of a spec in one message.
 pub(crate) fn describe(faults: &[InvalidSpec]) -> String {

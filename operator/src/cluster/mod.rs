@@ -12,9 +12,10 @@ pub mod validate;
 
 mod act;
 pub(crate) mod children;
+pub(crate) mod context;
 pub(crate) mod controller;
 pub(crate) mod events;
 mod invalid;
 pub(crate) mod last_valid;
 pub mod observe;
-pub(crate) mod reconcile;
+mod reconcile;

@@ -14,7 +14,7 @@ use holdfast_crds::cluster::Deletion;
 use holdfast_crds::config::{ConflictPolicy, DriftPolicy};
 use sha2::{Digest, Sha256};
 
-use crate::entries::Truth;
+use crate::condition::Truth;
 
 /// The longest tag that the service takes.
 const TAG_BYTES_MAX: usize = 256;

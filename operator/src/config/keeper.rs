@@ -15,13 +15,14 @@ use kube::runtime::reflector::Store as Objects;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::json;
 
+use crate::condition::reason;
 use crate::config::decide::{
     Case, Deed, Hindrance, Reason, Standing, Store, decide, idempotency_key, sha256, tag,
 };
 use crate::config::link::{Link, Links, Setback};
 use crate::config::pace::Pace;
 use crate::config::{FINALIZER, Guarded, source, standing};
-use crate::entries::{EntriesContext, reason, tell};
+use crate::entries::{EntriesContext, tell};
 use crate::kubernetes::{CallError, changing, failed, making};
 
 /// Steps of one look: a finalizer, a write and the look that finds it are three.

@@ -7,8 +7,8 @@ use holdfast_crds::{HoldfastConfig, HoldfastConfigSpec, HoldfastConfigStatus};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::condition::{Said, Truth, say, say_stalled};
 use crate::config::decide::{Reason, Remembered, Standing};
-use crate::entries::{Said, Truth, say, say_stalled};
 
 /// The condition that says whether the store has what is wanted.
 pub(super) const SYNCED: &str = "Synced";

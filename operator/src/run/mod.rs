@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::RunArgs;
 use crate::cluster::children::Monitor;
+use crate::cluster::context::{Context, Memories};
 use crate::cluster::controller;
 use crate::cluster::events::Events;
-use crate::cluster::reconcile::{Context, Memories};
 use crate::ending::Ending;
 use crate::entries::EntriesContext;
 use crate::kubernetes::{KnownAbilities, account, client};

@@ -22,7 +22,7 @@ use crate::cluster::desired::Desired;
 use crate::cluster::evidence::assess;
 use crate::cluster::observe::{Look, Probes};
 use crate::cluster::observed::{NodeAnswer, Observed, Slot};
-use crate::cluster::reconcile::now;
+use crate::kubernetes::now;
 
 /// The interval between polls, and the timeout of each request. Gossip declares a member dead after about six seconds,
 /// so its pod leaves the Service after at most eight.

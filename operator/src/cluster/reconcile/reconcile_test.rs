@@ -7,8 +7,9 @@ use holdfast_crds::names::ANNOTATION_LAST_VALID_SPEC;
 use kube::core::Status;
 use serde_json::{Value, json};
 
-use super::{AT_ONCE, Context, Memories, reconcile};
+use super::{AT_ONCE, reconcile};
 use crate::cluster::children::Monitor;
+use crate::cluster::context::{Context, Memories};
 use crate::cluster::events::Events;
 use crate::fixtures::api_server::ApiServer;
 use crate::fixtures::{NAME, cluster, image};
