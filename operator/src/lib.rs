@@ -29,7 +29,7 @@ pub mod config;
 pub mod plugin;
 
 pub mod args;
-mod ending;
+mod exit;
 mod metrics;
 pub mod run;
 mod telemetry;

@@ -10,7 +10,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use tracing_subscriber::EnvFilter;
 
-use crate::ending::Ending;
+use crate::exit::Ending;
 
 /// The libraries below tell their errors to their callers as well, and some put whole objects into the log.
 const QUIET_BELOW: &str =

@@ -20,8 +20,8 @@ use holdfast_api::draft::Draft;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::decide::{Complaint, Report};
-use crate::ending::leave;
 use crate::entries::beginning;
+use crate::exit::leave;
 
 /// How long last words may be, with all that is around them.
 const COMPLAINT_BYTES_MAX: usize = 2_000;

@@ -16,8 +16,9 @@ use serde::Serialize;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
+use crate::exit::ExitReason;
 use crate::plugin::command_line::Destination;
-use crate::plugin::ending::{Ending, Failure};
+use crate::plugin::error::Failure;
 use crate::plugin::output::{self, Format};
 use crate::plugin::target::Place;
 
@@ -94,7 +95,7 @@ async fn into_file(
         let chunk = backup.chunk().await.map_err(|error| {
             let why = format!("the download failed after {bytes} bytes: {error}");
             Failure::with_advice(
-                Ending::Unavailable,
+                ExitReason::Unavailable,
                 &what,
                 &why,
                 "retry the command; the partial download is not a usable backup",
@@ -117,7 +118,8 @@ async fn into_file(
 }
 
 fn not_written(path: &Path, error: &io::Error) -> Failure {
-    let ending = if error.kind() == ErrorKind::AlreadyExists { Ending::Conflict } else { Ending::Refused };
+    let ending =
+        if error.kind() == ErrorKind::AlreadyExists { ExitReason::Conflict } else { ExitReason::Refused };
     Failure::new(ending, format!("cannot write {}: {error}", path.display()))
 }
 
@@ -137,13 +139,13 @@ async fn into_volume(place: &Place, cluster: &str, claim: String) -> Result<Hold
         match stand(&backup) {
             Stand::Completed => return Ok(backup),
             Stand::Failed(why) => {
-                return Err(Failure::new(Ending::Refused, format!("cannot {what}: {why}")));
+                return Err(Failure::new(ExitReason::Refused, format!("cannot {what}: {why}")));
             }
             Stand::Unnoticed if NOTICE_LIMIT <= begun.elapsed() => {
                 let next =
                     format!("check that the operator is running; it will then process holdfastbackup/{name}");
                 let why = "the operator has not picked up the HoldfastBackup";
-                return Err(Failure::with_advice(Ending::Unavailable, &what, why, &next));
+                return Err(Failure::with_advice(ExitReason::Unavailable, &what, why, &next));
             }
             Stand::Unnoticed => {}
             Stand::Waiting(why) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use holdfast_api::duration;
 
-use crate::plugin::ending::EXIT_CODES;
+use crate::exit::EXIT_CODES;
 use crate::plugin::output::Format;
 
 /// Inspect and manage Holdfast clusters on Kubernetes.

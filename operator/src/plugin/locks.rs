@@ -6,7 +6,7 @@ use holdfast_api::locks::{HolderView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MA
 use holdfast_api::query::{ListQuery, ReadQuery};
 use holdfast_api::terminal::table;
 
-use crate::plugin::ending::Failure;
+use crate::plugin::error::Failure;
 use crate::plugin::output::{self, Format};
 use crate::plugin::target::Place;
 

@@ -22,7 +22,7 @@ mod transfer;
 
 mod forward;
 
-mod ending;
+mod error;
 mod output;
 
 use std::ffi::OsString;
@@ -30,8 +30,9 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+use crate::exit::ExitReason;
 use crate::plugin::command_line::{Command, CommandLine};
-use crate::plugin::ending::{Ending, Failure};
+use crate::plugin::error::Failure;
 use crate::plugin::target::Place;
 
 /// The exit code of a command that was stopped by Ctrl-C, as shells have it.
@@ -44,7 +45,10 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            return end(&Failure::new(Ending::Refused, format!("cannot start the async runtime: {error}")));
+            return end(&Failure::new(
+                ExitReason::Refused,
+                format!("cannot start the async runtime: {error}"),
+            ));
         }
     };
     let outcome = runtime.block_on(async {
@@ -78,7 +82,7 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Failur
         Command::Backup(args) => {
             let (cluster, destination) = args.read().map_err(|why| {
                 let next = "see `kubectl holdfast backup --help` for examples";
-                Failure::with_advice(Ending::Usage, "take a backup", why, next)
+                Failure::with_advice(ExitReason::Usage, "take a backup", why, next)
             })?;
             backup::run(&place.await?, cluster.as_deref(), destination, format).await
         }
@@ -87,7 +91,7 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Failur
 
 /// Says why a command failed, and gives its exit code.
 fn end(failure: &Failure) -> ExitCode {
-    if failure.ending != Ending::ReaderGone {
+    if failure.ending != ExitReason::ReaderGone {
         output::remark(&format!("error: {failure}"));
     }
     ExitCode::from(failure.ending.code())

@@ -10,7 +10,8 @@ use holdfast_api::duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::plugin::ending::{Ending, Failure};
+use crate::exit::ExitReason;
+use crate::plugin::error::Failure;
 
 /// The form of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -43,9 +44,9 @@ fn print(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            Failure::new(Ending::ReaderGone, "standard output was closed")
+            Failure::new(ExitReason::ReaderGone, "standard output was closed")
         } else {
-            Failure::new(Ending::Refused, format!("cannot write the output: {error}"))
+            Failure::new(ExitReason::Refused, format!("cannot write the output: {error}"))
         }
     })
 }

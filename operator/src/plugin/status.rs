@@ -20,7 +20,7 @@ use crate::cluster::observe;
 use crate::cluster::observed::{NodeAnswer, Observed, Slot};
 use crate::cluster::validate::validate;
 use crate::members::Members;
-use crate::plugin::ending::Failure;
+use crate::plugin::error::Failure;
 use crate::plugin::output::{self, Format};
 use crate::plugin::target::{NodePod, Place};
 use crate::plugin::why;

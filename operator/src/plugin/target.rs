@@ -14,10 +14,11 @@ use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Api, Config, ResourceExt};
 
+use crate::exit::ExitReason;
 use crate::kubernetes::{self, is_forbidden, root_cause};
 use crate::members::{self, API_PORT};
 use crate::plugin::command_line::Globals;
-use crate::plugin::ending::{Ending, Failure};
+use crate::plugin::error::Failure;
 use crate::plugin::forward::Forward;
 use crate::plugin::output;
 
@@ -134,7 +135,7 @@ impl Place {
             let what = format!("connect to cluster {cluster}");
             let next = format!("run `kubectl holdfast why {cluster}` to see the operator's plan");
             return Err(Failure::with_advice(
-                Ending::Unavailable,
+                ExitReason::Unavailable,
                 &what,
                 "none of its pods is running",
                 &next,
@@ -156,7 +157,7 @@ impl Place {
                 }
             });
         let client = token.as_deref().into_iter().fold(client, ClientBuilder::admin_token).build();
-        let client = client.map_err(|error| Failure::new(Ending::Refused, error.to_string()))?;
+        let client = client.map_err(|error| Failure::new(ExitReason::Refused, error.to_string()))?;
         Ok(Reach { client, ways, cluster: cluster.to_owned() })
     }
 
@@ -169,9 +170,9 @@ impl Place {
             return Ok(Way::Direct(SocketAddr::new(pod.ip, API_PORT)));
         }
         let forward = Forward::to(self.pod_api(), pod.name.clone(), API_PORT).await;
-        forward
-            .map(Way::Forwarded)
-            .map_err(|error| Failure::new(Ending::Refused, format!("cannot listen on a local port: {error}")))
+        forward.map(Way::Forwarded).map_err(|error| {
+            Failure::new(ExitReason::Refused, format!("cannot listen on a local port: {error}"))
+        })
     }
 
     /// The admin token; none where the caller may not read it, or the cluster has none.
@@ -232,7 +233,7 @@ async fn config(globals: &Globals) -> Result<(Config, bool), Failure> {
     let unusable = |error: KubeconfigError| {
         let next =
             "set --kubeconfig or KUBECONFIG, and choose a --context from `kubectl config get-contexts`";
-        Failure::with_advice(Ending::Usage, "load the kubeconfig", &error.to_string(), next)
+        Failure::with_advice(ExitReason::Usage, "load the kubeconfig", &error.to_string(), next)
     };
     if let Some(path) = kubeconfig {
         let read = Kubeconfig::read_from(path).map_err(unusable)?;
@@ -252,11 +253,11 @@ fn only_one(namespace: &str, clusters: Vec<String>) -> Result<String, Failure> {
         Ok([only]) => Ok(only),
         Err(none) if none.is_empty() => {
             let why = format!("namespace {namespace} has no HoldfastCluster");
-            Err(Failure::with_advice(Ending::NotFound, what, &why, OTHER_NAMESPACES))
+            Err(Failure::with_advice(ExitReason::NotFound, what, &why, OTHER_NAMESPACES))
         }
         Err(several) => {
             let why = format!("namespace {namespace} has several: {}", several.join(", "));
-            Err(Failure::with_advice(Ending::Usage, what, &why, "specify the cluster name"))
+            Err(Failure::with_advice(ExitReason::Usage, what, &why, "specify the cluster name"))
         }
     }
 }
@@ -269,11 +270,11 @@ fn no_cluster(what: &str, error: &kube::Error) -> Failure {
         // Where the kind itself is missing, Kubernetes names no object.
         let is_kind_known = status.details.as_ref().is_some_and(|details| !details.name.is_empty());
         return if is_kind_known {
-            Failure::with_advice(Ending::NotFound, what, "not found", OTHER_NAMESPACES)
+            Failure::with_advice(ExitReason::NotFound, what, "not found", OTHER_NAMESPACES)
         } else {
             let why = "the HoldfastCluster CRD is not installed";
             Failure::with_advice(
-                Ending::NotFound,
+                ExitReason::NotFound,
                 what,
                 why,
                 "install the operator, or choose another --context",
@@ -283,7 +284,7 @@ fn no_cluster(what: &str, error: &kube::Error) -> Failure {
     if let kube::Error::SerdeError(error) = error {
         let next = "use the plugin version that matches the operator; it is included in the operator's image";
         return Failure::with_advice(
-            Ending::Refused,
+            ExitReason::Refused,
             what,
             &format!("cannot parse the resource: {error}"),
             next,
@@ -365,7 +366,7 @@ mod tests {
     use kube::core::Status;
     use serde_json::json;
 
-    use super::{AttemptError, BTreeMap, Ending, Mutex, NodePod, Unreported, no_cluster, only_one};
+    use super::{AttemptError, BTreeMap, ExitReason, Mutex, NodePod, Unreported, no_cluster, only_one};
 
     #[test]
     fn a_failing_pod_is_reported_once_by_its_name() {
@@ -380,9 +381,9 @@ mod tests {
     fn the_only_cluster_needs_no_name() {
         assert_eq!(only_one("apps", vec!["prod".to_owned()]), Ok("prod".to_owned()));
         let none = only_one("apps", Vec::new()).unwrap_err();
-        assert_eq!(none.ending, Ending::NotFound);
+        assert_eq!(none.ending, ExitReason::NotFound);
         let several = only_one("apps", vec!["prod".to_owned(), "test".to_owned()]).unwrap_err();
-        assert_eq!(several.ending, Ending::Usage);
+        assert_eq!(several.ending, ExitReason::Usage);
         assert_eq!(
             several.reason,
             "cannot select a cluster: namespace apps has several: prod, test\n  next:  specify the cluster \

@@ -4,7 +4,8 @@ use holdfast_api::client::ClientError;
 use holdfast_api::cluster::{ClusterView, MemberRole, NodeId, TransferRequest, TransferView};
 use holdfast_api::terminal::printable;
 
-use crate::plugin::ending::{Ending, Failure};
+use crate::exit::ExitReason;
+use crate::plugin::error::Failure;
 use crate::plugin::output::{self, Format};
 use crate::plugin::target::Place;
 
@@ -40,7 +41,12 @@ fn voter(view: &ClusterView, what: &str, named: &str) -> Result<NodeId, Failure>
     found.map(|member| member.id).ok_or_else(|| {
         let names: Vec<&str> = voters().map(|member| &*member.name).collect();
         let why = format!("no voter has the name or id {named}");
-        Failure::with_advice(Ending::NotFound, what, &why, &format!("specify one of {}", names.join(", ")))
+        Failure::with_advice(
+            ExitReason::NotFound,
+            what,
+            &why,
+            &format!("specify one of {}", names.join(", ")),
+        )
     })
 }
 

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 use serde::Serialize;
 
-use crate::plugin::ending::Failure;
+use crate::plugin::error::Failure;
 use crate::plugin::output::{self, Format};
 use crate::plugin::target::Place;
 use crate::plugin::warnings::{self, Warning};

@@ -4,7 +4,18 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+pub(crate) use holdfast_runtime::exit::ExitReason;
 use serde::Serialize;
+
+/// The exit codes, for the help.
+pub(crate) const EXIT_CODES: &str = "Exit codes:
+  0  success
+  1  rejected or failed
+  2  usage error
+  3  not found
+  4  conflict with the current state
+  5  unavailable, timed out, or outcome unknown
+  6  permission denied";
 
 /// Where Kubernetes looks for a container's last words.
 const TERMINATION_LOG: &str = "/dev/termination-log";
@@ -32,9 +43,9 @@ pub(crate) enum Ending {
 impl Ending {
     pub(crate) const fn code(&self) -> u8 {
         match self {
-            Self::Usage(_) => 2,
-            Self::Address { .. } => 15,
-            Self::Defect(_) => 21,
+            Self::Usage(_) => ExitReason::Usage.code(),
+            Self::Address { .. } => ExitReason::AddressInUse.code(),
+            Self::Defect(_) => ExitReason::ConsensusStopped.code(),
         }
     }
 

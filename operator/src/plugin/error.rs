@@ -6,70 +6,27 @@ use holdfast_api::client::{AttemptError, ClientError};
 use holdfast_api::{Applied, ErrorCode};
 use holdfast_crds::names;
 
+use crate::exit::ExitReason;
 use crate::kubernetes::{account, root_cause};
-
-/// Why a command ends without what it was asked for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// Whoever read the output has gone away: there is nothing left to do, and nothing to say.
-    ReaderGone,
-    /// The answer is no, for a reason that none of the next ones names.
-    Refused,
-    /// The command line is wrong.
-    Usage,
-    /// What was asked for does not exist.
-    NotFound,
-    /// What is there does not go together with the request.
-    Conflict,
-    /// No answer, not in time, or none that says whether the request was carried out.
-    Unavailable,
-    /// The caller may not do this.
-    Denied,
-}
-
-impl Ending {
-    /// The exit code.
-    pub(super) const fn code(self) -> u8 {
-        match self {
-            Self::ReaderGone => 0,
-            Self::Refused => 1,
-            Self::Usage => 2,
-            Self::NotFound => 3,
-            Self::Conflict => 4,
-            Self::Unavailable => 5,
-            Self::Denied => 6,
-        }
-    }
-}
-
-/// The exit codes, for the help.
-pub(super) const EXIT_CODES: &str = "Exit codes:
-  0  success
-  1  rejected or failed
-  2  usage error
-  3  not found
-  4  conflict with the current state
-  5  unavailable, timed out, or outcome unknown
-  6  permission denied";
 
 /// A command that failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub(super) struct Failure {
     /// In which way.
-    pub(super) ending: Ending,
+    pub(super) ending: ExitReason,
     /// Why, and what to do.
     pub(super) reason: String,
 }
 
 impl Failure {
     /// A failure with nothing more to say.
-    pub(super) fn new(ending: Ending, reason: impl Into<String>) -> Self {
+    pub(super) fn new(ending: ExitReason, reason: impl Into<String>) -> Self {
         Self { ending, reason: reason.into() }
     }
 
     /// A failure that somebody can do something about. `what` follows "cannot", as in "read the pods".
-    pub(super) fn with_advice(ending: Ending, what: &str, why: &str, next: &str) -> Self {
+    pub(super) fn with_advice(ending: ExitReason, what: &str, why: &str, next: &str) -> Self {
         Self::new(ending, format!("cannot {what}: {why}\n  next:  {next}"))
     }
 
@@ -79,18 +36,18 @@ impl Failure {
         let kube::Error::Api(status) = error else {
             let next = "check the connection with `kubectl version` and the context with \
                         `kubectl config current-context`";
-            return Self::with_advice(Ending::Unavailable, what, &why, next);
+            return Self::with_advice(ExitReason::Unavailable, what, &why, next);
         };
         if status.is_forbidden() {
             let next = format!("request RBAC permission to {may}");
-            return Self::with_advice(Ending::Denied, what, &why, &next);
+            return Self::with_advice(ExitReason::Denied, what, &why, &next);
         }
         let ending = match status.code {
-            401 => Ending::Denied,
-            404 => Ending::NotFound,
-            409 => Ending::Conflict,
-            500.. => Ending::Unavailable,
-            _ => Ending::Refused,
+            401 => ExitReason::Denied,
+            404 => ExitReason::NotFound,
+            409 => ExitReason::Conflict,
+            500.. => ExitReason::Unavailable,
+            _ => ExitReason::Refused,
         };
         Self::new(ending, format!("cannot {what}: {why}"))
     }
@@ -119,21 +76,21 @@ impl Failure {
 }
 
 /// How a command ends after this. Codes that no request of the plugin can meet are told by their status alone.
-fn ending_of(error: &ClientError) -> Ending {
+fn ending_of(error: &ClientError) -> ExitReason {
     match error {
-        ClientError::Problem(problem) if problem.code() == ErrorCode::RouteNotFound => Ending::Refused,
+        ClientError::Problem(problem) if problem.code() == ErrorCode::RouteNotFound => ExitReason::Refused,
         ClientError::Problem(problem) => match problem.status() {
-            400 | 422 => Ending::Usage,
-            401 | 403 => Ending::Denied,
-            404 | 410 => Ending::NotFound,
-            409 | 412 => Ending::Conflict,
-            408 | 429 | 503 | 504 | 507 => Ending::Unavailable,
-            _ => Ending::Refused,
+            400 | 422 => ExitReason::Usage,
+            401 | 403 => ExitReason::Denied,
+            404 | 410 => ExitReason::NotFound,
+            409 | 412 => ExitReason::Conflict,
+            408 | 429 | 503 | 504 | 507 => ExitReason::Unavailable,
+            _ => ExitReason::Refused,
         },
-        ClientError::InvalidRequest(_) => Ending::Usage,
+        ClientError::InvalidRequest(_) => ExitReason::Usage,
         ClientError::OutcomeUnknown { .. }
         | ClientError::Unreachable { .. }
-        | ClientError::Protocol { .. } => Ending::Unavailable,
+        | ClientError::Protocol { .. } => ExitReason::Unavailable,
     }
 }
 
@@ -176,7 +133,8 @@ mod tests {
     use holdfast_api::Problem;
     use kube::core::Status;
 
-    use super::{EXIT_CODES, Ending, ErrorCode, Failure};
+    use super::{ErrorCode, ExitReason, Failure};
+    use crate::exit::EXIT_CODES;
 
     fn refused(code: ErrorCode) -> Failure {
         Failure::of_members("prod", "transfer leadership", &Problem::new(code, "no").into(), None)
@@ -215,7 +173,7 @@ mod tests {
     fn what_kubernetes_forbids_names_the_right_that_is_missing() {
         let status = Status::failure("pods is forbidden", "Forbidden").with_code(403);
         let failure = Failure::of_kubernetes("list the pods", "list pods", &kube::Error::Api(status.boxed()));
-        assert_eq!(failure.ending, Ending::Denied);
+        assert_eq!(failure.ending, ExitReason::Denied);
         assert_eq!(
             failure.reason,
             "cannot list the pods: pods is forbidden\n  next:  request RBAC permission to list pods"
