@@ -90,7 +90,7 @@ mod tests {
     use super::{claim, pod, slot_of_claim, slot_of_pod};
 
     #[test]
-    fn a_slot_is_read_back_from_the_names_of_its_pod_and_claim() {
+    fn a_slot_is_parsed_from_its_pod_and_pvc_names() {
         assert_eq!(slot_of_pod("prod", &pod("prod", 12)), Some(12));
         assert_eq!(slot_of_claim("prod", &claim("prod", 12)), Some(12));
         for foreign in ["prod", "prod-", "prod-01", "prod-x", "other-1", "prod-1-2", "prod-+1"] {

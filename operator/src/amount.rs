@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_compare_by_what_they_are_worth() {
+    fn amounts_compare_by_value() {
         let rising = [
             "-1", "0", "1n", "1u", "250m", "0.5", "1", "1k", "1Ki", "1M", "1Mi", "1G", "1Gi", "1.5Gi", "1E",
             "1Ei",
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_amount_is_none() {
+    fn an_invalid_quantity_is_none() {
         let too_large = "9".repeat(40);
         for text in [
             "",

@@ -29,26 +29,26 @@ pub enum Called {
 /// lost members. Use `kubectl holdfast` to inspect a cluster and the operator's plan.
 #[derive(Debug, Parser)]
 #[command(name = "holdfast-operator", version, verbatim_doc_comment)]
-struct Cli {
+struct OperatorCli {
     #[command(subcommand)]
-    command: Command,
+    command: OperatorCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum OperatorCommand {
     /// Run the operator until it receives SIGTERM or SIGINT
     Run(Box<RunArgs>),
     /// Run the kubectl plugin (same as invoking this binary as `kubectl-holdfast`)
     #[command(disable_help_flag = true)]
-    Kubectl(Passed),
+    Kubectl(PassedArgs),
     /// Write a backup of a cluster to a volume (run by the Job of a HoldfastBackup)
     #[command(disable_help_flag = true)]
-    TakeBackup(Passed),
+    TakeBackup(PassedArgs),
 }
 
 /// Arguments passed through to the subcommand's own parser.
 #[derive(Debug, Args)]
-struct Passed {
+struct PassedArgs {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENTS")]
     arguments: Vec<OsString>,
 }
@@ -73,7 +73,7 @@ pub struct RunArgs {
     image_digest: Option<String>,
     /// Default image pull policy: Always, IfNotPresent or Never
     #[arg(long, env = "HOLDFAST_IMAGE_PULL_POLICY", value_name = "POLICY", value_parser = pull_policy)]
-    image_pull_policy: Option<Filled<PullPolicy>>,
+    image_pull_policy: Option<MaybeEmpty<PullPolicy>>,
     /// Namespace of this operator replica [default: from the pod or the kubeconfig]
     #[arg(long, env = "POD_NAMESPACE", value_name = "NS")]
     pod_namespace: Option<String>,
@@ -105,20 +105,20 @@ pub struct RunArgs {
 
 /// A value that a chart may leave empty.
 #[derive(Debug, Clone, Copy)]
-struct Filled<T>(Option<T>);
+struct MaybeEmpty<T>(Option<T>);
 
-fn pull_policy(text: &str) -> Result<Filled<PullPolicy>, String> {
+fn pull_policy(text: &str) -> Result<MaybeEmpty<PullPolicy>, String> {
     match text {
-        "" => Ok(Filled(None)),
-        "Always" => Ok(Filled(Some(PullPolicy::Always))),
-        "IfNotPresent" => Ok(Filled(Some(PullPolicy::IfNotPresent))),
-        "Never" => Ok(Filled(Some(PullPolicy::Never))),
+        "" => Ok(MaybeEmpty(None)),
+        "Always" => Ok(MaybeEmpty(Some(PullPolicy::Always))),
+        "IfNotPresent" => Ok(MaybeEmpty(Some(PullPolicy::IfNotPresent))),
+        "Never" => Ok(MaybeEmpty(Some(PullPolicy::Never))),
         _ => Err("expected Always, IfNotPresent or Never".to_owned()),
     }
 }
 
 /// What is left out may also be given as an empty text: charts do so.
-fn filled(text: Option<&String>) -> Option<String> {
+fn non_empty(text: Option<&String>) -> Option<String> {
     text.filter(|text| !text.is_empty()).cloned()
 }
 
@@ -130,10 +130,10 @@ pub fn called(arguments: Vec<OsString>) -> Called {
     if name.is_some_and(|name| name == PLUGIN) {
         return Called::Plugin(arguments.into_iter().skip(1).collect());
     }
-    match Cli::parse_from(arguments).command {
-        Command::Run(args) => Called::Operator(args),
-        Command::Kubectl(passed) => Called::Plugin(passed.arguments),
-        Command::TakeBackup(passed) => Called::Backup(passed.arguments),
+    match OperatorCli::parse_from(arguments).command {
+        OperatorCommand::Run(args) => Called::Operator(args),
+        OperatorCommand::Kubectl(passed) => Called::Plugin(passed.arguments),
+        OperatorCommand::TakeBackup(passed) => Called::Backup(passed.arguments),
     }
 }
 
@@ -147,33 +147,33 @@ impl RunArgs {
     /// The image of nodes whose resource names none.
     pub(crate) fn image(&self) -> ImageSpec {
         ImageSpec {
-            repository: filled(self.image_repository.as_ref()),
-            tag: filled(self.image_tag.as_ref()),
-            digest: filled(self.image_digest.as_ref()),
+            repository: non_empty(self.image_repository.as_ref()),
+            tag: non_empty(self.image_tag.as_ref()),
+            digest: non_empty(self.image_digest.as_ref()),
             pull_policy: self.image_pull_policy.and_then(|policy| policy.0),
             pull_secrets: Vec::new(),
         }
     }
 
     /// The namespace that this copy runs in, unless the client knows better.
-    pub(crate) fn namespace(&self, of_client: &str) -> String {
-        filled(self.pod_namespace.as_ref()).unwrap_or_else(|| of_client.to_owned())
+    pub(crate) fn namespace(&self, client_default: &str) -> String {
+        non_empty(self.pod_namespace.as_ref()).unwrap_or_else(|| client_default.to_owned())
     }
 
     /// The name of this copy. A container that is started again in the same pod has the same one, and need not wait for
     /// itself.
     pub(crate) fn name(&self) -> String {
-        filled(self.pod_name.as_ref()).unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()))
+        non_empty(self.pod_name.as_ref()).unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()))
     }
 
     /// This installation.
     pub(crate) fn id(&self, namespace: &str) -> String {
-        filled(self.id.as_ref()).unwrap_or_else(|| format!("{namespace}/holdfast-operator"))
+        non_empty(self.id.as_ref()).unwrap_or_else(|| format!("{namespace}/holdfast-operator"))
     }
 
     /// The ConfigMap with the first cluster.
     pub(crate) fn first_cluster(&self) -> Option<String> {
-        filled(self.first_cluster.as_ref())
+        non_empty(self.first_cluster.as_ref())
     }
 }
 
@@ -184,19 +184,19 @@ mod tests {
     use clap::CommandFactory;
     use holdfast_crds::cluster::PullPolicy;
 
-    use super::{Called, Cli, called};
+    use super::{Called, OperatorCli, called};
 
     fn call(line: &[&str]) -> Called {
         called(line.iter().map(OsString::from).collect())
     }
 
     #[test]
-    fn the_command_line_is_sound() {
-        Cli::command().debug_assert();
+    fn the_command_line_is_consistent() {
+        OperatorCli::command().debug_assert();
     }
 
     #[test]
-    fn the_name_of_the_program_makes_it_the_plugin() {
+    fn the_program_name_selects_the_plugin() {
         let expected = ["status", "prod", "--help"].map(OsString::from);
         for line in [
             ["/usr/local/bin/kubectl-holdfast", "status", "prod", "--help"].as_slice(),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_chart_leaves_empty_is_left_out() {
+    fn an_empty_flag_value_counts_as_unset() {
         let line = [
             "holdfast-operator",
             "run",

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 /// Whether what a condition is about is so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Truth {
+pub(crate) enum ConditionStatus {
     /// It is.
     True,
     /// It is not.
@@ -18,25 +18,25 @@ pub(crate) enum Truth {
 
 /// What a condition says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Said {
-    pub(crate) truth: Truth,
+pub(crate) struct ConditionValue {
+    pub(crate) status: ConditionStatus,
     pub(crate) reason: Cow<'static, str>,
     pub(crate) message: String,
 }
 
 /// Sets a condition. The time since when it has been so moves only when its status does.
-pub(crate) fn say(
+pub(crate) fn set_condition(
     conditions: &mut Vec<Condition>,
     type_: &str,
-    said: Said,
+    value: ConditionValue,
     generation: Option<i64>,
     now: Timestamp,
 ) {
-    let Said { truth, reason, message } = said;
-    let status = match truth {
-        Truth::True => "True",
-        Truth::False => "False",
-        Truth::Unknown => "Unknown",
+    let ConditionValue { status, reason, message } = value;
+    let status = match status {
+        ConditionStatus::True => "True",
+        ConditionStatus::False => "False",
+        ConditionStatus::Unknown => "Unknown",
     };
     let earlier = conditions.iter().position(|condition| condition.type_ == type_);
     let since = earlier.map(|at| &conditions[at]).filter(|condition| condition.status == status);
@@ -56,20 +56,26 @@ pub(crate) fn say(
 
 /// Sets the condition `Stalled`, by which Helm and Flux stop waiting, to the reason and message of `cause`. Removes it
 /// if there is no cause.
-pub(crate) fn say_stalled(
+pub(crate) fn set_stalled(
     conditions: &mut Vec<Condition>,
-    cause: Option<Said>,
+    cause: Option<ConditionValue>,
     generation: Option<i64>,
     now: Timestamp,
 ) {
     match cause {
-        Some(cause) => say(conditions, "Stalled", Said { truth: Truth::True, ..cause }, generation, now),
+        Some(cause) => set_condition(
+            conditions,
+            "Stalled",
+            ConditionValue { status: ConditionStatus::True, ..cause },
+            generation,
+            now,
+        ),
         None => conditions.retain(|condition| condition.type_ != "Stalled"),
     }
 }
 
 /// The reason of a condition.
-pub(crate) fn reason<'c>(conditions: &'c [Condition], type_: &str) -> Option<&'c str> {
+pub(crate) fn reason_of<'c>(conditions: &'c [Condition], type_: &str) -> Option<&'c str> {
     conditions.iter().find(|condition| condition.type_ == type_).map(|condition| condition.reason.as_str())
 }
 
@@ -77,22 +83,22 @@ pub(crate) fn reason<'c>(conditions: &'c [Condition], type_: &str) -> Option<&'c
 mod tests {
     use jiff::Timestamp;
 
-    use super::{Said, Truth, reason, say};
+    use super::{ConditionStatus, ConditionValue, reason_of, set_condition};
 
     #[test]
     fn a_condition_keeps_its_time_while_its_status_stays() {
         let at = |seconds| Timestamp::from_second(seconds).unwrap();
         let mut conditions = Vec::new();
-        let mut tell = |truth, reason: &'static str, seconds| {
-            let said = Said { truth, reason: reason.into(), message: String::new() };
-            say(&mut conditions, "Synced", said, Some(seconds), at(seconds));
+        let mut set = |status, reason: &'static str, seconds| {
+            let value = ConditionValue { status, reason: reason.into(), message: String::new() };
+            set_condition(&mut conditions, "Synced", value, Some(seconds), at(seconds));
             let [condition] = &conditions[..] else { panic!("one condition a type") };
             (condition.last_transition_time.0, condition.observed_generation, condition.reason.clone())
         };
-        assert_eq!(tell(Truth::False, "Conflict", 1), (at(1), Some(1), "Conflict".to_owned()));
-        assert_eq!(tell(Truth::False, "Drifted", 2), (at(1), Some(2), "Drifted".to_owned()));
-        assert_eq!(tell(Truth::True, "Synced", 3), (at(3), Some(3), "Synced".to_owned()));
-        assert_eq!(reason(&conditions, "Synced"), Some("Synced"));
-        assert_eq!(reason(&conditions, "Ready"), None);
+        assert_eq!(set(ConditionStatus::False, "Conflict", 1), (at(1), Some(1), "Conflict".to_owned()));
+        assert_eq!(set(ConditionStatus::False, "Drifted", 2), (at(1), Some(2), "Drifted".to_owned()));
+        assert_eq!(set(ConditionStatus::True, "Synced", 3), (at(3), Some(3), "Synced".to_owned()));
+        assert_eq!(reason_of(&conditions, "Synced"), Some("Synced"));
+        assert_eq!(reason_of(&conditions, "Ready"), None);
     }
 }

@@ -22,7 +22,7 @@ const TERMINATION_LOG: &str = "/dev/termination-log";
 
 /// Why the process ends.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Ending {
+pub(crate) enum FatalError {
     /// Nothing says where Kubernetes is.
     #[error("cannot configure the Kubernetes client: run the operator in a pod, or set KUBECONFIG ({0})")]
     Usage(String),
@@ -40,7 +40,7 @@ pub(crate) enum Ending {
     Defect(String),
 }
 
-impl Ending {
+impl FatalError {
     pub(crate) const fn code(&self) -> u8 {
         match self {
             Self::Usage(_) => ExitReason::Usage.code(),
@@ -59,7 +59,7 @@ impl Ending {
 
     /// Says why on standard error and to Kubernetes, and gives the exit code.
     pub(crate) fn report(&self) -> ExitCode {
-        leave(&serde_json::json!({
+        write_termination_message(&serde_json::json!({
             "level": "FATAL",
             "ending": self.name(),
             "exit_code": self.code(),
@@ -70,8 +70,8 @@ impl Ending {
 }
 
 /// Leaves the last words of this process, a line of JSON, in its log and where Kubernetes looks for them.
-pub(crate) fn leave(words: &impl Serialize) {
-    let line = serde_json::to_string(words).expect("the termination message serializes to JSON");
+pub(crate) fn write_termination_message(message: &impl Serialize) {
+    let line = serde_json::to_string(message).expect("the termination message serializes to JSON");
     crate::telemetry::write_last_line(&line);
     // Outside of Kubernetes there is no such file.
     if let Ok(mut file) = std::fs::OpenOptions::new().write(true).truncate(true).open(TERMINATION_LOG) {

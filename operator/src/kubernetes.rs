@@ -17,11 +17,11 @@ pub const FIELD_MANAGER: &str = "holdfast-operator";
 
 /// How long the API server may take to begin an answer. When one of several servers loses its power, nothing ends the
 /// connections to it, and whoever asked there would wait for a quarter of an hour.
-const ANSWER: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long it may be silent in the middle of an answer. A watch is a long one, which the server ends after 290 seconds.
-const SILENCE: Duration = Duration::from_secs(300);
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long what the API server offers is remembered: kinds of resources may be installed later.
-const ABILITIES_REMEMBERED: Duration = Duration::from_secs(300);
+const CAPABILITIES_TTL: Duration = Duration::from_secs(300);
 
 /// The client of the operator and of the plugin.
 ///
@@ -30,9 +30,9 @@ const ABILITIES_REMEMBERED: Duration = Duration::from_secs(300);
 pub(crate) fn client(mut config: Config) -> Result<kube::Client, kube::Error> {
     // A disruption budget refuses an eviction with 429: that is an answer, and not to be asked for again and again.
     config.default_retry = false;
-    config.read_timeout = Some(SILENCE);
+    config.read_timeout = Some(READ_TIMEOUT);
     // A watch is answered when it begins, and looks by itself whether it still hears something.
-    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).build())
+    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(RESPONSE_TIMEOUT)).build())
 }
 
 /// The time in whole seconds: the API server keeps no more, and what it has is compared with.
@@ -41,33 +41,33 @@ pub(crate) fn now() -> Timestamp {
 }
 
 /// Signs what is made.
-pub(crate) fn making() -> PostParams {
+pub(crate) fn post_params() -> PostParams {
     PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() }
 }
 
 /// Signs what is changed.
-pub(crate) fn changing() -> PatchParams {
+pub(crate) fn patch_params() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
 }
 
 /// A call to the API server that failed.
 #[derive(Debug, thiserror::Error)]
-#[error("{doing}: {}", account(.source))]
+#[error("{operation}: {}", describe_error(.source))]
 pub struct CallError {
     /// What could not be done.
-    doing: &'static str,
+    operation: &'static str,
     /// Why.
     #[source]
     source: Box<kube::Error>,
 }
 
 /// Names what a call was for, for [`Result::map_err`].
-pub(crate) fn failed(doing: &'static str) -> impl FnOnce(kube::Error) -> CallError {
-    move |error| CallError { doing, source: Box::new(error) }
+pub(crate) fn failed(operation: &'static str) -> impl FnOnce(kube::Error) -> CallError {
+    move |error| CallError { operation, source: Box::new(error) }
 }
 
 /// What is wrong, for people: the API server's own words, or what kept it from being asked.
-pub(crate) fn account(error: &kube::Error) -> String {
+pub(crate) fn describe_error(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error
         && !status.message.is_empty()
     {
@@ -129,20 +129,20 @@ impl CallError {
 
 /// What this API server offers of what is optional.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Abilities {
+pub(crate) struct ApiCapabilities {
     /// Disruption budgets, in the newest version that there is.
     pub(crate) budgets: Option<ApiResource>,
     /// What tells Prometheus what to ask.
     pub(crate) service_monitors: Option<ApiResource>,
 }
 
-impl Abilities {
+impl ApiCapabilities {
     /// From the names of API versions, such as `policy/v1`.
-    fn among(versions: &[String]) -> Self {
+    fn from_versions(versions: &[String]) -> Self {
         let kind = |version: &str, kind: &str| {
             let (group, number) = version.split_once('/')?;
-            let is_there = versions.iter().any(|offered| offered == version);
-            is_there.then(|| ApiResource::from_gvk(&GroupVersionKind::gvk(group, number, kind)))
+            let is_served = versions.iter().any(|offered| offered == version);
+            is_served.then(|| ApiResource::from_gvk(&GroupVersionKind::gvk(group, number, kind)))
         };
         Self {
             budgets: kind("policy/v1", "PodDisruptionBudget")
@@ -154,32 +154,34 @@ impl Abilities {
 
 /// Remembers for a while what the API server offers.
 #[derive(Debug, Default)]
-pub(crate) struct KnownAbilities(Mutex<Option<(Instant, Abilities)>>);
+pub(crate) struct CapabilityCache(Mutex<Option<(Instant, ApiCapabilities)>>);
 
-impl KnownAbilities {
+impl CapabilityCache {
     /// What it offers, asked again now and then.
     ///
     /// # Errors
     /// [`CallError`] when it does not say and never said before.
-    pub(crate) async fn get(&self, kube: &kube::Client) -> Result<Abilities, CallError> {
+    pub(crate) async fn get(&self, kube: &kube::Client) -> Result<ApiCapabilities, CallError> {
         let mut known = self.0.lock().await;
-        if let Some((at, abilities)) = known.as_ref()
-            && at.elapsed() < ABILITIES_REMEMBERED
+        if let Some((at, capabilities)) = known.as_ref()
+            && at.elapsed() < CAPABILITIES_TTL
         {
-            return Ok(abilities.clone());
+            return Ok(capabilities.clone());
         }
         let groups = match (kube.list_api_groups().await, known.as_ref()) {
             (Ok(groups), _) => groups,
-            (Err(_), Some((_, abilities))) => return Ok(abilities.clone()),
+            (Err(_), Some((_, capabilities))) => return Ok(capabilities.clone()),
             (Err(error), None) => return Err(failed("list the API groups")(error)),
         };
         let versions = groups.groups.into_iter().flat_map(|group| group.versions);
-        let abilities = Abilities::among(&versions.map(|version| version.group_version).collect::<Vec<_>>());
-        if known.is_none() && abilities.budgets.as_ref().is_none_or(|budgets| budgets.version != "v1") {
+        let capabilities = ApiCapabilities::from_versions(
+            &versions.map(|version| version.group_version).collect::<Vec<_>>(),
+        );
+        if known.is_none() && capabilities.budgets.as_ref().is_none_or(|budgets| budgets.version != "v1") {
             info!("this Kubernetes version is older than the operator supports: policy/v1 is not available");
         }
-        *known = Some((Instant::now(), abilities.clone()));
-        Ok(abilities)
+        *known = Some((Instant::now(), capabilities.clone()));
+        Ok(capabilities)
     }
 }
 
@@ -187,7 +189,7 @@ impl KnownAbilities {
 mod tests {
     use kube::core::Status;
 
-    use super::{Abilities, account, failed};
+    use super::{ApiCapabilities, describe_error, failed};
 
     fn refused(code: u16, reason: &str) -> super::CallError {
         let status = Status::failure("the object has been modified", reason).with_code(code);
@@ -195,10 +197,12 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_of_budgets_is_taken() {
+    fn the_newest_disruption_budget_version_is_used() {
         let offered = |versions: &[&str]| {
             let versions: Vec<String> = versions.iter().map(|&version| version.to_owned()).collect();
-            Abilities::among(&versions).budgets.map(|budgets| (budgets.api_version, budgets.plural))
+            ApiCapabilities::from_versions(&versions)
+                .budgets
+                .map(|budgets| (budgets.api_version, budgets.plural))
         };
         let plural = "poddisruptionbudgets".to_owned();
         assert_eq!(
@@ -210,21 +214,21 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_was_tried_in_the_words_of_the_server() {
+    fn an_error_names_the_operation_and_quotes_the_server() {
         assert_eq!(refused(409, "Conflict").to_string(), "update the status: the object has been modified");
     }
 
     #[test]
-    fn a_call_that_never_reached_the_server_is_told_by_its_cause() {
+    fn a_connection_error_is_described_by_its_root_cause() {
         let error = anyhow::anyhow!("Connection refused").context("client error (Connect)");
-        assert_eq!(account(&kube::Error::Service(error.into())), "Connection refused");
+        assert_eq!(describe_error(&kube::Error::Service(error.into())), "Connection refused");
         let error = serde_json::from_str::<u8>("x").unwrap_err();
-        let text = account(&kube::Error::SerdeError(error));
+        let text = describe_error(&kube::Error::SerdeError(error));
         assert!(text.starts_with("Error deserializing response: "), "{text}");
     }
 
     #[test]
-    fn what_changed_in_the_meantime_is_stale_and_not_an_error_of_the_server() {
+    fn conflicts_and_missing_objects_are_stale() {
         for (code, reason) in [(404, "NotFound"), (409, "Conflict"), (409, "AlreadyExists")] {
             assert!(refused(code, reason).is_stale(), "{code} {reason}");
         }

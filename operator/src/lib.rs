@@ -36,7 +36,7 @@ mod telemetry;
 
 pub mod amount;
 mod condition;
-pub mod entries;
+mod controller;
 pub mod kubernetes;
 pub mod members;
 
@@ -45,3 +45,8 @@ mod fixtures;
 
 pub use cluster::plan::invariants;
 pub use cluster::{build, desired, evidence, observe, observed, plan, validate};
+
+/// The argument of [`config::run`] and [`backup::run`].
+pub mod entries {
+    pub use crate::controller::ControllerContext as EntriesContext;
+}

@@ -13,7 +13,7 @@ use crate::kubernetes::{CallError, failed};
 pub const API_PORT: u16 = 7700;
 
 /// How long a question to a node may take. A node that needs longer is not fit for a voluntary step anyway.
-pub(crate) const QUESTION: Duration = Duration::from_secs(2);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Makes clients of single nodes, with the admin token of their cluster.
 #[derive(Clone)]
@@ -41,7 +41,8 @@ impl Members {
     /// # Errors
     /// [`BuildError`] when there can be no client for this address or token.
     pub fn client(&self, address: &str) -> Result<Client, BuildError> {
-        let client = Client::builder([endpoint(address)]).attempt_timeout(QUESTION).deadline(QUESTION);
+        let client =
+            Client::builder([endpoint(address)]).attempt_timeout(STATUS_TIMEOUT).deadline(STATUS_TIMEOUT);
         with_token(client, self.token.as_deref()).build()
     }
 }

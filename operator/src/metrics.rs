@@ -18,26 +18,26 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::cluster::plan::Guard;
 
 /// How long what is known of a cluster is told without another look: it may have been deleted.
-const FORGOTTEN: Duration = Duration::from_secs(900);
+const STATUS_TTL: Duration = Duration::from_secs(900);
 
 /// How a look at a cluster, or a step, ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum ReconcileResult {
     /// Well.
     Ok,
     /// Somebody who has a say in it refused for the moment.
-    Held,
+    Blocked,
     /// What it was about had changed.
     Stale,
     /// Badly.
     Error,
 }
 
-impl Ended {
+impl ReconcileResult {
     const fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
-            Self::Held => "held",
+            Self::Blocked => "held",
             Self::Stale => "stale",
             Self::Error => "error",
         }
@@ -74,13 +74,13 @@ struct MemberLabels {
 }
 
 /// What is known of one cluster.
-struct Known {
+struct CachedStatus {
     at: Instant,
     status: HoldfastClusterStatus,
 }
 
 /// The metrics of one copy of the operator.
-pub(crate) struct Metrics {
+pub(crate) struct OperatorMetrics {
     registry: Registry,
     leading: Gauge,
     reconciles: Family<ResultLabel, Counter>,
@@ -90,10 +90,10 @@ pub(crate) struct Metrics {
     margin: Family<ClusterLabels, Gauge>,
     members: Family<MemberLabels, Gauge>,
     step_age: Family<ClusterLabels, Gauge>,
-    clusters: Mutex<BTreeMap<ClusterLabels, Known>>,
+    clusters: Mutex<BTreeMap<ClusterLabels, CachedStatus>>,
 }
 
-impl Metrics {
+impl OperatorMetrics {
     pub(crate) fn new() -> Self {
         let metrics = Self {
             registry: Registry::with_prefix("holdfast"),
@@ -160,55 +160,59 @@ impl Metrics {
     }
 
     /// Says whether this copy acts. One that does not knows nothing of clusters.
-    pub(crate) fn leads(&self, is_leading: bool) {
+    pub(crate) fn set_leading(&self, is_leading: bool) {
         self.leading.set(i64::from(is_leading));
         self.clusters.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Counts a look.
-    pub(crate) fn reconciled(&self, ended: Ended, took: Duration) {
-        self.reconciles.get_or_create(&ResultLabel { result: ended.as_str() }).inc();
+    pub(crate) fn record_reconcile(&self, result: ReconcileResult, took: Duration) {
+        self.reconciles.get_or_create(&ResultLabel { result: result.as_str() }).inc();
         self.reconcile_duration.observe(took.as_secs_f64());
     }
 
     /// Counts a step.
-    pub(crate) fn stepped(&self, step: &'static str, ended: Ended) {
-        self.steps.get_or_create(&StepLabels { step, result: ended.as_str() }).inc();
+    pub(crate) fn record_step(&self, step: &'static str, result: ReconcileResult) {
+        self.steps.get_or_create(&StepLabels { step, result: result.as_str() }).inc();
     }
 
     /// Remembers what was told of a cluster last.
-    pub(crate) fn told(&self, namespace: &str, cluster: &str, status: HoldfastClusterStatus) {
+    pub(crate) fn record_status(&self, namespace: &str, cluster: &str, status: HoldfastClusterStatus) {
         let labels = ClusterLabels { namespace: namespace.to_owned(), cluster: cluster.to_owned() };
-        let known = Known { at: Instant::now(), status };
-        self.clusters.lock().unwrap_or_else(PoisonError::into_inner).insert(labels, known);
+        let cached = CachedStatus { at: Instant::now(), status };
+        self.clusters.lock().unwrap_or_else(PoisonError::into_inner).insert(labels, cached);
     }
 
     /// Remembers that a cluster is left alone, and why. Nothing else is known of it then.
-    pub(crate) fn left_alone(&self, namespace: &str, cluster: &str, guard: Guard) {
+    pub(crate) fn record_unmanaged(&self, namespace: &str, cluster: &str, guard: Guard) {
         let (guard, since) = (guard.name().to_owned(), Time(Timestamp::now()));
         let blocked_by = vec![BlockedBy { guard, reason: String::new(), since }];
         let plan = PlanStatus { next_step: String::new(), blocked_by };
-        self.told(namespace, cluster, HoldfastClusterStatus { plan, ..HoldfastClusterStatus::default() });
+        self.record_status(
+            namespace,
+            cluster,
+            HoldfastClusterStatus { plan, ..HoldfastClusterStatus::default() },
+        );
     }
 
     /// All metrics as text.
     pub(crate) fn encode(&self, now: Timestamp) -> String {
         // Held until the text is whole: somebody who asks meanwhile would count every cluster once more.
         let mut clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
-        clusters.retain(|_, known| known.at.elapsed() < FORGOTTEN);
-        self.copy(&clusters, now);
+        clusters.retain(|_, cached| cached.at.elapsed() < STATUS_TTL);
+        self.update_gauges(&clusters, now);
         let mut text = String::new();
         text::encode(&mut text, &self.registry).expect("a string takes any text");
         text
     }
 
-    fn copy(&self, clusters: &BTreeMap<ClusterLabels, Known>, now: Timestamp) {
+    fn update_gauges(&self, clusters: &BTreeMap<ClusterLabels, CachedStatus>, now: Timestamp) {
         let Self { holds, margin, members, step_age, .. } = self;
         holds.clear();
         margin.clear();
         members.clear();
         step_age.clear();
-        for (labels, Known { status, .. }) in clusters {
+        for (labels, CachedStatus { status, .. }) in clusters {
             if let Some(quorum) = &status.quorum {
                 margin.get_or_create(labels).set(i64::from(quorum.margin));
             }
@@ -246,7 +250,7 @@ mod tests {
     use holdfast_crds::cluster::{BlockedBy, PlanStatus, QuorumStatus};
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-    use super::{Ended, Metrics};
+    use super::{OperatorMetrics, ReconcileResult};
     use crate::cluster::plan::Guard;
     use crate::fixtures::at;
 
@@ -264,19 +268,19 @@ mod tests {
     }
 
     #[test]
-    fn clusters_are_told_while_this_copy_leads() {
-        let metrics = Metrics::new();
-        metrics.leads(true);
-        metrics.reconciled(Ended::Ok, Duration::from_millis(5));
-        metrics.stepped("AddMember", Ended::Held);
+    fn cluster_metrics_are_exported_only_while_this_replica_leads() {
+        let metrics = OperatorMetrics::new();
+        metrics.set_leading(true);
+        metrics.record_reconcile(ReconcileResult::Ok, Duration::from_millis(5));
+        metrics.record_step("AddMember", ReconcileResult::Blocked);
         let waits = BlockedBy { guard: "CatchingUp".to_owned(), reason: String::new(), since: Time(at(0)) };
         let status = HoldfastClusterStatus {
             quorum: Some(QuorumStatus { voters: 3, size: 2, healthy_voters: 2, margin: 0 }),
             plan: PlanStatus { next_step: String::new(), blocked_by: vec![waits] },
             ..HoldfastClusterStatus::default()
         };
-        metrics.told("apps", "prod", status);
-        metrics.left_alone("apps", "test", Guard::InvalidSpec);
+        metrics.record_status("apps", "prod", status);
+        metrics.record_unmanaged("apps", "test", Guard::InvalidSpec);
         let text = metrics.encode(at(10));
         for line in [
             "holdfast_operator_leading 1\n",
@@ -291,7 +295,7 @@ mod tests {
         assert!(
             parsed_by_prometheus(&text).contains("holdfast_operator_reconcile_duration_seconds_bucket\n")
         );
-        metrics.leads(false);
+        metrics.set_leading(false);
         assert!(!metrics.encode(at(10)).contains("apps"));
     }
 }

@@ -10,10 +10,10 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use tracing_subscriber::EnvFilter;
 
-use crate::exit::Ending;
+use crate::exit::FatalError;
 
 /// The libraries below tell their errors to their callers as well, and some put whole objects into the log.
-const QUIET_BELOW: &str =
+const LIBRARY_FILTER: &str =
     "kube_client=off,kube_runtime=error,hyper=warn,hyper_util=warn,reqwest=warn,tower=warn";
 
 /// How log lines look.
@@ -29,7 +29,7 @@ pub(crate) enum LogFormat {
 pub(crate) fn start(level: &str, format: LogFormat) {
     Queue::start();
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(format!("{QUIET_BELOW},{level}")))
+        .with_env_filter(EnvFilter::new(format!("{LIBRARY_FILTER},{level}")))
         .with_writer(|| Queue)
         .with_target(false);
     let outcome = match format {
@@ -50,7 +50,7 @@ pub(crate) fn exit_on_panic() {
         if backtrace.status() == BacktraceStatus::Captured {
             tracing::error!(%backtrace, "panic");
         }
-        let defect = Ending::Defect(panic.to_string().replace('\n', " "));
+        let defect = FatalError::Defect(panic.to_string().replace('\n', " "));
         defect.report();
         std::process::exit(defect.code().into());
     }));

@@ -12,38 +12,38 @@ use serde_json::{Value, json};
 use crate::{nodes, schema_of};
 
 /// Finds the field and message of every rule that a resource breaks, given what was there before.
-type Judge = fn(&Value, Option<&Value>) -> Vec<(String, String)>;
+type Validator = fn(&Value, Option<&Value>) -> Vec<(String, String)>;
 
 /// One rule with examples.
-struct Case {
+struct RuleCase {
     /// What it says; no two rules say the same.
     message: &'static str,
     /// Where it says so. An API server knows the name of a resource, but has no field for it.
     field: &'static str,
     /// How resources of its kind are judged.
-    judge: Judge,
+    validate: Validator,
     /// What was there before, for a rule on changes.
     before: Option<Value>,
     /// What it lets through.
-    fine: Vec<Value>,
+    valid: Vec<Value>,
     /// What it refuses, and no other rule does.
-    broken: Vec<Value>,
+    invalid: Vec<Value>,
 }
 
 /// The field and message of every rule that a resource breaks.
-fn judge<Resource>(new: &Value, old: Option<&Value>) -> Vec<(String, String)>
+fn validate<Resource>(new: &Value, old: Option<&Value>) -> Vec<(String, String)>
 where
     Resource: CustomResourceExt + Serialize + DeserializeOwned,
 {
     let read = |value: &Value| {
         serde_json::from_value::<Resource>(value.clone()).unwrap_or_else(|error| panic!("{value}: {error}"))
     };
-    let judged = match old {
+    let result = match old {
         None => validate_cel(&read(new)),
         Some(old) => validate_cel_update(&read(new), &read(old)),
     };
-    let broken = judged.err().into_iter().flatten();
-    broken.map(|error| (error.field_path, error.message)).collect()
+    let invalid = result.err().into_iter().flatten();
+    invalid.map(|error| (error.field_path, error.message)).collect()
 }
 
 /// A cluster with this name.
@@ -71,14 +71,14 @@ fn config_from(value_from: &Value) -> Value {
     json!({"metadata": {"name": "color"}, "spec": spec})
 }
 
-fn of_clusters() -> Vec<Case> {
-    let on_creation = |message, field, fine, broken| Case {
+fn of_clusters() -> Vec<RuleCase> {
+    let on_creation = |message, field, valid, invalid| RuleCase {
         message,
         field,
-        judge: judge::<HoldfastCluster>,
+        validate: validate::<HoldfastCluster>,
         before: None,
-        fine,
-        broken,
+        valid,
+        invalid,
     };
     let from_backup =
         |file: &str| with("bootstrap", json!({"fromBackup": {"claimName": "backups", "file": file}}));
@@ -139,92 +139,92 @@ fn of_clusters() -> Vec<Case> {
             vec![annotations("app.kubernetes.io/name")],
             vec![annotations("holdfast.dev/spec-hash")],
         ),
-        Case {
+        RuleCase {
             message: "bootstrap is immutable",
             field: "spec",
-            judge: judge::<HoldfastCluster>,
+            validate: validate::<HoldfastCluster>,
             before: Some(from_backup("a-1")),
-            fine: vec![from_backup("a-1")],
-            broken: vec![from_backup("a-2"), named("prod")],
+            valid: vec![from_backup("a-1")],
+            invalid: vec![from_backup("a-2"), named("prod")],
         },
-        Case {
+        RuleCase {
             message: "className is immutable",
             field: "spec.storage",
-            judge: judge::<HoldfastCluster>,
+            validate: validate::<HoldfastCluster>,
             before: Some(with("storage", json!({"className": "fast"}))),
-            fine: vec![with("storage", json!({"className": "fast", "adoptExisting": true}))],
-            broken: vec![with("storage", json!({"className": "slow"})), named("prod")],
+            valid: vec![with("storage", json!({"className": "fast", "adoptExisting": true}))],
+            invalid: vec![with("storage", json!({"className": "slow"})), named("prod")],
         },
     ]
 }
 
-fn of_others() -> Vec<Case> {
+fn of_others() -> Vec<RuleCase> {
     let key_ref = json!({"name": "colors", "key": "app"});
     let backup = |claim: &str| json!({"metadata": {"name": "nightly"}, "spec": {"clusterRef": "prod", "claimName": claim}});
     vec![
-        Case {
+        RuleCase {
             message: "key must not start or end with '/' or contain '//'",
             field: "spec.key",
-            judge: judge::<HoldfastConfig>,
+            validate: validate::<HoldfastConfig>,
             before: None,
-            fine: vec![config(&json!({"key": "color"})), config(&json!({"key": "a/b/c"}))],
-            broken: Vec::from(["/a", "a/", "a//b"].map(|key| config(&json!({"key": key})))),
+            valid: vec![config(&json!({"key": "color"})), config(&json!({"key": "a/b/c"}))],
+            invalid: Vec::from(["/a", "a/", "a//b"].map(|key| config(&json!({"key": key})))),
         },
-        Case {
+        RuleCase {
             message: "exactly one of value and valueFrom must be set",
             field: "spec",
-            judge: judge::<HoldfastConfig>,
+            validate: validate::<HoldfastConfig>,
             before: None,
-            fine: vec![config(&json!({"value": ""})), config_from(&json!({"secretKeyRef": key_ref}))],
-            broken: vec![
+            valid: vec![config(&json!({"value": ""})), config_from(&json!({"secretKeyRef": key_ref}))],
+            invalid: vec![
                 config(&json!({"valueFrom": {"configMapKeyRef": key_ref}})),
                 json!({"metadata": {"name": "color"}, "spec": {"clusterRef": "prod", "key": "app/color"}}),
             ],
         },
-        Case {
+        RuleCase {
             message: "exactly one of configMapKeyRef and secretKeyRef must be set",
             field: "spec.valueFrom",
-            judge: judge::<HoldfastConfig>,
+            validate: validate::<HoldfastConfig>,
             before: None,
-            fine: vec![config_from(&json!({"configMapKeyRef": key_ref}))],
-            broken: vec![
+            valid: vec![config_from(&json!({"configMapKeyRef": key_ref}))],
+            invalid: vec![
                 config_from(&json!({})),
                 config_from(&json!({"configMapKeyRef": key_ref, "secretKeyRef": key_ref})),
             ],
         },
-        Case {
+        RuleCase {
             message: "clusterRef, namespace and key are immutable; create a new HoldfastConfig",
             field: "spec",
-            judge: judge::<HoldfastConfig>,
+            validate: validate::<HoldfastConfig>,
             before: Some(config(&json!({}))),
-            fine: vec![config(&json!({"value": "blue", "namespace": "default"}))],
-            broken: vec![
+            valid: vec![config(&json!({"value": "blue", "namespace": "default"}))],
+            invalid: vec![
                 config(&json!({"clusterRef": "test"})),
                 config(&json!({"namespace": "team-a"})),
                 config(&json!({"key": "app/size"})),
             ],
         },
-        Case {
+        RuleCase {
             message: "spec is immutable; create a new HoldfastBackup",
             field: "spec",
-            judge: judge::<HoldfastBackup>,
+            validate: validate::<HoldfastBackup>,
             before: Some(backup("backups")),
-            fine: vec![backup("backups")],
-            broken: vec![backup("elsewhere")],
+            valid: vec![backup("backups")],
+            invalid: vec![backup("elsewhere")],
         },
     ]
 }
 
 #[test]
-fn each_rule_lets_through_and_refuses_what_it_should() {
+fn each_rule_accepts_its_valid_examples_and_rejects_its_invalid_ones() {
     for case in of_clusters().into_iter().chain(of_others()) {
-        for fine in &case.fine {
-            let broken = (case.judge)(fine, case.before.as_ref());
-            assert!(broken.is_empty(), "{fine} is refused: {broken:?}");
+        for valid in &case.valid {
+            let invalid = (case.validate)(valid, case.before.as_ref());
+            assert!(invalid.is_empty(), "{valid} is refused: {invalid:?}");
         }
-        let told = [(case.field.to_owned(), case.message.to_owned())];
-        for broken in &case.broken {
-            assert_eq!((case.judge)(broken, case.before.as_ref()), told, "{broken}");
+        let messages = [(case.field.to_owned(), case.message.to_owned())];
+        for invalid in &case.invalid {
+            assert_eq!((case.validate)(invalid, case.before.as_ref()), messages, "{invalid}");
         }
     }
 }
@@ -242,7 +242,7 @@ fn a_volume_size_may_be_a_number_of_bytes() {
 /// `status` is written by the operator alone; the rules on it are those of a part that `spec` has too.
 #[test]
 fn every_rule_has_examples() {
-    let mut told = BTreeSet::new();
+    let mut messages = BTreeSet::new();
     for definition in yaml::definitions() {
         let schema = schema_of(&definition);
         let nodes = nodes(&schema).into_iter().filter(|(path, _)| !path.starts_with(".status"));
@@ -251,9 +251,9 @@ fn every_rule_has_examples() {
         for rule in rules {
             let message =
                 rule["message"].as_str().unwrap_or_else(|| panic!("{rule} does not say what is wrong"));
-            assert!(told.insert(message.to_owned()), "two rules say {message:?}");
+            assert!(messages.insert(message.to_owned()), "two rules say {message:?}");
         }
     }
     let cases = of_clusters().into_iter().chain(of_others());
-    assert_eq!(told, cases.map(|case| case.message.to_owned()).collect());
+    assert_eq!(messages, cases.map(|case| case.message.to_owned()).collect());
 }

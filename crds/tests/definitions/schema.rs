@@ -17,7 +17,7 @@ use crate::{nodes, schema_of};
 /// `crds/yaml` is what people install and compare: a difference is a change of the API. Run with `HOLDFAST_BLESS=1` to accept
 /// it, and say so in the commit.
 #[test]
-fn the_definitions_in_the_repository_are_those_of_the_types() {
+fn the_checked_in_crds_match_the_types() {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     for definition in yaml::definitions() {
         let name = format!("{}.yaml", definition.spec.names.plural);
@@ -38,7 +38,7 @@ fn the_definitions_in_the_repository_are_those_of_the_types() {
 
 /// What an API server refuses in a schema, or accepts and then does something else than one thinks.
 #[test]
-fn every_schema_is_a_structural_one() {
+fn every_schema_is_structural() {
     for definition in yaml::definitions() {
         let schema = schema_of(&definition);
         for (path, node) in nodes(&schema) {
@@ -97,7 +97,7 @@ fn find_costly_rules(schema: &CompiledSchema, found: &mut Vec<String>) {
 }
 
 #[test]
-fn an_empty_spec_is_filled_in_as_the_operator_would_read_it() {
+fn an_empty_spec_gets_the_defaults_of_the_rust_type() {
     let filled = apply_defaults(&schema_of(&HoldfastCluster::crd()), &json!({"spec": {}}));
     assert_eq!(filled["spec"], serde_json::to_value(HoldfastClusterSpec::default()).unwrap());
 }
@@ -113,7 +113,7 @@ fn a_new_resource_has_observed_generation_zero() {
 
 /// An API server without these defaults, or with older ones, must not make another cluster of the same resource.
 #[test]
-fn every_default_of_a_schema_is_that_of_its_type() {
+fn schema_defaults_equal_the_defaults_of_the_types() {
     let whole = serde_json::to_value(HoldfastClusterSpec::default()).unwrap();
     for (name, part) in whole.as_object().unwrap() {
         if part.is_object() {

@@ -15,7 +15,7 @@ use crate::cluster::observed::{JobState, Obstacle};
 
 /// What a Job leaves, in its last words and in the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(super) struct BackupReport {
     /// The file in the volume.
     pub(super) file: String,
     /// The revision of the store that it has.
@@ -28,213 +28,234 @@ pub(super) struct Report {
 
 /// The last words of a Job that failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Complaint {
+pub(super) struct BackupFailure {
     /// What is wrong.
     pub(super) error: String,
 }
 
 /// How the cluster is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClusterSeen {
+pub(super) enum ClusterAvailability {
     /// There is none, or not for long.
     Missing,
     /// All of its nodes are stopped.
     Hibernating,
     /// It is there.
-    There,
+    Available,
 }
 
 /// The Job of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct JobFound {
+pub(super) struct BackupJob {
     pub(super) uid: String,
     pub(super) is_deleting: bool,
     pub(super) state: JobState,
     /// What the last of its pods left as a termination message.
-    pub(super) last_words: Option<String>,
+    pub(super) termination_message: Option<String>,
     /// Why its pod cannot be created or started.
     pub(super) obstacle: Option<Obstacle>,
 }
 
 /// What a backup that has not begun waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Start {
-    pub(super) cluster: ClusterSeen,
+pub(super) struct BackupPrerequisites {
+    pub(super) cluster: ClusterAvailability,
     /// Whether the operator knows its own image.
     pub(super) has_image: bool,
     /// Whether the claim is there.
-    pub(super) has_claim: bool,
+    pub(super) has_pvc: bool,
     /// The backup that is being written to that claim.
     pub(super) busy: Option<String>,
 }
 
 /// How far a backup is, as its status says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum BackupStage {
     /// It has not begun.
-    Pending(Start),
+    Pending(BackupPrerequisites),
     /// It has.
     Running {
         /// Whether it began longer ago than it may take.
         is_overdue: bool,
     },
     /// It is there, or was given up.
-    Over,
+    Finished,
 }
 
 /// What to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
-pub(super) enum Deed {
+pub(super) enum BackupAction {
     /// Nothing more, ever.
-    Rest,
+    None,
     /// Tell what it waits for.
-    Wait(Told),
+    Wait(BackupReason),
     /// Write down that it begins.
     Begin,
     /// Make the Job.
-    MakeJob,
+    CreateJob,
     /// Leave the Job alone.
-    LetRun,
+    WaitForJob,
     /// Report whether the Job's pod runs, or why it does not.
     Follow(Option<Obstacle>),
     /// Write down what the Job reports.
-    Complete(Report),
+    Complete(BackupReport),
     /// Write down why there is no backup.
-    Fail(Told),
+    Fail(BackupReason),
     /// Delete the Job.
     DeleteJob { uid: String },
 }
 
 /// A reason with what is wrong, and what helps.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct BackupReason {
     pub(super) reason: &'static str,
     pub(super) message: String,
 }
 
-impl Told {
+impl BackupReason {
     fn new(reason: &'static str, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 }
 
 /// What to do about a backup, by how far it is and its Job.
-pub(super) fn decide(stage: &Stage, job: Option<&JobFound>) -> Deed {
+pub(super) fn decide(stage: &BackupStage, job: Option<&BackupJob>) -> BackupAction {
     match (stage, job) {
-        (Stage::Pending(start), _) => begin(start),
-        (Stage::Running { .. } | Stage::Over, Some(job)) if job.is_deleting => Deed::LetRun,
-        (Stage::Running { .. }, Some(job)) => follow(job),
-        (Stage::Running { is_overdue: false }, None) => Deed::MakeJob,
-        (Stage::Running { is_overdue: true }, None) => {
-            let message = "the backup Job is gone and left no result; create a new HoldfastBackup";
-            Deed::Fail(Told::new("JobGone", message))
+        (BackupStage::Pending(prerequisites), _) => begin(prerequisites),
+        (BackupStage::Running { .. } | BackupStage::Finished, Some(job)) if job.is_deleting => {
+            BackupAction::WaitForJob
         }
-        (Stage::Over, Some(job)) => Deed::DeleteJob { uid: job.uid.clone() },
-        (Stage::Over, None) => Deed::Rest,
+        (BackupStage::Running { .. }, Some(job)) => follow(job),
+        (BackupStage::Running { is_overdue: false }, None) => BackupAction::CreateJob,
+        (BackupStage::Running { is_overdue: true }, None) => {
+            let message = "the backup Job is gone and left no result; create a new HoldfastBackup";
+            BackupAction::Fail(BackupReason::new("JobGone", message))
+        }
+        (BackupStage::Finished, Some(job)) => BackupAction::DeleteJob { uid: job.uid.clone() },
+        (BackupStage::Finished, None) => BackupAction::None,
     }
 }
 
-fn begin(start: &Start) -> Deed {
-    let wait = |reason, message: &str| Deed::Wait(Told::new(reason, message));
-    match start.cluster {
-        ClusterSeen::Missing => {
+fn begin(prerequisites: &BackupPrerequisites) -> BackupAction {
+    let wait = |reason, message: &str| BackupAction::Wait(BackupReason::new(reason, message));
+    match prerequisites.cluster {
+        ClusterAvailability::Missing => {
             wait("ClusterNotFound", "the HoldfastCluster in spec.clusterRef does not exist in this namespace")
         }
-        ClusterSeen::Hibernating => {
+        ClusterAvailability::Hibernating => {
             wait("ClusterHibernating", "the cluster is hibernated; unset its spec.hibernate first")
         }
-        ClusterSeen::There if !start.has_image => {
+        ClusterAvailability::Available if !prerequisites.has_image => {
             wait("ImageUnknown", "the operator was started without HOLDFAST_IMAGE_REPOSITORY")
         }
-        ClusterSeen::There if !start.has_claim => {
+        ClusterAvailability::Available if !prerequisites.has_pvc => {
             wait("ClaimNotFound", "the PVC in spec.claimName does not exist in this namespace")
         }
-        ClusterSeen::There => match &start.busy {
+        ClusterAvailability::Available => match &prerequisites.busy {
             Some(other) => {
                 wait("ClaimBusy", &format!("waiting for backup {other}, which is writing to the same PVC"))
             }
-            None => Deed::Begin,
+            None => BackupAction::Begin,
         },
     }
 }
 
-fn follow(job: &JobFound) -> Deed {
-    let last_words = job.last_words.as_deref().unwrap_or_default();
+fn follow(job: &BackupJob) -> BackupAction {
+    let termination_message = job.termination_message.as_deref().unwrap_or_default();
     match &job.state {
-        JobState::Running => Deed::Follow(job.obstacle.clone()),
-        JobState::Succeeded => match serde_json::from_str(last_words) {
-            Ok(report) => Deed::Complete(report),
+        JobState::Running => BackupAction::Follow(job.obstacle.clone()),
+        JobState::Succeeded => match serde_json::from_str(termination_message) {
+            Ok(report) => BackupAction::Complete(report),
             // The pod went with its machine before anybody read what it said. Another one says it again.
-            Err(_) => Deed::DeleteJob { uid: job.uid.clone() },
+            Err(_) => BackupAction::DeleteJob { uid: job.uid.clone() },
         },
         JobState::Failed(why) => {
-            let complaint = serde_json::from_str(last_words).map(|Complaint { error }| error);
-            let complaint = complaint.unwrap_or_else(|_| last_words.trim().to_owned());
-            let message = if complaint.is_empty() { why.clone() } else { format!("{complaint} ({why})") };
-            Deed::Fail(Told { reason: "JobFailed", message })
+            let error = serde_json::from_str(termination_message).map(|BackupFailure { error }| error);
+            let error = error.unwrap_or_else(|_| termination_message.trim().to_owned());
+            let message = if error.is_empty() { why.clone() } else { format!("{error} ({why})") };
+            BackupAction::Fail(BackupReason { reason: "JobFailed", message })
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterSeen, Deed, JobFound, JobState, Report, Stage, Start, decide};
+    use super::{
+        BackupAction, BackupJob, BackupPrerequisites, BackupReport, BackupStage, ClusterAvailability,
+        JobState, decide,
+    };
 
-    const RUNNING: Stage = Stage::Running { is_overdue: false };
+    const RUNNING: BackupStage = BackupStage::Running { is_overdue: false };
 
-    fn start() -> Start {
-        Start { cluster: ClusterSeen::There, has_image: true, has_claim: true, busy: None }
+    fn prerequisites() -> BackupPrerequisites {
+        BackupPrerequisites {
+            cluster: ClusterAvailability::Available,
+            has_image: true,
+            has_pvc: true,
+            busy: None,
+        }
     }
 
-    fn job(state: JobState, last_words: &str) -> JobFound {
-        let last_words = Some(last_words.to_owned());
-        JobFound { uid: "j1".to_owned(), is_deleting: false, state, last_words, obstacle: None }
+    fn job(state: JobState, termination_message: &str) -> BackupJob {
+        let termination_message = Some(termination_message.to_owned());
+        BackupJob { uid: "j1".to_owned(), is_deleting: false, state, termination_message, obstacle: None }
     }
 
     #[test]
-    fn a_backup_begins_when_there_is_a_cluster_a_claim_and_nobody_else() {
-        let waits = |start| {
-            let Deed::Wait(told) = decide(&Stage::Pending(start), None) else { panic!("it does not wait") };
-            told.reason
+    fn a_backup_starts_when_the_cluster_exists_and_its_pvc_is_free() {
+        let waits = |prerequisites| {
+            let BackupAction::Wait(why) = decide(&BackupStage::Pending(prerequisites), None) else {
+                panic!("it does not wait")
+            };
+            why.reason
         };
-        assert_eq!(waits(Start { cluster: ClusterSeen::Missing, ..start() }), "ClusterNotFound");
-        assert_eq!(waits(Start { cluster: ClusterSeen::Hibernating, ..start() }), "ClusterHibernating");
-        assert_eq!(waits(Start { has_image: false, ..start() }), "ImageUnknown");
-        assert_eq!(waits(Start { has_claim: false, ..start() }), "ClaimNotFound");
-        assert_eq!(waits(Start { busy: Some("nightly".to_owned()), ..start() }), "ClaimBusy");
-        assert_eq!(decide(&Stage::Pending(start()), None), Deed::Begin);
-        assert_eq!(decide(&RUNNING, None), Deed::MakeJob);
+        assert_eq!(
+            waits(BackupPrerequisites { cluster: ClusterAvailability::Missing, ..prerequisites() }),
+            "ClusterNotFound"
+        );
+        assert_eq!(
+            waits(BackupPrerequisites { cluster: ClusterAvailability::Hibernating, ..prerequisites() }),
+            "ClusterHibernating"
+        );
+        assert_eq!(waits(BackupPrerequisites { has_image: false, ..prerequisites() }), "ImageUnknown");
+        assert_eq!(waits(BackupPrerequisites { has_pvc: false, ..prerequisites() }), "ClaimNotFound");
+        assert_eq!(
+            waits(BackupPrerequisites { busy: Some("nightly".to_owned()), ..prerequisites() }),
+            "ClaimBusy"
+        );
+        assert_eq!(decide(&BackupStage::Pending(prerequisites()), None), BackupAction::Begin);
+        assert_eq!(decide(&RUNNING, None), BackupAction::CreateJob);
     }
 
     #[test]
-    fn the_status_has_the_report_before_the_job_goes() {
+    fn the_result_is_recorded_before_the_job_is_deleted() {
         let file = "c1-812".to_owned();
-        let report = Report { file, revision: 812, bytes: 4096, cluster_id: "c1".to_owned() };
+        let report = BackupReport { file, revision: 812, bytes: 4096, cluster_id: "c1".to_owned() };
         let done = job(JobState::Succeeded, &serde_json::to_string(&report).unwrap());
-        assert_eq!(decide(&RUNNING, Some(&done)), Deed::Complete(report));
-        let delete = Deed::DeleteJob { uid: "j1".to_owned() };
-        assert_eq!(decide(&Stage::Over, Some(&done)), delete);
-        assert_eq!(decide(&Stage::Over, None), Deed::Rest);
+        assert_eq!(decide(&RUNNING, Some(&done)), BackupAction::Complete(report));
+        let delete = BackupAction::DeleteJob { uid: "j1".to_owned() };
+        assert_eq!(decide(&BackupStage::Finished, Some(&done)), delete);
+        assert_eq!(decide(&BackupStage::Finished, None), BackupAction::None);
         let mute = job(JobState::Succeeded, "");
         assert_eq!(decide(&RUNNING, Some(&mute)), delete, "another one says it again");
-        let going = JobFound { is_deleting: true, ..mute };
-        assert_eq!(decide(&RUNNING, Some(&going)), Deed::LetRun);
+        let going = BackupJob { is_deleting: true, ..mute };
+        assert_eq!(decide(&RUNNING, Some(&going)), BackupAction::WaitForJob);
     }
 
     #[test]
-    fn a_failure_says_what_the_job_said() {
-        let failed = |stage, job: Option<JobFound>| {
-            let Deed::Fail(told) = decide(&stage, job.as_ref()) else { panic!("it does not fail") };
-            (told.reason, told.message)
+    fn a_failure_quotes_the_termination_message() {
+        let failed = |stage, job: Option<BackupJob>| {
+            let BackupAction::Fail(why) = decide(&stage, job.as_ref()) else { panic!("it does not fail") };
+            (why.reason, why.message)
         };
-        let said = |last_words| {
+        let said = |termination_message| {
             let state = JobState::Failed("BackoffLimitExceeded".to_owned());
-            failed(RUNNING, Some(job(state, last_words))).1
+            failed(RUNNING, Some(job(state, termination_message))).1
         };
         assert_eq!(said(r#"{"error":"the volume is full"}"#), "the volume is full (BackoffLimitExceeded)");
         assert_eq!(said("killed\n"), "killed (BackoffLimitExceeded)");
         assert_eq!(said(""), "BackoffLimitExceeded");
-        assert_eq!(failed(Stage::Running { is_overdue: true }, None).0, "JobGone");
+        assert_eq!(failed(BackupStage::Running { is_overdue: true }, None).0, "JobGone");
     }
 }

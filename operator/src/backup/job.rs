@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_job_ends_by_itself_and_goes_with_the_backup() {
+    fn the_job_has_a_deadline_and_is_owned_by_the_backup() {
         let job = made();
         assert_eq!(job["metadata"]["name"], "backup-0f8b7a52");
         let owner = &job["metadata"]["ownerReferences"];
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn its_pod_is_no_node_and_may_as_little() {
+    fn the_pod_has_no_cluster_label_and_is_unprivileged() {
         let job = made();
         let (labels, pod) =
             (&job["spec"]["template"]["metadata"]["labels"], &job["spec"]["template"]["spec"]);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn it_writes_to_the_claim_and_asks_the_cluster_with_its_token() {
+    fn the_pod_mounts_the_pvc_and_only_the_admin_token() {
         let job = made();
         let pod = &job["spec"]["template"]["spec"];
         let container = &pod["containers"][0];

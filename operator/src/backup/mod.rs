@@ -13,9 +13,9 @@
 
 mod decide;
 mod job;
-mod standing;
+mod status;
 
-mod keeper;
+mod reconciler;
 
 pub mod take;
 
@@ -30,35 +30,35 @@ use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::watcher;
 use tokio_util::sync::CancellationToken;
 
-use crate::backup::keeper::{Keeper, look_after};
-use crate::entries::{EntriesContext, after, log, run_in_each, within};
+use crate::backup::reconciler::{BackupReconciler, reconcile};
+use crate::controller::{ControllerContext, log_result, requeue_after_error, run_per_namespace, scoped_api};
 use crate::kubernetes::CallError;
 
 /// A resource that may make no sense: one that does not is no reason to miss the others.
-type Guarded = DeserializeGuard<HoldfastBackup>;
+type GuardedBackup = DeserializeGuard<HoldfastBackup>;
 
 /// Takes the backups of all `HoldfastBackup`s until `stop`. Jobs that run go on; whoever comes next hears what they report.
-pub async fn run(context: EntriesContext, stop: CancellationToken) {
-    run_in_each(&context.namespaces, &stop, |scope| keep(context.clone(), scope)).await;
+pub async fn run(context: ControllerContext, stop: CancellationToken) {
+    run_per_namespace(&context.namespaces, &stop, |scope| run_controller(context.clone(), scope)).await;
 }
 
 /// Looks after the backups of one namespace, or of all. Never ends.
-async fn keep(context: EntriesContext, scope: Option<String>) {
+async fn run_controller(context: ControllerContext, scope: Option<String>) {
     let (kube, scope) = (&context.kube, scope.as_deref());
     let jobs = watcher::Config::default().labels(job::LABEL_BACKUP);
     // One after the other: two that looked at the same moment would both find that nobody writes to their claim.
     let config = Config::default().concurrency(1);
-    let looked = Controller::<Guarded>::new(within(kube, scope), watcher::Config::default())
-        .owns(within::<Job>(kube, scope), jobs)
+    let results = Controller::<GuardedBackup>::new(scoped_api(kube, scope), watcher::Config::default())
+        .owns(scoped_api::<Job>(kube, scope), jobs)
         .with_config(config)
-        .run(look_after, retry, Arc::new(Keeper::new(&context)));
-    let logged = looked.for_each(|looked| {
-        log(looked);
+        .run(reconcile, retry, Arc::new(BackupReconciler::new(&context)));
+    let logged = results.for_each(|result| {
+        log_result(result);
         ready(())
     });
     logged.await;
 }
 
-fn retry(_: Arc<Guarded>, error: &CallError, _: Arc<Keeper>) -> Action {
-    after(error)
+fn retry(_: Arc<GuardedBackup>, error: &CallError, _: Arc<BackupReconciler>) -> Action {
+    requeue_after_error(error)
 }

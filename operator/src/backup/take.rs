@@ -19,12 +19,12 @@ use clap::Parser;
 use holdfast_api::draft::Draft;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::decide::{Complaint, Report};
-use crate::entries::beginning;
-use crate::exit::leave;
+use crate::backup::decide::{BackupFailure, BackupReport};
+use crate::controller::truncate;
+use crate::exit::write_termination_message;
 
 /// How long last words may be, with all that is around them.
-const COMPLAINT_BYTES_MAX: usize = 2_000;
+const ERROR_BYTES_MAX: usize = 2_000;
 
 /// The name of a backup before its revision is known.
 const DRAFT: &str = "next-backup";
@@ -45,7 +45,7 @@ struct TakeArgs {
 
 /// What `holdfast backup` says of a backup that it took.
 #[derive(Debug, Deserialize)]
-struct Taken {
+struct BackupOutput {
     cluster_id: String,
     revision: u64,
     size: u64,
@@ -53,9 +53,9 @@ struct Taken {
 
 /// What is kept of a backup beside it.
 #[derive(Debug, Serialize, Deserialize)]
-struct Record {
+struct BackupRecord {
     id: String,
-    report: Report,
+    report: BackupReport,
 }
 
 /// Runs `take-backup` with the arguments that follow it.
@@ -71,28 +71,31 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     };
     match take(&args, back_up) {
         Ok(report) => {
-            leave(&report);
+            write_termination_message(&report);
             ExitCode::SUCCESS
         }
         Err(error) => {
-            let error = beginning(&format!("{error:#}"), COMPLAINT_BYTES_MAX).to_owned();
-            leave(&Complaint { error });
+            let error = truncate(&format!("{error:#}"), ERROR_BYTES_MAX).to_owned();
+            write_termination_message(&BackupFailure { error });
             ExitCode::FAILURE
         }
     }
 }
 
 /// Takes a backup, unless it is there.
-fn take(args: &TakeArgs, back_up: impl FnOnce(&Path) -> anyhow::Result<Taken>) -> anyhow::Result<Report> {
+fn take(
+    args: &TakeArgs,
+    back_up: impl FnOnce(&Path) -> anyhow::Result<BackupOutput>,
+) -> anyhow::Result<BackupReport> {
     let TakeArgs { id, folder } = args;
     if let Some(report) = earlier(folder, id) {
         return Ok(report);
     }
     let draft = folder.join(DRAFT);
-    let Taken { cluster_id, revision, size: bytes } = back_up(&draft)?;
-    let report = Report { file: format!("{cluster_id}-{revision}"), revision, bytes, cluster_id };
+    let BackupOutput { cluster_id, revision, size: bytes } = back_up(&draft)?;
+    let report = BackupReport { file: format!("{cluster_id}-{revision}"), revision, bytes, cluster_id };
     let file = folder.join(&report.file);
-    let record = Record { id: id.clone(), report };
+    let record = BackupRecord { id: id.clone(), report };
     // On the disk before the file has its name: else a backup could be there that nobody can tell from another one.
     write_record(&folder.join(RECORD), &record).context("write the backup record")?;
     fs::rename(&draft, &file).with_context(|| format!("rename the backup to {}", file.display()))?;
@@ -101,21 +104,21 @@ fn take(args: &TakeArgs, back_up: impl FnOnce(&Path) -> anyhow::Result<Taken>) -
 }
 
 /// What an earlier run for the same backup left, if it is there whole.
-fn earlier(folder: &Path, id: &str) -> Option<Report> {
+fn earlier(folder: &Path, id: &str) -> Option<BackupReport> {
     // One whose backup has no name yet is none.
-    let record: Record = serde_json::from_slice(&fs::read(folder.join(RECORD)).ok()?).ok()?;
+    let record: BackupRecord = serde_json::from_slice(&fs::read(folder.join(RECORD)).ok()?).ok()?;
     let size = fs::metadata(folder.join(&record.report.file)).ok()?.len();
     (record.id == id && record.report.bytes == size).then_some(record.report)
 }
 
-fn write_record(path: &Path, record: &Record) -> anyhow::Result<()> {
+fn write_record(path: &Path, record: &BackupRecord) -> anyhow::Result<()> {
     let mut draft = Draft::begin(path, true)?;
     draft.write(&serde_json::to_vec(record)?)?;
     Ok(draft.keep()?)
 }
 
 /// Has `holdfast` write a backup. It finds the cluster and the token in the environment.
-fn back_up(draft: &Path) -> anyhow::Result<Taken> {
+fn back_up(draft: &Path) -> anyhow::Result<BackupOutput> {
     let mut command = Command::new("holdfast");
     command.args(["backup", "--force", "--output", "json"]).arg(draft).stdin(Stdio::null());
     let output = command.output().context("run holdfast backup")?;
@@ -131,16 +134,16 @@ fn back_up(draft: &Path) -> anyhow::Result<Taken> {
 
 #[cfg(test)]
 mod tests {
-    use super::{DRAFT, TakeArgs, Taken, take};
+    use super::{BackupOutput, DRAFT, TakeArgs, take};
     use anyhow::bail;
     use clap::{CommandFactory, Parser};
     use std::fs;
     use std::path::{Path, PathBuf};
 
-    fn taken(revision: u64) -> impl FnOnce(&Path) -> anyhow::Result<Taken> {
+    fn output(revision: u64) -> impl FnOnce(&Path) -> anyhow::Result<BackupOutput> {
         move |draft| {
             fs::write(draft, format!("all up to {revision}"))?;
-            Ok(Taken { cluster_id: "c1".to_owned(), revision, size: fs::metadata(draft)?.len() })
+            Ok(BackupOutput { cluster_id: "c1".to_owned(), revision, size: fs::metadata(draft)?.len() })
         }
     }
 
@@ -158,47 +161,47 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_is_there_is_reported_and_not_taken_again() {
+    fn an_existing_backup_is_reported_and_not_taken_again() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
-        let report = take(&args("monday", folder), taken(7)).unwrap();
+        let report = take(&args("monday", folder), output(7)).unwrap();
         assert_eq!((&*report.file, report.revision, report.bytes), ("c1-7", 7, 11));
         assert_eq!(fs::read_to_string(folder.join("c1-7")).unwrap(), "all up to 7");
         let again = take(&args("monday", folder), |_| bail!("it is taken twice")).unwrap();
         assert_eq!(again, report);
 
-        let tuesday = take(&args("tuesday", folder), taken(8)).unwrap();
+        let tuesday = take(&args("tuesday", folder), output(8)).unwrap();
         assert_eq!((&*tuesday.file, visible(folder)), ("c1-8", vec!["c1-7".to_owned(), "c1-8".to_owned()]));
         fs::remove_file(folder.join("c1-8")).unwrap();
-        let again = take(&args("tuesday", folder), taken(9)).unwrap();
+        let again = take(&args("tuesday", folder), output(9)).unwrap();
         assert_eq!(again.file, "c1-9", "what is gone is taken anew");
     }
 
     #[test]
-    fn a_backup_that_failed_has_no_name() {
+    fn a_failed_backup_leaves_no_backup_file() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let error = take(&args("monday", folder), |_| bail!("no leader")).unwrap_err();
         assert_eq!((error.to_string(), visible(folder)), ("no leader".to_owned(), Vec::new()));
         // What a run left that was killed between the two names is written over.
         fs::write(folder.join(DRAFT), "all up to 3").unwrap();
-        take(&args("monday", folder), taken(7)).unwrap();
+        take(&args("monday", folder), output(7)).unwrap();
         assert_eq!(visible(folder), ["c1-7"]);
     }
 
     #[test]
-    fn the_command_line_is_that_of_the_job() {
+    fn the_arguments_of_the_job_are_accepted() {
         TakeArgs::command().debug_assert();
         let given = TakeArgs::try_parse_from(["--id", "monday", "--folder", "/backup"]).unwrap();
         assert_eq!((&*given.id, given.folder), ("monday", PathBuf::from("/backup")));
     }
 
     #[test]
-    fn what_holdfast_says_of_a_backup_is_understood() {
+    fn the_output_of_holdfast_backup_is_parsed() {
         let said = r#"{"format":1,"version":"0.1.0","made_at":"2025-01-01T00:00:00Z","node_id":7,"cluster_id":"c1",
             "history_id":9,"revision":812,"applied_index":900,"term":3,"stale":false,"layout":1,"level":1,
             "rows_about":40,"size":4096,"sha256":"ab"}"#;
-        let taken: Taken = serde_json::from_str(said).unwrap();
-        assert_eq!((&*taken.cluster_id, taken.revision, taken.size), ("c1", 812, 4096));
+        let output: BackupOutput = serde_json::from_str(said).unwrap();
+        assert_eq!((&*output.cluster_id, output.revision, output.size), ("c1", 812, 4096));
     }
 }

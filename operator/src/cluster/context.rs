@@ -9,41 +9,41 @@ use holdfast_crds::cluster::ImageSpec;
 use k8s_openapi::api::core::v1::ObjectReference;
 
 use crate::cluster::children::Monitor;
-use crate::cluster::events::{Events, Told};
+use crate::cluster::events::{ClusterEvent, EventPublisher};
 use crate::cluster::plan::{Blocked, Step};
-use crate::kubernetes::KnownAbilities;
-use crate::metrics::Metrics;
+use crate::kubernetes::CapabilityCache;
+use crate::metrics::OperatorMetrics;
 
 /// For how long a warning is not repeated. What lasts is told again, because Kubernetes forgets events.
-const WARNING: Duration = Duration::from_secs(240);
+const WARNING_INTERVAL: Duration = Duration::from_secs(240);
 
 /// What all looks share.
-pub(crate) struct Context {
+pub(crate) struct ClusterContext {
     pub(crate) kube: kube::Client,
     /// This installation of the operator.
     pub(crate) operator: String,
     /// The image of nodes whose resource names none.
     pub(crate) image: ImageSpec,
-    pub(crate) events: Events,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) abilities: KnownAbilities,
-    pub(crate) memories: Memories,
+    pub(crate) events: EventPublisher,
+    pub(crate) metrics: Arc<OperatorMetrics>,
+    pub(crate) capabilities: CapabilityCache,
+    pub(crate) memories: ReconcileMemories,
     pub(crate) monitor: Monitor,
 }
 
 /// What is remembered of a cluster between two looks. No step depends on it for its safety.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct ReconcileMemory {
     /// The uid of its resource.
     uid: Option<String>,
     /// How many looks have failed in a row.
     failures: u32,
     /// The last step that an event was written about.
-    pub(super) told: Option<Step>,
+    pub(super) last_reported: Option<Step>,
     /// The step that somebody refused, and why.
-    pub(super) refused: Option<(Step, Blocked)>,
+    pub(super) rejected: Option<(Step, Blocked)>,
     /// When a status was written that differed in words only.
-    pub(super) words_written: Option<Instant>,
+    pub(super) text_written_at: Option<Instant>,
     /// What was warned of lately, and when.
     warnings: HashMap<String, Instant>,
     /// A copy of the last valid spec, because `kubectl replace` drops the annotation that holds it.
@@ -52,19 +52,23 @@ pub(super) struct Memory {
 
 /// The memories of all clusters, by namespace and name.
 #[derive(Debug, Default)]
-pub(crate) struct Memories(Mutex<HashMap<(String, String), Memory>>);
+pub(crate) struct ReconcileMemories(Mutex<HashMap<(String, String), ReconcileMemory>>);
 
-impl Memories {
-    pub(super) fn with<T>(&self, identity: &ObjectReference, look: impl FnOnce(&mut Memory) -> T) -> T {
+impl ReconcileMemories {
+    pub(super) fn with<T>(
+        &self,
+        identity: &ObjectReference,
+        access: impl FnOnce(&mut ReconcileMemory) -> T,
+    ) -> T {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let key = (text(&identity.namespace), text(&identity.name));
         let mut memories = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let memory = memories.entry(key).or_default();
         // Another resource of the same name has another past.
         if memory.uid != identity.uid {
-            *memory = Memory { uid: identity.uid.clone(), ..Memory::default() };
+            *memory = ReconcileMemory { uid: identity.uid.clone(), ..ReconcileMemory::default() };
         }
-        look(memory)
+        access(memory)
     }
 
     /// Drops what is remembered of a cluster that is gone.
@@ -87,17 +91,17 @@ impl Memories {
     }
 }
 
-impl Context {
+impl ClusterContext {
     /// Writes a warning about a cluster, but not the same with every look.
     pub(crate) async fn warn(&self, cluster: &ObjectReference, reason: &'static str, note: String) {
         let is_due = self.memories.with(cluster, |memory| {
-            memory.warnings.retain(|_, written| written.elapsed() < WARNING);
+            memory.warnings.retain(|_, written| written.elapsed() < WARNING_INTERVAL);
             let known = memory.warnings.len();
             memory.warnings.entry(note.clone()).or_insert_with(Instant::now);
             known < memory.warnings.len()
         });
         if is_due {
-            self.events.tell(cluster, None, Told { is_warning: true, reason, note }).await;
+            self.events.publish(cluster, None, ClusterEvent { is_warning: true, reason, note }).await;
         }
     }
 }

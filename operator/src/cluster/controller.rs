@@ -17,77 +17,89 @@ use kube::{Resource, ResourceExt};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use crate::cluster::context::Context;
-use crate::cluster::reconcile::{Guarded, ReconcileError, reconcile};
-use crate::entries::{run_in_each, within};
-use crate::metrics::Ended;
+use crate::cluster::context::ClusterContext;
+use crate::cluster::reconcile::{GuardedCluster, ReconcileError, reconcile};
+use crate::controller::{run_per_namespace, scoped_api};
+use crate::metrics::ReconcileResult;
 
 /// How many clusters are looked at at the same time.
 const CONCURRENCY: u16 = 16;
 /// How long a look may take, with its step: two rounds of questions, and a change of the membership.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 /// When to look again after something has changed under the operator's hands.
 const STALE_RETRY: Duration = Duration::from_millis(200);
 /// The longest time between two looks that fail.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Looks after the clusters of these namespaces, or of all, until it is told to stop.
-pub(crate) async fn run(context: Arc<Context>, namespaces: &[String], stop: CancellationToken) {
+pub(crate) async fn run(context: Arc<ClusterContext>, namespaces: &[String], stop: CancellationToken) {
     tokio::select! {
-        () = run_in_each(namespaces, &stop, |scope| Box::pin(watch(Arc::clone(&context), scope))) => {}
+        () = run_per_namespace(namespaces, &stop, |scope| Box::pin(watch(Arc::clone(&context), scope))) => {}
         () = Box::pin(context.monitor.run(&context.kube)) => {}
     }
 }
 
-async fn watch(context: Arc<Context>, scope: Option<String>) {
+async fn watch(context: Arc<ClusterContext>, scope: Option<String>) {
     let (kube, scope) = (context.kube.clone(), scope.as_deref());
     let of_clusters = || watcher::Config::default().labels(LABEL_CLUSTER);
     let config = controller::Config::default().concurrency(CONCURRENCY);
     let shared = Arc::clone(&context);
-    Controller::new(within::<Guarded>(&kube, scope), watcher::Config::default())
+    Controller::new(scoped_api::<GuardedCluster>(&kube, scope), watcher::Config::default())
         .with_config(config)
-        .watches(within::<PartialObjectMeta<StatefulSet>>(&kube, scope), of_clusters(), cluster_of)
-        .watches(within::<PartialObjectMeta<Pod>>(&kube, scope), of_clusters(), cluster_of)
-        .watches(within::<PartialObjectMeta<PersistentVolumeClaim>>(&kube, scope), of_clusters(), cluster_of)
-        .run(visit, after_failure, context)
+        .watches(scoped_api::<PartialObjectMeta<StatefulSet>>(&kube, scope), of_clusters(), cluster_of)
+        .watches(scoped_api::<PartialObjectMeta<Pod>>(&kube, scope), of_clusters(), cluster_of)
+        .watches(
+            scoped_api::<PartialObjectMeta<PersistentVolumeClaim>>(&kube, scope),
+            of_clusters(),
+            cluster_of,
+        )
+        .run(reconcile_with_timeout, error_policy, context)
         .for_each(|ended| {
-            note(&shared, ended);
+            log_result(&shared, ended);
             ready(())
         })
         .await;
 }
 
 /// The cluster that an object says it belongs to.
-fn cluster_of<K: Resource>(object: PartialObjectMeta<K>) -> Option<ObjectRef<Guarded>> {
+fn cluster_of<K: Resource>(object: PartialObjectMeta<K>) -> Option<ObjectRef<GuardedCluster>> {
     let cluster = object.labels().get(LABEL_CLUSTER)?;
     Some(ObjectRef::new(cluster).within(&object.namespace()?))
 }
 
-async fn visit(cluster: Arc<Guarded>, context: Arc<Context>) -> Result<Action, ReconcileError> {
+async fn reconcile_with_timeout(
+    cluster: Arc<GuardedCluster>,
+    context: Arc<ClusterContext>,
+) -> Result<Action, ReconcileError> {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let reference = cluster.object_ref(&());
     let began = Instant::now();
-    let looked = tokio::time::timeout(PATIENCE, Box::pin(reconcile(&context, &namespace, &name))).await;
-    let looked = looked.unwrap_or(Err(ReconcileError::Silent(PATIENCE)));
-    let ended = match &looked {
-        Ok(_) => Ended::Ok,
-        Err(error) if error.is_stale() => Ended::Stale,
-        Err(_) => Ended::Error,
+    let result =
+        tokio::time::timeout(RECONCILE_TIMEOUT, Box::pin(reconcile(&context, &namespace, &name))).await;
+    let result = result.unwrap_or(Err(ReconcileError::Timeout(RECONCILE_TIMEOUT)));
+    let ended = match &result {
+        Ok(_) => ReconcileResult::Ok,
+        Err(error) if error.is_stale() => ReconcileResult::Stale,
+        Err(_) => ReconcileResult::Error,
     };
-    context.metrics.reconciled(ended, began.elapsed());
-    if let Err(error) = &looked
-        && ended == Ended::Error
+    context.metrics.record_reconcile(ended, began.elapsed());
+    if let Err(error) = &result
+        && ended == ReconcileResult::Error
     {
         context.warn(&reference, "ReconcileFailed", error.to_string()).await;
     }
-    if looked.is_ok() && 1 < context.memories.succeeded(&reference) {
+    if result.is_ok() && 1 < context.memories.succeeded(&reference) {
         info!(cluster = name, namespace, "reconcile succeeded after earlier failures");
     }
-    Ok(looked?.map_or_else(Action::await_change, Action::requeue))
+    Ok(result?.map_or_else(Action::await_change, Action::requeue))
 }
 
 /// When to try again, and a word about it the first time.
-fn after_failure(cluster: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>) -> Action {
+fn error_policy(
+    cluster: Arc<GuardedCluster>,
+    error: &ReconcileError,
+    context: Arc<ClusterContext>,
+) -> Action {
     if error.is_stale() {
         return Action::requeue(STALE_RETRY);
     }
@@ -102,7 +114,10 @@ fn after_failure(cluster: Arc<Guarded>, error: &ReconcileError, context: Arc<Con
 }
 
 /// Notes what a look came to where that is no cluster's own trouble.
-fn note<T>(context: &Context, ended: Result<T, controller::Error<ReconcileError, watcher::Error>>) {
+fn log_result<T>(
+    context: &ClusterContext,
+    ended: Result<T, controller::Error<ReconcileError, watcher::Error>>,
+) {
     match ended {
         // Failed looks are told where they fail.
         Ok(_) | Err(controller::Error::ReconcilerFailed(..)) => {}

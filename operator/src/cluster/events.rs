@@ -8,19 +8,19 @@ use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use tracing::debug;
 
 use crate::cluster::observed::Slot;
-use crate::entries::{NOTE_BYTES_MAX, beginning};
-use crate::kubernetes::{FIELD_MANAGER, account};
+use crate::controller::{NOTE_BYTES_MAX, truncate};
+use crate::kubernetes::{FIELD_MANAGER, describe_error};
 
 /// What the API server takes of the action of an event.
 const ACTION_BYTES_MAX: usize = 128;
 
 /// Writes events.
 #[derive(Clone)]
-pub(crate) struct Events(Recorder);
+pub(crate) struct EventPublisher(Recorder);
 
 /// What an event tells.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ClusterEvent {
     /// Whether somebody should have a look.
     pub(crate) is_warning: bool,
     /// The name of the step, or of what holds it back.
@@ -29,7 +29,7 @@ pub(crate) struct Told {
     pub(crate) note: String,
 }
 
-impl Events {
+impl EventPublisher {
     /// Signed by this copy of the operator.
     pub(crate) fn new(kube: kube::Client, instance: &str) -> Self {
         let reporter = Reporter { controller: FIELD_MANAGER.to_owned(), instance: Some(instance.to_owned()) };
@@ -38,19 +38,19 @@ impl Events {
 
     /// Writes one about a cluster, and about the pod in a slot if it is about one. One that cannot be written changes
     /// nothing.
-    pub(crate) async fn tell(&self, cluster: &ObjectReference, slot: Option<Slot>, told: Told) {
-        let Told { is_warning, reason, note } = told;
+    pub(crate) async fn publish(&self, cluster: &ObjectReference, slot: Option<Slot>, event: ClusterEvent) {
+        let ClusterEvent { is_warning, reason, note } = event;
         let event = Event {
             type_: if is_warning { EventType::Warning } else { EventType::Normal },
             reason: reason.to_owned(),
             // Events that differ in nothing but their note count as one. So that a step after the same kind of step is
             // an event of its own, what it does is its action.
-            action: beginning(&note, ACTION_BYTES_MAX).to_owned(),
-            note: Some(beginning(&note, NOTE_BYTES_MAX).to_owned()),
+            action: truncate(&note, ACTION_BYTES_MAX).to_owned(),
+            note: Some(truncate(&note, NOTE_BYTES_MAX).to_owned()),
             secondary: slot.map(|slot| pod_of(cluster, slot)),
         };
         if let Err(error) = self.0.publish(&event, cluster).await {
-            debug!(reason, error = account(&error), "failed to write an event");
+            debug!(reason, error = describe_error(&error), "failed to write an event");
         }
     }
 }

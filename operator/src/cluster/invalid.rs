@@ -8,14 +8,14 @@ use kube::core::error_boundary::InvalidObject;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::json;
 
-use crate::cluster::act::write_status;
 use crate::cluster::conditions;
-use crate::cluster::context::Context;
-use crate::cluster::events::Told;
+use crate::cluster::context::ClusterContext;
+use crate::cluster::events::ClusterEvent;
+use crate::cluster::execute::write_status;
 use crate::cluster::plan::Guard;
-use crate::cluster::status::{self, Difference};
+use crate::cluster::status::{self, StatusChange};
 use crate::cluster::validate::InvalidSpec;
-use crate::kubernetes::{CallError, changing, failed, now};
+use crate::kubernetes::{CallError, failed, now, patch_params};
 
 /// All errors of a spec in one message.
 pub(crate) fn describe(faults: &[InvalidSpec]) -> String {
@@ -26,21 +26,21 @@ pub(crate) fn describe(faults: &[InvalidSpec]) -> String {
 ///
 /// # Errors
 /// [`CallError`] when the status cannot be written.
-pub(crate) async fn tell(
-    context: &Context,
+pub(crate) async fn report(
+    context: &ClusterContext,
     cluster: &HoldfastCluster,
     faults: &[InvalidSpec],
 ) -> Result<(), CallError> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    context.metrics.left_alone(&namespace, &name, Guard::InvalidSpec);
+    context.metrics.record_unmanaged(&namespace, &name, Guard::InvalidSpec);
     let message = describe(faults);
     let earlier = cluster.status.clone().unwrap_or_default();
     let next = status::of_invalid(&earlier, &message, cluster.metadata.generation, now());
-    if status::difference(&earlier, &next) == Difference::None {
+    if status::difference(&earlier, &next) == StatusChange::None {
         return Ok(());
     }
     write_status(&context.kube, cluster, next).await?;
-    event(context, &cluster.object_ref(&()), message).await;
+    publish_warning(context, &cluster.object_ref(&()), message).await;
     Ok(())
 }
 
@@ -49,11 +49,14 @@ pub(crate) async fn tell(
 ///
 /// # Errors
 /// [`CallError`] when they cannot be read or written.
-pub(crate) async fn tell_unreadable(context: &Context, broken: &InvalidObject) -> Result<(), CallError> {
+pub(crate) async fn report_unreadable(
+    context: &ClusterContext,
+    broken: &InvalidObject,
+) -> Result<(), CallError> {
     let InvalidObject { error, metadata } = broken;
     let name = metadata.name.as_deref().unwrap_or_default();
     let namespace = metadata.namespace.as_deref().unwrap_or_default();
-    context.metrics.left_alone(namespace, name, Guard::InvalidSpec);
+    context.metrics.record_unmanaged(namespace, name, Guard::InvalidSpec);
     let kind = ApiResource::erase::<HoldfastCluster>(&());
     let clusters: Api<DynamicObject> = Api::namespaced_with(context.kube.clone(), namespace, &kind);
     let raw = clusters.get(name).await.map_err(failed("read the invalid HoldfastCluster"))?;
@@ -68,13 +71,13 @@ pub(crate) async fn tell_unreadable(context: &Context, broken: &InvalidObject) -
         "metadata": {"resourceVersion": raw.metadata.resource_version},
         "status": {"observedGeneration": metadata.generation, "conditions": next, "phase": Guard::InvalidSpec.name()},
     });
-    let patched = clusters.patch_status(name, &changing(), &Patch::Merge(patch)).await;
+    let patched = clusters.patch_status(name, &patch_params(), &Patch::Merge(patch)).await;
     patched.map_err(failed("update the status of the invalid HoldfastCluster"))?;
-    event(context, &raw.object_ref(&kind), error.clone()).await;
+    publish_warning(context, &raw.object_ref(&kind), error.clone()).await;
     Ok(())
 }
 
-async fn event(context: &Context, cluster: &ObjectReference, note: String) {
-    let told = Told { is_warning: true, reason: Guard::InvalidSpec.name(), note };
-    context.events.tell(cluster, None, told).await;
+async fn publish_warning(context: &ClusterContext, cluster: &ObjectReference, note: String) {
+    let event = ClusterEvent { is_warning: true, reason: Guard::InvalidSpec.name(), note };
+    context.events.publish(cluster, None, event).await;
 }

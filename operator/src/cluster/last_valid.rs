@@ -15,11 +15,11 @@ use serde_json::json;
 use crate::cluster::build::pod_template;
 use crate::cluster::desired::Desired;
 use crate::cluster::validate::{InvalidSpec, validate};
-use crate::kubernetes::{CallError, changing, failed};
+use crate::kubernetes::{CallError, failed, patch_params};
 
 /// The content of the annotation.
 #[derive(Serialize, Deserialize)]
-struct Record {
+struct SpecRecord {
     /// The UID of the resource. An exported manifest carries the annotation to other resources.
     uid: Option<String>,
     spec: HoldfastClusterSpec,
@@ -36,7 +36,8 @@ pub(crate) struct InEffect {
 
 /// The spec in a resource's annotation.
 pub(crate) fn recorded(cluster: &HoldfastCluster) -> Option<HoldfastClusterSpec> {
-    let record: Record = serde_json::from_str(cluster.annotations().get(ANNOTATION_LAST_VALID_SPEC)?).ok()?;
+    let record: SpecRecord =
+        serde_json::from_str(cluster.annotations().get(ANNOTATION_LAST_VALID_SPEC)?).ok()?;
     (record.uid == cluster.metadata.uid).then_some(record.spec)
 }
 
@@ -85,7 +86,7 @@ async fn dry_run(kube: &kube::Client, desired: &Desired) -> Result<Option<Invali
     let patch =
         Patch::Json::<()>(serde_json::from_value(patch).expect("this is an operation of a JSON patch"));
     let patched =
-        sets.patch(&names::stateful_set(&desired.identity.name), &changing().dry_run(), &patch).await;
+        sets.patch(&names::stateful_set(&desired.identity.name), &patch_params().dry_run(), &patch).await;
     match patched.map_err(failed("check the pod template")) {
         Ok(_) => Ok(None),
         Err(error) if error.is_stale() => Ok(None),
@@ -105,12 +106,12 @@ pub(crate) async fn record(kube: &kube::Client, cluster: &mut HoldfastCluster) -
     if earlier.as_ref() == Some(&cluster.spec) {
         return Ok(());
     }
-    let text = json!(Record { uid: cluster.uid(), spec: cluster.spec.clone() }).to_string();
+    let text = json!(SpecRecord { uid: cluster.uid(), spec: cluster.spec.clone() }).to_string();
     let metadata = json!({"resourceVersion": cluster.resource_version(), "annotations": {ANNOTATION_LAST_VALID_SPEC: text}});
     let clusters: Api<HoldfastCluster> =
         Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
     let patch = Patch::Merge(json!({"metadata": metadata}));
-    let patched = clusters.patch_metadata(&cluster.name_any(), &changing(), &patch).await;
+    let patched = clusters.patch_metadata(&cluster.name_any(), &patch_params(), &patch).await;
     match patched.map_err(failed("record the last valid spec")) {
         Ok(patched) => cluster.metadata = patched.metadata,
         // An admission policy may forbid the annotation. Only an outdated record is harmful.

@@ -10,11 +10,11 @@ mod stalls;
 mod status;
 pub mod validate;
 
-mod act;
 pub(crate) mod children;
 pub(crate) mod context;
 pub(crate) mod controller;
 pub(crate) mod events;
+mod execute;
 mod invalid;
 pub(crate) mod last_valid;
 pub mod observe;

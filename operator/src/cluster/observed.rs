@@ -22,20 +22,20 @@ pub struct Observed {
     /// What the last look wrote down, read again just now.
     pub status: HoldfastClusterStatus,
     /// The StatefulSet.
-    pub stateful_set: Option<StatefulSetSeen>,
+    pub stateful_set: Option<ObservedStatefulSet>,
     /// Every slot that has a pod or a claim.
-    pub slots: BTreeMap<Slot, SlotSeen>,
+    pub slots: BTreeMap<Slot, ObservedSlot>,
     /// The Secret with the keys.
     pub has_keys: bool,
     /// The Job that restores a backup into the first claim.
-    pub restore: Option<JobSeen>,
+    pub restore: Option<ObservedJob>,
     /// Whether volumes of the claims' class can grow; unknown where storage classes may not be read.
     pub can_grow_volumes: Option<bool>,
 }
 
 /// The StatefulSet.
 #[derive(Debug, Clone, PartialEq)]
-pub struct StatefulSetSeen {
+pub struct ObservedStatefulSet {
     /// Its uid.
     pub uid: String,
     /// Whether it is being deleted.
@@ -58,18 +58,18 @@ pub struct StatefulSetSeen {
 
 /// A slot.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct SlotSeen {
+pub struct ObservedSlot {
     /// Its pod.
-    pub pod: Option<PodSeen>,
+    pub pod: Option<ObservedPod>,
     /// Its claim.
-    pub claim: Option<ClaimSeen>,
+    pub claim: Option<ObservedPvc>,
     /// What the node in the pod answered.
-    pub answer: Option<NodeAnswer>,
+    pub answer: Option<MemberResponse>,
 }
 
 /// A pod.
 #[derive(Debug, Clone, PartialEq)]
-pub struct PodSeen {
+pub struct ObservedPod {
     /// Its uid.
     pub uid: String,
     /// Where it runs, once it does.
@@ -87,13 +87,13 @@ pub struct PodSeen {
     /// Why its container does not run, as Kubernetes says, such as `ImagePullBackOff`.
     pub waiting_reason: Option<String>,
     /// How its container ended last.
-    pub last_end: Option<LastEnd>,
+    pub last_end: Option<Termination>,
     /// Whether it has been ready since its container was started last.
     pub has_been_ready: bool,
     /// How often it was started again.
     pub restarts: u32,
     /// The machine.
-    pub machine: Option<Machine>,
+    pub machine: Option<KubeNode>,
     /// When it was made.
     pub created: Option<Timestamp>,
     /// Why it cannot be scheduled or started.
@@ -102,7 +102,7 @@ pub struct PodSeen {
 
 /// How a container ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LastEnd {
+pub struct Termination {
     /// Its exit code.
     pub exit_code: i32,
     /// The `ending` of its termination message, such as `data-damaged`.
@@ -115,16 +115,16 @@ pub struct LastEnd {
 
 /// A machine of the Kubernetes cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Machine {
+pub struct KubeNode {
     /// Its name.
     pub name: String,
     /// How it does.
-    pub state: MachineState,
+    pub state: KubeNodeState,
 }
 
 /// How a machine does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MachineState {
+pub enum KubeNodeState {
     /// Its kubelet answers.
     Ready,
     /// Its kubelet has not answered since then.
@@ -137,7 +137,7 @@ pub enum MachineState {
 
 /// A claim.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ClaimSeen {
+pub struct ObservedPvc {
     /// Its uid.
     pub uid: String,
     /// Whether it is being deleted.
@@ -175,7 +175,7 @@ pub enum VolumeState {
 
 /// A Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JobSeen {
+pub struct ObservedJob {
     /// Its uid.
     pub uid: String,
     /// How it stands.
@@ -230,7 +230,7 @@ pub enum JobState {
 
 /// What a node answered when the operator asked it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct NodeAnswer {
+pub struct MemberResponse {
     /// `GET /v1/cluster`.
     pub cluster: ClusterView,
     /// `GET /v1/cluster/gossip`, if it answered that too.
@@ -252,7 +252,7 @@ impl Observed {
     #[must_use]
     pub fn slot_of(&self, node: NodeId) -> Option<Slot> {
         let answers =
-            |seen: &SlotSeen| seen.answer.as_ref().is_some_and(|answer| answer.cluster.node_id == node);
+            |seen: &ObservedSlot| seen.answer.as_ref().is_some_and(|answer| answer.cluster.node_id == node);
         self.slots.iter().find(|(_, seen)| answers(seen)).map(|(slot, _)| *slot)
     }
 
@@ -266,11 +266,19 @@ impl Observed {
     }
 }
 
-impl PodSeen {
+impl ObservedPod {
     /// What may still be wrong with its container: how the last one ended, unless the pod has been ready since. Kubernetes
     /// remembers that end for as long as the next container runs, which may be for months.
     #[must_use]
-    pub fn unsettled_end(&self) -> Option<&LastEnd> {
+    pub fn unsettled_end(&self) -> Option<&Termination> {
         self.last_end.as_ref().filter(|_| !self.has_been_ready)
     }
 }
+
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::{
+    KubeNode as Machine, KubeNodeState as MachineState, MemberResponse as NodeAnswer, ObservedJob as JobSeen,
+    ObservedPod as PodSeen, ObservedPvc as ClaimSeen, ObservedSlot as SlotSeen,
+    ObservedStatefulSet as StatefulSetSeen, Termination as LastEnd,
+};

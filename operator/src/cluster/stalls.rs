@@ -34,7 +34,7 @@ pub(crate) fn blocked_pods<'a>(desired: &Desired, observed: &'a Observed) -> Vec
         if members.any(|member| member.name == pod && member.state == MemberState::DataLost) {
             return None;
         }
-        match seen.claim.as_ref().map(|claim| (&claim.volume, &claim.obstacle)) {
+        match seen.claim.as_ref().map(|pvc| (&pvc.volume, &pvc.obstacle)) {
             Some((VolumeState::Lost | VolumeState::OnGoneMachine(_), _)) => None,
             Some((VolumeState::Pending, Some(obstacle))) => {
                 Some((format!("PVC {}", names::claim(cluster, slot.0)), obstacle))
@@ -61,14 +61,14 @@ pub(crate) fn unfinished_resize<'a>(
     observed: &'a Observed,
 ) -> Option<(String, Option<&'a Obstacle>)> {
     let unfinished = observed.slots.iter().filter_map(|(slot, seen)| {
-        let claim = seen.claim.as_ref().filter(|claim| !claim.is_deleting)?;
-        let (capacity, requested) = (claim.capacity.as_ref()?, claim.requested.as_ref()?);
+        let pvc = seen.claim.as_ref().filter(|pvc| !pvc.is_deleting)?;
+        let (capacity, requested) = (pvc.capacity.as_ref()?, pvc.requested.as_ref()?);
         let is_below = |size: &Quantity| Amount::of(capacity) < Amount::of(size);
         (is_below(requested) && is_below(&desired.storage.size)).then(|| {
             let name = names::claim(&desired.identity.name, slot.0);
-            let cause = claim.obstacle.as_ref().map(|cause| format!(" ({cause})")).unwrap_or_default();
+            let cause = pvc.obstacle.as_ref().map(|cause| format!(" ({cause})")).unwrap_or_default();
             let message = format!("PVC {name} requests {} but has {}{cause}", requested.0, capacity.0);
-            (message, claim.obstacle.as_ref())
+            (message, pvc.obstacle.as_ref())
         })
     });
     unfinished.min_by_key(|(_, obstacle)| obstacle.is_none_or(|obstacle| obstacle.may_clear))
@@ -153,8 +153,8 @@ mod tests {
                 [stalled, "True Unschedulable"]
             );
         }
-        let claim = observed.slots.get_mut(&Slot(2)).unwrap().claim.as_mut().unwrap();
-        claim.volume = VolumeState::OnGoneMachine("m2".to_owned());
+        let pvc = observed.slots.get_mut(&Slot(2)).unwrap().claim.as_mut().unwrap();
+        pvc.volume = VolumeState::OnGoneMachine("m2".to_owned());
         assert_eq!(
             conditions(&desired, &mut observed, 700, "PodsBlocked")[1..],
             ["False NotStalled", "False NotBlocked"]
@@ -165,12 +165,12 @@ mod tests {
     fn an_unfinished_resize_is_not_ready_and_a_failed_one_stalls_until_it_is_reverted() {
         let larger = desired(|spec| spec.storage.size = Quantity("20Gi".to_owned()));
         let mut observed = observed(&larger, 3);
-        let claim = observed.slots.get_mut(&Slot(1)).unwrap().claim.as_mut().unwrap();
-        claim.capacity = Some(Quantity("10Gi".to_owned()));
+        let pvc = observed.slots.get_mut(&Slot(1)).unwrap().claim.as_mut().unwrap();
+        pvc.capacity = Some(Quantity("10Gi".to_owned()));
         let waiting = conditions(&larger, &mut observed, 0, "StorageReady");
         assert_eq!(waiting, ["False InFlight", "False NotStalled", "False Expanding"]);
-        let claim = observed.slots.get_mut(&Slot(1)).unwrap().claim.as_mut().unwrap();
-        claim.obstacle = Some(obstacle("ControllerResizeError", false));
+        let pvc = observed.slots.get_mut(&Slot(1)).unwrap().claim.as_mut().unwrap();
+        pvc.obstacle = Some(obstacle("ControllerResizeError", false));
         let failed = conditions(&larger, &mut observed, 10, "StorageReady");
         assert_eq!(failed, ["False VolumeExpansion", "True VolumeExpansion", "False ControllerResizeError"]);
         assert_eq!(super::resize(&desired(|_| {}), &observed, at(20)), None);

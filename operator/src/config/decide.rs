@@ -14,22 +14,22 @@ use holdfast_crds::cluster::Deletion;
 use holdfast_crds::config::{ConflictPolicy, DriftPolicy};
 use sha2::{Digest, Sha256};
 
-use crate::condition::Truth;
+use crate::condition::ConditionStatus;
 
 /// The longest tag that the service takes.
 const TAG_BYTES_MAX: usize = 256;
 
 /// A value with its media type.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Value {
+pub(super) struct TypedValue {
     pub(super) bytes: Vec<u8>,
     pub(super) content_type: String,
 }
 
 /// The version of a key that the store has.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Found {
-    pub(super) value: Value,
+pub(super) struct StoredValue {
+    pub(super) value: TypedValue,
     /// The revision that wrote it.
     pub(super) revision: u64,
     /// The tag of whoever manages it.
@@ -38,41 +38,41 @@ pub(super) struct Found {
 
 /// One look at a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Look {
+pub(super) struct KeyObservation {
     /// The past of the store. After a restore it is another one, and revisions mean something else.
     pub(super) history: String,
     /// The store's revision at this look.
     pub(super) revision: u64,
-    pub(super) found: Option<Found>,
+    pub(super) found: Option<StoredValue>,
 }
 
 /// What came of asking the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Store {
+pub(super) enum StoreState {
     /// There is no such `HoldfastCluster`.
     NoCluster,
     /// It is being deleted.
     ClusterDeleting,
     /// It did not answer, and why.
-    Silent(String),
+    Unavailable(String),
     /// It has no such namespace.
     NoNamespace,
     /// It will not tell, and why.
     Refused(String),
     /// It told.
-    Seen(Look),
+    Observed(KeyObservation),
 }
 
 /// The version that was in sync last, as the status has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Remembered {
+pub(super) struct SyncedVersion {
     pub(super) history: String,
     pub(super) revision: u64,
 }
 
 /// All that a decision rests on.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Case {
+pub(super) struct ConfigInput {
     /// The tag of what is written for this resource.
     pub(super) owner: String,
     pub(super) on_conflict: ConflictPolicy,
@@ -82,34 +82,34 @@ pub(super) struct Case {
     pub(super) is_deleting: bool,
     /// Whether its deletion waits for the operator.
     pub(super) has_finalizer: bool,
-    pub(super) remembered: Option<Remembered>,
+    pub(super) last_synced: Option<SyncedVersion>,
     /// An older resource for the same key.
-    pub(super) rival: Option<String>,
+    pub(super) older: Option<String>,
     /// The tags of younger ones.
     pub(super) younger: Vec<String>,
-    pub(super) wanted: Result<Value, Hindrance>,
-    pub(super) store: Store,
+    pub(super) wanted: Result<TypedValue, SyncProblem>,
+    pub(super) store: StoreState,
 }
 
 /// What to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
-pub(super) enum Deed {
+pub(super) enum ConfigAction {
     /// Nothing at all: the resource is going.
     Nothing,
     /// Tell how the value does.
-    Tell(Standing),
+    Report(SyncState),
     /// Let the deletion of the resource wait for the operator. Comes before anything is written that would have to go with it.
-    Bind,
+    AddFinalizer,
     /// Let the deletion wait no longer.
-    Release(Release),
+    RemoveFinalizer(ReleaseReason),
     /// Write the value.
     Write {
         /// The version that it replaces; none where there is no such key.
         over: Option<u64>,
         /// The store's revision when that was so.
         seen_at: u64,
-        cause: Cause,
+        cause: WriteCause,
     },
     /// Delete the key at this version.
     Delete { revision: u64 },
@@ -117,30 +117,30 @@ pub(super) enum Deed {
 
 /// How a value does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum SyncState {
     /// The store has what is wanted.
-    Synced(Remembered),
+    Synced(SyncedVersion),
     /// It has not, or nobody can say.
-    Hindered(Hindrance),
+    OutOfSync(SyncProblem),
 }
 
 /// Why a value is not in sync.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Hindrance {
-    pub(super) reason: Reason,
+pub(super) struct SyncProblem {
+    pub(super) reason: SyncReason,
     /// What is wrong, and what helps.
     pub(super) message: String,
 }
 
-impl Hindrance {
-    pub(super) fn new(reason: Reason, message: impl Into<String>) -> Self {
+impl SyncProblem {
+    pub(super) fn new(reason: SyncReason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 }
 
 /// What keeps a value from being in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(super) enum SyncReason {
     /// The key was there before.
     Conflict,
     /// Somebody changed it, and that is to be told only, or happens too often.
@@ -161,7 +161,7 @@ pub(super) enum Reason {
     Refused,
 }
 
-impl Reason {
+impl SyncReason {
     /// The reason as conditions and events have it.
     pub(super) const fn name(self) -> &'static str {
         match self {
@@ -184,9 +184,9 @@ impl Reason {
     }
 
     /// Whether the value is in sync: a cluster that does not answer may well have it.
-    pub(super) const fn truth(self) -> Truth {
+    pub(super) const fn status(self) -> ConditionStatus {
         match self {
-            Self::ClusterUnavailable => Truth::Unknown,
+            Self::ClusterUnavailable => ConditionStatus::Unknown,
             Self::Conflict
             | Self::Drifted
             | Self::Duplicate
@@ -194,14 +194,14 @@ impl Reason {
             | Self::SourceMissing
             | Self::ClusterNotFound
             | Self::NamespaceNotFound
-            | Self::Refused => Truth::False,
+            | Self::Refused => ConditionStatus::False,
         }
     }
 }
 
 /// Why a value is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum WriteCause {
     /// There was none.
     Created,
     /// The resource wants another one than before.
@@ -212,7 +212,7 @@ pub(super) enum Cause {
     TakenOver,
 }
 
-impl Cause {
+impl WriteCause {
     /// The reason of the event.
     pub(super) const fn name(self) -> &'static str {
         match self {
@@ -239,7 +239,7 @@ impl Cause {
 
 /// Why the deletion of a resource need not wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Release {
+pub(super) enum ReleaseReason {
     /// The value is to stay.
     Retained,
     /// There is nothing to delete.
@@ -249,17 +249,17 @@ pub(super) enum Release {
     /// The store is gone, or is going.
     ClusterGone,
     /// The store has another past: what is in it was not written for this resource.
-    OtherPast,
+    HistoryChanged,
     /// Somebody else wrote what is there.
     Changed,
 }
 
-impl Release {
+impl ReleaseReason {
     /// What people should know, if anything.
     pub(super) const fn note(self) -> Option<&'static str> {
         match self {
             Self::Retained | Self::Gone | Self::Duplicate | Self::ClusterGone => None,
-            Self::OtherPast => Some(
+            Self::HistoryChanged => Some(
                 "the key was not deleted: the cluster was restored or recreated after the value was written",
             ),
             Self::Changed => Some("the key was not deleted: its current value was written by another client"),
@@ -269,19 +269,19 @@ impl Release {
 
 /// Whose the version is that is there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Whose {
+enum ValueOwner {
     Ours,
     Drifted,
     Foreign,
 }
 
-impl Whose {
-    fn of(found: &Found, case: &Case, look: &Look) -> Self {
+impl ValueOwner {
+    fn of(found: &StoredValue, input: &ConfigInput, observed: &KeyObservation) -> Self {
         // The tag alone tells where an answer was lost, or the status.
-        let is_tagged = found.managed_by.as_deref() == Some(case.owner.as_str());
-        match &case.remembered {
-            Some(remembered) if remembered.history != look.history => Self::Drifted,
-            Some(remembered) if remembered.revision == found.revision || is_tagged => Self::Ours,
+        let is_tagged = found.managed_by.as_deref() == Some(input.owner.as_str());
+        match &input.last_synced {
+            Some(last_synced) if last_synced.history != observed.history => Self::Drifted,
+            Some(last_synced) if last_synced.revision == found.revision || is_tagged => Self::Ours,
             Some(_) => Self::Drifted,
             None if is_tagged => Self::Ours,
             None => Self::Foreign,
@@ -290,69 +290,72 @@ impl Whose {
 }
 
 /// What to do about a value.
-pub(super) fn decide(case: &Case) -> Deed {
-    if case.is_deleting {
-        return if case.has_finalizer { let_go(case) } else { Deed::Nothing };
+pub(super) fn decide(input: &ConfigInput) -> ConfigAction {
+    if input.is_deleting {
+        return if input.has_finalizer { decide_deletion(input) } else { ConfigAction::Nothing };
     }
-    if case.has_finalizer && case.on_deletion == Deletion::Retain {
-        return Deed::Release(Release::Retained);
+    if input.has_finalizer && input.on_deletion == Deletion::Retain {
+        return ConfigAction::RemoveFinalizer(ReleaseReason::Retained);
     }
-    let deed = match reachable(case) {
-        Ok((wanted, look)) => keep(case, wanted, look),
-        Err(hindrance) => Deed::Tell(Standing::Hindered(hindrance)),
+    let action = match desired_and_observed(input) {
+        Ok((wanted, observed)) => decide_sync(input, wanted, observed),
+        Err(problem) => ConfigAction::Report(SyncState::OutOfSync(problem)),
     };
-    let leaves_a_value = matches!(deed, Deed::Write { .. } | Deed::Tell(Standing::Synced(_)));
-    if leaves_a_value && !case.has_finalizer && case.on_deletion == Deletion::Delete {
-        return Deed::Bind;
+    let leaves_a_value =
+        matches!(action, ConfigAction::Write { .. } | ConfigAction::Report(SyncState::Synced(_)));
+    if leaves_a_value && !input.has_finalizer && input.on_deletion == Deletion::Delete {
+        return ConfigAction::AddFinalizer;
     }
-    deed
+    action
 }
 
 /// The value that is wanted and the look at its key, where there are both.
-fn reachable(case: &Case) -> Result<(&Value, &Look), Hindrance> {
-    if let Some(rival) = &case.rival {
-        let message = format!("the older HoldfastConfig {rival} manages the same key; delete one of the two");
-        return Err(Hindrance::new(Reason::Duplicate, message));
+fn desired_and_observed(input: &ConfigInput) -> Result<(&TypedValue, &KeyObservation), SyncProblem> {
+    if let Some(older) = &input.older {
+        let message = format!("the older HoldfastConfig {older} manages the same key; delete one of the two");
+        return Err(SyncProblem::new(SyncReason::Duplicate, message));
     }
-    let wanted = case.wanted.as_ref().map_err(Clone::clone)?;
-    let (reason, message) = match &case.store {
-        Store::Seen(look) => return Ok((wanted, look)),
-        Store::NoCluster => (
-            Reason::ClusterNotFound,
+    let wanted = input.wanted.as_ref().map_err(Clone::clone)?;
+    let (reason, message) = match &input.store {
+        StoreState::Observed(observed) => return Ok((wanted, observed)),
+        StoreState::NoCluster => (
+            SyncReason::ClusterNotFound,
             "the HoldfastCluster in spec.clusterRef does not exist in this namespace".to_owned(),
         ),
-        Store::ClusterDeleting => {
-            (Reason::ClusterNotFound, "the HoldfastCluster is being deleted".to_owned())
+        StoreState::ClusterDeleting => {
+            (SyncReason::ClusterNotFound, "the HoldfastCluster is being deleted".to_owned())
         }
-        Store::Silent(why) => (Reason::ClusterUnavailable, format!("the cluster is unavailable: {why}")),
-        Store::NoNamespace => {
+        StoreState::Unavailable(why) => {
+            (SyncReason::ClusterUnavailable, format!("the cluster is unavailable: {why}"))
+        }
+        StoreState::NoNamespace => {
             let message = "the Holdfast namespace does not exist; create it with `holdfast namespace create`";
-            (Reason::NamespaceNotFound, message.to_owned())
+            (SyncReason::NamespaceNotFound, message.to_owned())
         }
-        Store::Refused(why) => (Reason::Refused, why.clone()),
+        StoreState::Refused(why) => (SyncReason::Refused, why.clone()),
     };
-    Err(Hindrance { reason, message })
+    Err(SyncProblem { reason, message })
 }
 
 /// What to do about a key whose resource stays.
-fn keep(case: &Case, wanted: &Value, look: &Look) -> Deed {
+fn decide_sync(input: &ConfigInput, wanted: &TypedValue, observed: &KeyObservation) -> ConfigAction {
     let write = |cause| {
-        let over = look.found.as_ref().map(|found| found.revision);
-        Deed::Write { over, seen_at: look.revision, cause }
+        let over = observed.found.as_ref().map(|found| found.revision);
+        ConfigAction::Write { over, seen_at: observed.revision, cause }
     };
-    let drifted = |what: &str| match case.on_drift {
-        DriftPolicy::Correct => write(Cause::Corrected),
+    let drifted = |what: &str| match input.on_drift {
+        DriftPolicy::Correct => write(WriteCause::Corrected),
         DriftPolicy::Report => {
             let message = format!("{what}; set driftPolicy to Correct to restore the desired value");
-            Deed::Tell(Standing::Hindered(Hindrance::new(Reason::Drifted, message)))
+            ConfigAction::Report(SyncState::OutOfSync(SyncProblem::new(SyncReason::Drifted, message)))
         }
     };
-    let has_other_past =
-        case.remembered.as_ref().is_some_and(|remembered| remembered.history != look.history);
-    let Some(found) = &look.found else {
-        return match &case.remembered {
-            None => write(Cause::Created),
-            Some(_) if has_other_past => {
+    let has_other_history =
+        input.last_synced.as_ref().is_some_and(|last_synced| last_synced.history != observed.history);
+    let Some(found) = &observed.found else {
+        return match &input.last_synced {
+            None => write(WriteCause::Created),
+            Some(_) if has_other_history => {
                 drifted("the cluster was restored or recreated and does not have the key")
             }
             Some(_) => drifted("the key was deleted by another client"),
@@ -360,65 +363,67 @@ fn keep(case: &Case, wanted: &Value, look: &Look) -> Deed {
     };
     if found.value.bytes == wanted.bytes {
         if found.value.content_type == wanted.content_type {
-            let (history, revision) = (look.history.clone(), found.revision);
-            return Deed::Tell(Standing::Synced(Remembered { history, revision }));
+            let (history, revision) = (observed.history.clone(), found.revision);
+            return ConfigAction::Report(SyncState::Synced(SyncedVersion { history, revision }));
         }
         // No value is lost by putting the media type right, so no policy has a say.
-        return write(Cause::Updated);
+        return write(WriteCause::Updated);
     }
     // It may have been seen first, if both were made in the same second.
-    let is_of_younger = found.managed_by.as_ref().is_some_and(|tag| case.younger.contains(tag));
-    match (Whose::of(found, case, look), case.on_conflict) {
-        (Whose::Ours, _) => write(Cause::Updated),
-        (Whose::Drifted, _) if has_other_past => {
+    let is_of_younger = found.managed_by.as_ref().is_some_and(|tag| input.younger.contains(tag));
+    match (ValueOwner::of(found, input, observed), input.on_conflict) {
+        (ValueOwner::Ours, _) => write(WriteCause::Updated),
+        (ValueOwner::Drifted, _) if has_other_history => {
             drifted("the cluster was restored or recreated and has a different value")
         }
-        (Whose::Drifted, _) => drifted(&format!("the value was changed by {}", author(found))),
-        (Whose::Foreign, _) if is_of_younger => write(Cause::TakenOver),
-        (Whose::Foreign, ConflictPolicy::Overwrite) => write(Cause::TakenOver),
-        (Whose::Foreign, ConflictPolicy::Fail) => {
+        (ValueOwner::Drifted, _) => drifted(&format!("the value was changed by {}", author(found))),
+        (ValueOwner::Foreign, _) if is_of_younger => write(WriteCause::TakenOver),
+        (ValueOwner::Foreign, ConflictPolicy::Overwrite) => write(WriteCause::TakenOver),
+        (ValueOwner::Foreign, ConflictPolicy::Fail) => {
             let message = format!(
                 "the key already exists and was written by {}; set conflictPolicy to Overwrite to replace it",
                 author(found)
             );
-            Deed::Tell(Standing::Hindered(Hindrance::new(Reason::Conflict, message)))
+            ConfigAction::Report(SyncState::OutOfSync(SyncProblem::new(SyncReason::Conflict, message)))
         }
     }
 }
 
-fn author(found: &Found) -> &str {
+fn author(found: &StoredValue) -> &str {
     found.managed_by.as_deref().unwrap_or("another client")
 }
 
 /// What to do about a key whose resource is being deleted.
-fn let_go(case: &Case) -> Deed {
-    if case.on_deletion == Deletion::Retain {
-        return Deed::Release(Release::Retained);
+fn decide_deletion(input: &ConfigInput) -> ConfigAction {
+    if input.on_deletion == Deletion::Retain {
+        return ConfigAction::RemoveFinalizer(ReleaseReason::Retained);
     }
-    if case.rival.is_some() {
-        return Deed::Release(Release::Duplicate);
+    if input.older.is_some() {
+        return ConfigAction::RemoveFinalizer(ReleaseReason::Duplicate);
     }
     let wait = |reason, why: &str| {
         let message = format!(
             "cannot delete the key: {why}; set deletionPolicy to Retain to delete the resource and keep the \
              key"
         );
-        Deed::Tell(Standing::Hindered(Hindrance { reason, message }))
+        ConfigAction::Report(SyncState::OutOfSync(SyncProblem { reason, message }))
     };
-    let look = match &case.store {
-        Store::NoCluster | Store::ClusterDeleting => return Deed::Release(Release::ClusterGone),
-        Store::NoNamespace => return Deed::Release(Release::Gone),
-        Store::Silent(why) => return wait(Reason::ClusterUnavailable, why),
-        Store::Refused(why) => return wait(Reason::Refused, why),
-        Store::Seen(look) => look,
+    let observed = match &input.store {
+        StoreState::NoCluster | StoreState::ClusterDeleting => {
+            return ConfigAction::RemoveFinalizer(ReleaseReason::ClusterGone);
+        }
+        StoreState::NoNamespace => return ConfigAction::RemoveFinalizer(ReleaseReason::Gone),
+        StoreState::Unavailable(why) => return wait(SyncReason::ClusterUnavailable, why),
+        StoreState::Refused(why) => return wait(SyncReason::Refused, why),
+        StoreState::Observed(observed) => observed,
     };
-    if case.remembered.as_ref().is_some_and(|remembered| remembered.history != look.history) {
-        return Deed::Release(Release::OtherPast);
+    if input.last_synced.as_ref().is_some_and(|last_synced| last_synced.history != observed.history) {
+        return ConfigAction::RemoveFinalizer(ReleaseReason::HistoryChanged);
     }
-    let Some(found) = &look.found else { return Deed::Release(Release::Gone) };
-    match Whose::of(found, case, look) {
-        Whose::Ours => Deed::Delete { revision: found.revision },
-        Whose::Drifted | Whose::Foreign => Deed::Release(Release::Changed),
+    let Some(found) = &observed.found else { return ConfigAction::RemoveFinalizer(ReleaseReason::Gone) };
+    match ValueOwner::of(found, input, observed) {
+        ValueOwner::Ours => ConfigAction::Delete { revision: found.revision },
+        ValueOwner::Drifted | ValueOwner::Foreign => ConfigAction::RemoveFinalizer(ReleaseReason::Changed),
     }
 }
 

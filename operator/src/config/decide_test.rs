@@ -5,8 +5,8 @@ use holdfast_crds::config::{ConflictPolicy, DriftPolicy};
 use holdfast_crds::{HoldfastConfig, HoldfastConfigSpec};
 
 use crate::config::decide::{
-    Case, Cause, Deed, Found, Hindrance, Look, Reason, Release, Remembered, Standing, Store, Value, decide,
-    idempotency_key, tag,
+    ConfigAction, ConfigInput, KeyObservation, ReleaseReason, StoreState, StoredValue, SyncProblem,
+    SyncReason, SyncState, SyncedVersion, TypedValue, WriteCause, decide, idempotency_key, tag,
 };
 
 /// A resource that wants a text for the key of its name.
@@ -25,190 +25,232 @@ pub(super) fn resource(name: &str, text: &str) -> HoldfastConfig {
     HoldfastConfig::new(name, spec)
 }
 
-fn value(text: &str) -> Value {
-    Value { bytes: text.as_bytes().to_vec(), content_type: "text/plain".to_owned() }
+fn value(text: &str) -> TypedValue {
+    TypedValue { bytes: text.as_bytes().to_vec(), content_type: "text/plain".to_owned() }
 }
 
 /// The key as it is in the store at revision 20, of the past `now`.
-fn look(found: Option<(&str, u64, Option<&str>)>) -> Store {
-    let found = found.map(|(text, revision, managed_by)| Found {
+fn observed(found: Option<(&str, u64, Option<&str>)>) -> StoreState {
+    let found = found.map(|(text, revision, managed_by)| StoredValue {
         value: value(text),
         revision,
         managed_by: managed_by.map(ToOwned::to_owned),
     });
-    Store::Seen(Look { history: "now".to_owned(), revision: 20, found })
+    StoreState::Observed(KeyObservation { history: "now".to_owned(), revision: 20, found })
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "a case has a past or none")]
-fn remembered(history: &str, revision: u64) -> Option<Remembered> {
-    Some(Remembered { history: history.to_owned(), revision })
+fn last_synced(history: &str, revision: u64) -> Option<SyncedVersion> {
+    Some(SyncedVersion { history: history.to_owned(), revision })
 }
 
 /// A resource of `me` that wants `red`, with a finalizer and no past.
-fn case(store: Store) -> Case {
-    Case {
+fn input(store: StoreState) -> ConfigInput {
+    ConfigInput {
         owner: "me".to_owned(),
         on_conflict: ConflictPolicy::Fail,
         on_drift: DriftPolicy::Correct,
         on_deletion: Deletion::Delete,
         is_deleting: false,
         has_finalizer: true,
-        remembered: None,
-        rival: None,
+        last_synced: None,
+        older: None,
         younger: Vec::new(),
         wanted: Ok(value("red")),
         store,
     }
 }
 
-fn write(over: Option<u64>, cause: Cause) -> Deed {
-    Deed::Write { over, seen_at: 20, cause }
+fn write(over: Option<u64>, cause: WriteCause) -> ConfigAction {
+    ConfigAction::Write { over, seen_at: 20, cause }
 }
 
 /// The reason that is told, if one is.
-fn told(deed: &Deed) -> Option<Reason> {
-    match deed {
-        Deed::Tell(Standing::Hindered(hindrance)) => Some(hindrance.reason),
-        Deed::Tell(Standing::Synced(_))
-        | Deed::Nothing
-        | Deed::Bind
-        | Deed::Release(_)
-        | Deed::Write { .. }
-        | Deed::Delete { .. } => None,
+fn reported_reason(action: &ConfigAction) -> Option<SyncReason> {
+    match action {
+        ConfigAction::Report(SyncState::OutOfSync(problem)) => Some(problem.reason),
+        ConfigAction::Report(SyncState::Synced(_))
+        | ConfigAction::Nothing
+        | ConfigAction::AddFinalizer
+        | ConfigAction::RemoveFinalizer(_)
+        | ConfigAction::Write { .. }
+        | ConfigAction::Delete { .. } => None,
     }
 }
 
 #[test]
-fn equal_bytes_are_in_sync_whoever_wrote_them_and_whatever_the_status_says() {
+fn equal_bytes_are_in_sync_regardless_of_writer_and_status() {
     for managed_by in [None, Some("me"), Some("git")] {
-        for past in [None, remembered("now", 7), remembered("now", 3), remembered("before", 7)] {
-            let seen = case(look(Some(("red", 7, managed_by))));
-            let synced = Standing::Synced(Remembered { history: "now".to_owned(), revision: 7 });
-            assert_eq!(decide(&Case { remembered: past, ..seen }), Deed::Tell(synced));
+        for history in [None, last_synced("now", 7), last_synced("now", 3), last_synced("before", 7)] {
+            let seen = input(observed(Some(("red", 7, managed_by))));
+            let synced = SyncState::Synced(SyncedVersion { history: "now".to_owned(), revision: 7 });
+            assert_eq!(decide(&ConfigInput { last_synced: history, ..seen }), ConfigAction::Report(synced));
         }
     }
 }
 
 #[test]
-fn another_value_is_written_over_by_whose_it_is() {
+fn a_different_value_is_overwritten_according_to_its_owner_and_the_policies() {
     let (correct, report) = (DriftPolicy::Correct, DriftPolicy::Report);
     let (fail, overwrite) = (ConflictPolicy::Fail, ConflictPolicy::Overwrite);
-    let ours = Ok(write(Some(7), Cause::Updated));
-    let corrected = Ok(write(Some(7), Cause::Corrected));
-    let (drifted, conflict) = (Err(Reason::Drifted), Err(Reason::Conflict));
+    let ours = Ok(write(Some(7), WriteCause::Updated));
+    let corrected = Ok(write(Some(7), WriteCause::Corrected));
+    let (drifted, conflict) = (Err(SyncReason::Drifted), Err(SyncReason::Conflict));
     let table = [
         // The status names the version that is there: the resource was edited.
-        ("edited", remembered("now", 7), None, report, fail, &ours),
+        ("edited", last_synced("now", 7), None, report, fail, &ours),
         // The answer to the last write, or the status, was lost.
-        ("answer lost", remembered("now", 3), Some("me"), report, fail, &ours),
+        ("answer lost", last_synced("now", 3), Some("me"), report, fail, &ours),
         ("status lost", None, Some("me"), report, fail, &ours),
-        ("drifted, correct", remembered("now", 3), None, correct, fail, &corrected),
-        ("drifted, report", remembered("now", 3), Some("git"), report, overwrite, &drifted),
+        ("drifted, correct", last_synced("now", 3), None, correct, fail, &corrected),
+        ("drifted, report", last_synced("now", 3), Some("git"), report, overwrite, &drifted),
         // A restored cluster has an earlier value of ours.
-        ("restored, correct", remembered("before", 7), Some("me"), correct, fail, &corrected),
-        ("restored, report", remembered("before", 7), Some("me"), report, fail, &drifted),
+        ("restored, correct", last_synced("before", 7), Some("me"), correct, fail, &corrected),
+        ("restored, report", last_synced("before", 7), Some("me"), report, fail, &drifted),
         ("foreign, fail", None, None, correct, fail, &conflict),
-        ("foreign, overwrite", None, Some("git"), report, overwrite, &Ok(write(Some(7), Cause::TakenOver))),
+        (
+            "foreign, overwrite",
+            None,
+            Some("git"),
+            report,
+            overwrite,
+            &Ok(write(Some(7), WriteCause::TakenOver)),
+        ),
     ];
-    for (name, past, managed_by, on_drift, on_conflict, expected) in table {
-        let seen = case(look(Some(("blue", 7, managed_by))));
-        let deed = decide(&Case { remembered: past, on_drift, on_conflict, ..seen });
+    for (name, history, managed_by, on_drift, on_conflict, expected) in table {
+        let seen = input(observed(Some(("blue", 7, managed_by))));
+        let action = decide(&ConfigInput { last_synced: history, on_drift, on_conflict, ..seen });
         match expected {
-            Ok(expected) => assert_eq!(deed, *expected, "{name}"),
-            Err(reason) => assert_eq!(told(&deed), Some(*reason), "{name}: {deed:?}"),
+            Ok(expected) => assert_eq!(action, *expected, "{name}"),
+            Err(reason) => assert_eq!(reported_reason(&action), Some(*reason), "{name}: {action:?}"),
         }
     }
 }
 
 #[test]
-fn a_key_that_is_not_there_is_made_unless_somebody_deleted_it_and_that_is_only_to_be_told() {
-    let absent = |remembered, on_drift| decide(&Case { remembered, on_drift, ..case(look(None)) });
-    assert_eq!(absent(None, DriftPolicy::Report), write(None, Cause::Created));
-    assert_eq!(absent(remembered("now", 7), DriftPolicy::Correct), write(None, Cause::Corrected));
-    assert_eq!(told(&absent(remembered("now", 7), DriftPolicy::Report)), Some(Reason::Drifted));
-    assert_eq!(told(&absent(remembered("before", 7), DriftPolicy::Report)), Some(Reason::Drifted));
+fn a_missing_key_is_created_unless_it_drifted_and_the_policy_is_report() {
+    let absent =
+        |last_synced, on_drift| decide(&ConfigInput { last_synced, on_drift, ..input(observed(None)) });
+    assert_eq!(absent(None, DriftPolicy::Report), write(None, WriteCause::Created));
+    assert_eq!(absent(last_synced("now", 7), DriftPolicy::Correct), write(None, WriteCause::Corrected));
+    assert_eq!(
+        reported_reason(&absent(last_synced("now", 7), DriftPolicy::Report)),
+        Some(SyncReason::Drifted)
+    );
+    assert_eq!(
+        reported_reason(&absent(last_synced("before", 7), DriftPolicy::Report)),
+        Some(SyncReason::Drifted)
+    );
 }
 
 #[test]
-fn only_the_media_type_is_put_right_without_asking_a_policy() {
-    let mut seen = case(look(Some(("red", 7, Some("git")))));
-    seen.wanted = Ok(Value { content_type: "text/x-color".to_owned(), ..value("red") });
-    assert_eq!(decide(&seen), write(Some(7), Cause::Updated));
+fn a_different_media_type_alone_is_corrected_under_any_policy() {
+    let mut seen = input(observed(Some(("red", 7, Some("git")))));
+    seen.wanted = Ok(TypedValue { content_type: "text/x-color".to_owned(), ..value("red") });
+    assert_eq!(decide(&seen), write(Some(7), WriteCause::Updated));
 }
 
 #[test]
-fn the_finalizer_comes_before_the_value_and_goes_when_the_value_may_stay() {
-    let unbound = |store| Case { has_finalizer: false, ..case(store) };
-    assert_eq!(decide(&unbound(look(None))), Deed::Bind);
-    assert_eq!(decide(&unbound(look(Some(("red", 7, None))))), Deed::Bind);
+fn the_finalizer_is_added_before_the_first_write_and_removed_for_retain() {
+    let unbound = |store| ConfigInput { has_finalizer: false, ..input(store) };
+    assert_eq!(decide(&unbound(observed(None))), ConfigAction::AddFinalizer);
+    assert_eq!(decide(&unbound(observed(Some(("red", 7, None))))), ConfigAction::AddFinalizer);
     // Nothing was written, so nothing has to be deleted.
-    assert_eq!(told(&decide(&unbound(look(Some(("blue", 7, None)))))), Some(Reason::Conflict));
-    assert_eq!(told(&decide(&unbound(Store::NoCluster))), Some(Reason::ClusterNotFound));
+    assert_eq!(
+        reported_reason(&decide(&unbound(observed(Some(("blue", 7, None)))))),
+        Some(SyncReason::Conflict)
+    );
+    assert_eq!(reported_reason(&decide(&unbound(StoreState::NoCluster))), Some(SyncReason::ClusterNotFound));
 
-    let retained = Case { on_deletion: Deletion::Retain, ..case(look(None)) };
-    assert_eq!(decide(&retained), Deed::Release(Release::Retained));
-    assert_eq!(decide(&Case { has_finalizer: false, ..retained }), write(None, Cause::Created));
+    let retained = ConfigInput { on_deletion: Deletion::Retain, ..input(observed(None)) };
+    assert_eq!(decide(&retained), ConfigAction::RemoveFinalizer(ReleaseReason::Retained));
+    assert_eq!(decide(&ConfigInput { has_finalizer: false, ..retained }), write(None, WriteCause::Created));
 }
 
 #[test]
-fn what_keeps_a_value_from_being_written_is_told() {
+fn the_cause_that_prevents_a_write_is_reported() {
     for (store, reason) in [
-        (Store::NoCluster, Reason::ClusterNotFound),
-        (Store::ClusterDeleting, Reason::ClusterNotFound),
-        (Store::Silent("no route".to_owned()), Reason::ClusterUnavailable),
-        (Store::NoNamespace, Reason::NamespaceNotFound),
-        (Store::Refused("not allowed".to_owned()), Reason::Refused),
+        (StoreState::NoCluster, SyncReason::ClusterNotFound),
+        (StoreState::ClusterDeleting, SyncReason::ClusterNotFound),
+        (StoreState::Unavailable("no route".to_owned()), SyncReason::ClusterUnavailable),
+        (StoreState::NoNamespace, SyncReason::NamespaceNotFound),
+        (StoreState::Refused("not allowed".to_owned()), SyncReason::Refused),
     ] {
-        assert_eq!(told(&decide(&case(store))), Some(reason));
+        assert_eq!(reported_reason(&decide(&input(store))), Some(reason));
     }
-    let rivalled = Case { rival: Some("older".to_owned()), ..case(look(None)) };
-    assert_eq!(told(&decide(&rivalled)), Some(Reason::Duplicate));
-    let missing = Hindrance::new(Reason::SourceMissing, "there is no ConfigMap colors in this namespace");
-    let missing = Case { wanted: Err(missing), ..case(look(None)) };
-    assert_eq!(told(&decide(&missing)), Some(Reason::SourceMissing));
+    let rivalled = ConfigInput { older: Some("older".to_owned()), ..input(observed(None)) };
+    assert_eq!(reported_reason(&decide(&rivalled)), Some(SyncReason::Duplicate));
+    let missing =
+        SyncProblem::new(SyncReason::SourceMissing, "there is no ConfigMap colors in this namespace");
+    let missing = ConfigInput { wanted: Err(missing), ..input(observed(None)) };
+    assert_eq!(reported_reason(&decide(&missing)), Some(SyncReason::SourceMissing));
 }
 
 #[test]
-fn what_a_younger_resource_wrote_before_this_one_was_seen_is_written_over() {
-    let seen = || case(look(Some(("blue", 7, Some("younger")))));
-    assert_eq!(told(&decide(&seen())), Some(Reason::Conflict));
-    let outranks = Case { younger: vec!["younger".to_owned()], ..seen() };
-    assert_eq!(decide(&outranks), write(Some(7), Cause::TakenOver));
+fn a_value_written_by_a_younger_duplicate_is_overwritten() {
+    let seen = || input(observed(Some(("blue", 7, Some("younger")))));
+    assert_eq!(reported_reason(&decide(&seen())), Some(SyncReason::Conflict));
+    let outranks = ConfigInput { younger: vec!["younger".to_owned()], ..seen() };
+    assert_eq!(decide(&outranks), write(Some(7), WriteCause::TakenOver));
 }
 
 #[test]
-fn a_deleted_resource_takes_its_value_along_and_nothing_else() {
-    let leaving = |store, remembered| Case { is_deleting: true, remembered, ..case(store) };
-    let version = |managed_by| look(Some(("red", 7, managed_by)));
+fn deleting_a_resource_deletes_only_its_own_value() {
+    let leaving = |store, last_synced| ConfigInput { is_deleting: true, last_synced, ..input(store) };
+    let version = |managed_by| observed(Some(("red", 7, managed_by)));
     let table = [
-        ("in sync", leaving(version(None), remembered("now", 7)), Deed::Delete { revision: 7 }),
-        ("status lost", leaving(version(Some("me")), None), Deed::Delete { revision: 7 }),
-        ("changed", leaving(version(None), remembered("now", 3)), Deed::Release(Release::Changed)),
-        ("never ours", leaving(version(None), None), Deed::Release(Release::Changed)),
-        ("deleted", leaving(look(None), remembered("now", 7)), Deed::Release(Release::Gone)),
+        ("in sync", leaving(version(None), last_synced("now", 7)), ConfigAction::Delete { revision: 7 }),
+        ("status lost", leaving(version(Some("me")), None), ConfigAction::Delete { revision: 7 }),
+        (
+            "changed",
+            leaving(version(None), last_synced("now", 3)),
+            ConfigAction::RemoveFinalizer(ReleaseReason::Changed),
+        ),
+        ("never ours", leaving(version(None), None), ConfigAction::RemoveFinalizer(ReleaseReason::Changed)),
+        (
+            "deleted",
+            leaving(observed(None), last_synced("now", 7)),
+            ConfigAction::RemoveFinalizer(ReleaseReason::Gone),
+        ),
         (
             "restored",
-            leaving(version(Some("me")), remembered("before", 7)),
-            Deed::Release(Release::OtherPast),
+            leaving(version(Some("me")), last_synced("before", 7)),
+            ConfigAction::RemoveFinalizer(ReleaseReason::HistoryChanged),
         ),
-        ("no namespace", leaving(Store::NoNamespace, remembered("now", 7)), Deed::Release(Release::Gone)),
-        ("no cluster", leaving(Store::NoCluster, remembered("now", 7)), Deed::Release(Release::ClusterGone)),
-        ("going too", leaving(Store::ClusterDeleting, None), Deed::Release(Release::ClusterGone)),
+        (
+            "no namespace",
+            leaving(StoreState::NoNamespace, last_synced("now", 7)),
+            ConfigAction::RemoveFinalizer(ReleaseReason::Gone),
+        ),
+        (
+            "no cluster",
+            leaving(StoreState::NoCluster, last_synced("now", 7)),
+            ConfigAction::RemoveFinalizer(ReleaseReason::ClusterGone),
+        ),
+        (
+            "going too",
+            leaving(StoreState::ClusterDeleting, None),
+            ConfigAction::RemoveFinalizer(ReleaseReason::ClusterGone),
+        ),
     ];
-    for (name, case, expected) in table {
-        assert_eq!(decide(&case), expected, "{name}");
+    for (name, input, expected) in table {
+        assert_eq!(decide(&input), expected, "{name}");
     }
-    let silent = leaving(Store::Silent("no route".to_owned()), remembered("now", 7));
-    assert_eq!(told(&decide(&silent)), Some(Reason::ClusterUnavailable));
-    let retained = Case { on_deletion: Deletion::Retain, ..silent.clone() };
-    assert_eq!(decide(&retained), Deed::Release(Release::Retained), "an edit lets go of it");
-    let rivalled = Case { rival: Some("older".to_owned()), ..leaving(version(Some("me")), None) };
-    assert_eq!(decide(&rivalled), Deed::Release(Release::Duplicate));
-    assert_eq!(decide(&Case { has_finalizer: false, ..silent }), Deed::Nothing);
+    let silent = leaving(StoreState::Unavailable("no route".to_owned()), last_synced("now", 7));
+    assert_eq!(reported_reason(&decide(&silent)), Some(SyncReason::ClusterUnavailable));
+    let retained = ConfigInput { on_deletion: Deletion::Retain, ..silent.clone() };
+    assert_eq!(
+        decide(&retained),
+        ConfigAction::RemoveFinalizer(ReleaseReason::Retained),
+        "an edit lets go of it"
+    );
+    let rivalled = ConfigInput { older: Some("older".to_owned()), ..leaving(version(Some("me")), None) };
+    assert_eq!(decide(&rivalled), ConfigAction::RemoveFinalizer(ReleaseReason::Duplicate));
+    assert_eq!(decide(&ConfigInput { has_finalizer: false, ..silent }), ConfigAction::Nothing);
 }
 
 #[test]
-fn a_tag_fits_whatever_the_name() {
+fn the_owner_tag_fits_its_limit_for_any_name() {
     let uid = "0f8b7a52-6f0e-4f0a-9a4b-1c2d3e4f5a6b";
     assert_eq!(tag(uid, "apps", "color"), format!("holdfast.dev/{uid}/apps/color"));
     let (long, other) = ("a".repeat(253), "a".repeat(252));
@@ -217,7 +259,7 @@ fn a_tag_fits_whatever_the_name() {
 }
 
 #[test]
-fn a_key_that_is_made_again_is_another_write() {
+fn recreating_a_key_uses_a_new_idempotency_key() {
     assert_eq!(idempotency_key("u", 3, Some(7), 20), "u-3-7");
     assert_eq!(idempotency_key("u", 3, None, 20), "u-3-20");
 }

@@ -16,13 +16,13 @@
 //! because both were made in the same second, writes over what the younger one wrote.
 
 mod decide;
-mod pace;
-mod standing;
+mod rate_limit;
+mod status;
 
-mod hearing;
-mod keeper;
-mod link;
+mod connection;
+mod reconciler;
 mod source;
+mod watch;
 
 #[cfg(test)]
 mod decide_test;
@@ -42,55 +42,55 @@ use kube::runtime::{WatchStreamExt, applier, watcher};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::keeper::Keeper;
-use crate::entries::{EntriesContext, after, log, run_in_each, within};
+use crate::config::reconciler::ConfigReconciler;
+use crate::controller::{ControllerContext, log_result, requeue_after_error, run_per_namespace, scoped_api};
 use crate::kubernetes::CallError;
 
 /// A resource that may make no sense: one that does not is no reason to miss the others.
-type Guarded = DeserializeGuard<HoldfastConfig>;
+type GuardedConfig = DeserializeGuard<HoldfastConfig>;
 
 /// Lets the deletion of a `HoldfastConfig` wait until its value is deleted.
 pub const FINALIZER: &str = "holdfast.dev/value";
 
 /// How many values are looked at in the same moment.
-const LOOKS_AT_ONCE: u16 = 16;
+const CONCURRENCY: u16 = 16;
 /// Looks that were asked for and have not begun. Whoever asks for more waits.
-const LOOKS_WAITING: usize = 256;
+const TRIGGER_QUEUE_MAX: usize = 256;
 
 /// Keeps the values of all `HoldfastConfig`s until `stop`.
-pub async fn run(context: EntriesContext, stop: CancellationToken) {
-    run_in_each(&context.namespaces, &stop, |scope| keep(context.clone(), scope)).await;
+pub async fn run(context: ControllerContext, stop: CancellationToken) {
+    run_per_namespace(&context.namespaces, &stop, |scope| run_controller(context.clone(), scope)).await;
 }
 
 /// Keeps the values of one namespace, or of all. Never ends.
-async fn keep(context: EntriesContext, scope: Option<String>) {
+async fn run_controller(context: ControllerContext, scope: Option<String>) {
     let (kube, scope) = (&context.kube, scope.as_deref());
-    let (objects, writer) = reflector::store::<Guarded>();
-    let watched = watcher(within::<Guarded>(kube, scope), watcher::Config::default());
+    let (objects, writer) = reflector::store::<GuardedConfig>();
+    let watched = watcher(scoped_api::<GuardedConfig>(kube, scope), watcher::Config::default());
     let watched = watched.default_backoff().reflect(writer).applied_objects();
-    let (looks, asked) = mpsc::channel::<ObjectRef<Guarded>>(LOOKS_WAITING);
-    let heard = stream::unfold(asked, |mut asked| async move {
-        let object = asked.recv().await?;
-        Some((Ok::<_, watcher::Error>(ReconcileRequest::from(object)), asked))
+    let (triggers, triggered) = mpsc::channel::<ObjectRef<GuardedConfig>>(TRIGGER_QUEUE_MAX);
+    let key_changes = stream::unfold(triggered, |mut triggered| async move {
+        let object = triggered.recv().await?;
+        Some((Ok::<_, watcher::Error>(ReconcileRequest::from(object)), triggered))
     });
     let queue = stream::select_all([
-        trigger_self::<Guarded, _>(watched, ()).boxed(),
+        trigger_self::<GuardedConfig, _>(watched, ()).boxed(),
         source::config_maps(kube, scope, objects.clone()),
         source::secrets(kube, scope, objects.clone()),
-        heard.boxed(),
+        key_changes.boxed(),
     ]);
-    let keeper = Arc::new(Keeper::new(&context, objects.clone()));
-    let looked = applier(
-        |object, context| Box::pin(keeper::look_after(object, context)),
-        |_: Arc<Guarded>, error: &CallError, _: Arc<Keeper>| after(error),
-        Arc::clone(&keeper),
+    let reconciler = Arc::new(ConfigReconciler::new(&context, objects.clone()));
+    let results = applier(
+        |object, context| Box::pin(reconciler::reconcile(object, context)),
+        |_: Arc<GuardedConfig>, error: &CallError, _: Arc<ConfigReconciler>| requeue_after_error(error),
+        Arc::clone(&reconciler),
         objects,
         queue,
-        Config::default().concurrency(LOOKS_AT_ONCE),
+        Config::default().concurrency(CONCURRENCY),
     );
-    let logged = looked.for_each(|looked| {
-        log(looked);
+    let logged = results.for_each(|result| {
+        log_result(result);
         ready(())
     });
-    tokio::join!(logged, hearing::hear(keeper, looks));
+    tokio::join!(logged, watch::watch_keys(reconciler, triggers));
 }

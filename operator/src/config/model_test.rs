@@ -8,247 +8,253 @@ use holdfast_crds::config::{ConflictPolicy, DriftPolicy};
 use proptest::prelude::*;
 
 use crate::config::decide::{
-    Case, Deed, Found, Look, Reason, Release, Remembered, Standing, Store, Value, decide, idempotency_key,
+    ConfigAction, ConfigInput, KeyObservation, ReleaseReason, StoreState, StoredValue, SyncReason, SyncState,
+    SyncedVersion, TypedValue, decide, idempotency_key,
 };
 
 /// The tag of the resource. Others write without one.
 const OWNER: &str = "me";
 /// Looks in which everything settles when nothing else happens.
-const LOOKS_TO_SETTLE: u32 = 3;
+const RECONCILES_TO_SETTLE: u32 = 3;
 /// Steps of one look, as the operator takes them.
 const STEPS_MAX: u32 = 6;
 
 /// Something that happens.
 #[derive(Debug, Clone)]
-enum Happening {
+enum ConfigEvent {
     Edit(u8),
     SetPolicies(ConflictPolicy, DriftPolicy, Deletion),
     EraseStatus,
     Delete,
-    Make(u8),
+    Create(u8),
     OtherWrites(u8),
     OtherDeletes,
     BackUp,
     Restore,
-    BeginAnew,
-    Fall,
-    Rise,
-    Look(Trouble),
+    Recreate,
+    GoDown,
+    ComeUp,
+    Reconcile(CrashPoint),
 }
 
 /// What goes wrong during a look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum CrashPoint {
     None,
     /// The operator dies before its first change of the store is sent.
     RequestLost,
     /// It dies before the answer to that comes.
-    AnswerLost,
+    ResponseLost,
     /// It dies before it writes the status.
     StatusLost,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Kept {
+struct ModelStore {
     revision: u64,
-    item: Option<Item>,
+    item: Option<ModelKey>,
     /// The idempotency keys that were used: a request with one of them changes nothing.
-    answered: BTreeSet<String>,
+    idempotency_keys: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone)]
-struct Item {
+struct ModelKey {
     value: u8,
     revision: u64,
     managed_by: Option<String>,
 }
 
-impl Kept {
+impl ModelStore {
     fn set(&mut self, value: Option<u8>, managed_by: Option<&str>) {
         self.revision += 1;
         let (revision, managed_by) = (self.revision, managed_by.map(ToOwned::to_owned));
-        self.item = value.map(|value| Item { value, revision, managed_by });
+        self.item = value.map(|value| ModelKey { value, revision, managed_by });
     }
 }
 
 #[derive(Debug, Clone)]
-struct Resource {
+struct ModelConfig {
     uid: u32,
     generation: i64,
     wanted: u8,
     policies: (ConflictPolicy, DriftPolicy, Deletion),
     is_deleting: bool,
     has_finalizer: bool,
-    remembered: Option<Remembered>,
+    last_synced: Option<SyncedVersion>,
 }
 
 #[derive(Debug)]
-struct World {
+struct ConfigModel {
     is_up: bool,
-    past: u32,
-    kept: Kept,
-    backup: Kept,
-    resource: Option<Resource>,
+    history: u32,
+    store: ModelStore,
+    backup: ModelStore,
+    resource: Option<ModelConfig>,
     uids: u32,
 }
 
-impl World {
+impl ConfigModel {
     fn new() -> Self {
-        let (kept, backup) = (Kept::default(), Kept::default());
-        let mut world = Self { is_up: true, past: 0, kept, backup, resource: None, uids: 0 };
-        world.make(0);
-        world
+        let (store, backup) = (ModelStore::default(), ModelStore::default());
+        let mut model = Self { is_up: true, history: 0, store, backup, resource: None, uids: 0 };
+        model.create(0);
+        model
     }
 
-    fn make(&mut self, wanted: u8) {
+    fn create(&mut self, wanted: u8) {
         if self.resource.is_some() {
             return;
         }
         self.uids += 1;
-        self.resource = Some(Resource {
+        self.resource = Some(ModelConfig {
             uid: self.uids,
             generation: 1,
             wanted,
             policies: (ConflictPolicy::Fail, DriftPolicy::Correct, Deletion::Delete),
             is_deleting: false,
             has_finalizer: false,
-            remembered: None,
+            last_synced: None,
         });
     }
 
-    fn edit(&mut self, change: impl FnOnce(&mut Resource)) {
+    fn edit(&mut self, change: impl FnOnce(&mut ModelConfig)) {
         if let Some(resource) = &mut self.resource {
             resource.generation += 1;
             change(resource);
         }
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Edit(wanted) => self.edit(|resource| resource.wanted = wanted),
-            Happening::SetPolicies(conflict, drift, deletion) => {
+    fn apply(&mut self, event: ConfigEvent) {
+        match event {
+            ConfigEvent::Edit(wanted) => self.edit(|resource| resource.wanted = wanted),
+            ConfigEvent::SetPolicies(conflict, drift, deletion) => {
                 self.edit(|resource| resource.policies = (conflict, drift, deletion));
             }
-            Happening::EraseStatus => {
+            ConfigEvent::EraseStatus => {
                 if let Some(resource) = &mut self.resource {
-                    resource.remembered = None;
+                    resource.last_synced = None;
                 }
             }
-            Happening::Delete => {
+            ConfigEvent::Delete => {
                 self.edit(|resource| resource.is_deleting = true);
                 self.resource = self.resource.take().filter(|resource| resource.has_finalizer);
             }
-            Happening::Make(wanted) => self.make(wanted),
-            Happening::OtherWrites(value) => self.kept.set(Some(value), None),
-            Happening::OtherDeletes if self.kept.item.is_some() => self.kept.set(None, None),
-            Happening::OtherDeletes => {}
-            Happening::BackUp => self.backup = self.kept.clone(),
-            Happening::Restore => {
-                self.past += 1;
-                self.kept = self.backup.clone();
-                self.kept.revision += 1_000_000;
+            ConfigEvent::Create(wanted) => self.create(wanted),
+            ConfigEvent::OtherWrites(value) => self.store.set(Some(value), None),
+            ConfigEvent::OtherDeletes if self.store.item.is_some() => self.store.set(None, None),
+            ConfigEvent::OtherDeletes => {}
+            ConfigEvent::BackUp => self.backup = self.store.clone(),
+            ConfigEvent::Restore => {
+                self.history += 1;
+                self.store = self.backup.clone();
+                self.store.revision += 1_000_000;
             }
-            Happening::BeginAnew => {
-                self.past += 1;
-                self.kept = Kept::default();
+            ConfigEvent::Recreate => {
+                self.history += 1;
+                self.store = ModelStore::default();
             }
-            Happening::Fall => self.is_up = false,
-            Happening::Rise => self.is_up = true,
-            Happening::Look(trouble) => self.look(trouble),
+            ConfigEvent::GoDown => self.is_up = false,
+            ConfigEvent::ComeUp => self.is_up = true,
+            ConfigEvent::Reconcile(crash) => self.reconcile(crash),
         }
     }
 
-    fn case(&self, resource: &Resource) -> Case {
-        let found = self.kept.item.as_ref().map(|item| Found {
+    fn input(&self, resource: &ModelConfig) -> ConfigInput {
+        let found = self.store.item.as_ref().map(|item| StoredValue {
             value: value(item.value),
             revision: item.revision,
             managed_by: item.managed_by.clone(),
         });
-        let look = Look { history: self.past.to_string(), revision: self.kept.revision, found };
+        let observed =
+            KeyObservation { history: self.history.to_string(), revision: self.store.revision, found };
         let (on_conflict, on_drift, on_deletion) = resource.policies;
-        Case {
+        ConfigInput {
             owner: OWNER.to_owned(),
             on_conflict,
             on_drift,
             on_deletion,
             is_deleting: resource.is_deleting,
             has_finalizer: resource.has_finalizer,
-            remembered: resource.remembered.clone(),
-            rival: None,
+            last_synced: resource.last_synced.clone(),
+            older: None,
             younger: Vec::new(),
             wanted: Ok(value(resource.wanted)),
-            store: if self.is_up { Store::Seen(look) } else { Store::Silent("down".to_owned()) },
+            store: if self.is_up {
+                StoreState::Observed(observed)
+            } else {
+                StoreState::Unavailable("down".to_owned())
+            },
         }
     }
 
     /// One look of the operator.
-    fn look(&mut self, trouble: Trouble) {
+    fn reconcile(&mut self, crash: CrashPoint) {
         for _ in 0..STEPS_MAX {
             let Some(resource) = self.resource.clone() else { return };
-            match decide(&self.case(&resource)) {
-                Deed::Nothing => panic!("a resource that waits for nobody is gone at once"),
-                Deed::Tell(standing) => {
-                    if let Standing::Synced(version) = standing
-                        && trouble != Trouble::StatusLost
+            match decide(&self.input(&resource)) {
+                ConfigAction::Nothing => panic!("a resource that waits for nobody is gone at once"),
+                ConfigAction::Report(state) => {
+                    if let SyncState::Synced(version) = state
+                        && crash != CrashPoint::StatusLost
                     {
-                        self.bound().remembered = Some(version);
+                        self.resource_mut().last_synced = Some(version);
                     }
                     return;
                 }
-                Deed::Bind => self.bound().has_finalizer = true,
-                Deed::Release(release) => {
-                    if release == Release::Gone || release == Release::Changed {
-                        let left = self.kept.item.as_ref().and_then(|item| item.managed_by.as_deref());
+                ConfigAction::AddFinalizer => self.resource_mut().has_finalizer = true,
+                ConfigAction::RemoveFinalizer(release) => {
+                    if release == ReleaseReason::Gone || release == ReleaseReason::Changed {
+                        let left = self.store.item.as_ref().and_then(|item| item.managed_by.as_deref());
                         assert_ne!(
                             left,
                             Some(OWNER),
                             "{release:?} leaves a value behind that nobody else wrote"
                         );
                     }
-                    self.bound().has_finalizer = false;
+                    self.resource_mut().has_finalizer = false;
                     if resource.is_deleting {
                         self.resource = None;
                     }
                 }
-                Deed::Write { over, seen_at, cause: _ } => {
+                ConfigAction::Write { over, seen_at, cause: _ } => {
                     self.check_allowed(&resource);
                     let key = idempotency_key(&resource.uid.to_string(), resource.generation, over, seen_at);
-                    self.change(trouble, format!("PUT {key}"), over, Some(resource.wanted));
+                    self.change(crash, format!("PUT {key}"), over, Some(resource.wanted));
                 }
-                Deed::Delete { revision } => {
+                ConfigAction::Delete { revision } => {
                     let (uid, over) = (resource.uid.to_string(), Some(revision));
                     let key = idempotency_key(&uid, resource.generation, over, revision);
-                    self.change(trouble, format!("DELETE {key}"), over, None);
+                    self.change(crash, format!("DELETE {key}"), over, None);
                 }
             }
-            if matches!(trouble, Trouble::RequestLost | Trouble::AnswerLost) {
+            if matches!(crash, CrashPoint::RequestLost | CrashPoint::ResponseLost) {
                 return;
             }
         }
         panic!("one look never ends");
     }
 
-    fn bound(&mut self) -> &mut Resource {
+    fn resource_mut(&mut self) -> &mut ModelConfig {
         self.resource.as_mut().expect("it was there when the look began")
     }
 
     /// A change of the store as the service carries it out: once for each key, and only over the version that it names.
-    fn change(&mut self, trouble: Trouble, key: String, over: Option<u64>, value: Option<u8>) {
-        if trouble == Trouble::RequestLost || !self.kept.answered.insert(key) {
+    fn change(&mut self, crash: CrashPoint, key: String, over: Option<u64>, value: Option<u8>) {
+        if crash == CrashPoint::RequestLost || !self.store.idempotency_keys.insert(key) {
             return;
         }
-        if self.kept.item.as_ref().map(|item| item.revision) == over {
-            self.kept.set(value, Some(OWNER));
+        if self.store.item.as_ref().map(|item| item.revision) == over {
+            self.store.set(value, Some(OWNER));
         }
     }
 
     /// Nobody else's value is written over without leave.
-    fn check_allowed(&self, resource: &Resource) {
-        let Some(item) = self.kept.item.as_ref().filter(|item| item.managed_by.is_none()) else { return };
+    fn check_allowed(&self, resource: &ModelConfig) {
+        let Some(item) = self.store.item.as_ref().filter(|item| item.managed_by.is_none()) else { return };
         let (on_conflict, on_drift, _) = resource.policies;
-        let is_allowed = match &resource.remembered {
+        let is_allowed = match &resource.last_synced {
             Some(version)
-                if version.history == self.past.to_string() && version.revision == item.revision =>
+                if version.history == self.history.to_string() && version.revision == item.revision =>
             {
                 true
             }
@@ -261,67 +267,67 @@ impl World {
     /// Nothing happens any more but looks.
     fn settle(&mut self) {
         self.is_up = true;
-        for _ in 0..LOOKS_TO_SETTLE {
-            self.look(Trouble::None);
+        for _ in 0..RECONCILES_TO_SETTLE {
+            self.reconcile(CrashPoint::None);
         }
         let Some(resource) = &self.resource else { return };
         assert!(!resource.is_deleting, "the deletion waits for nothing: {resource:?}");
         let (on_conflict, on_drift, _) = resource.policies;
-        match decide(&self.case(resource)) {
-            Deed::Tell(Standing::Synced(version)) => {
-                assert_eq!(self.kept.item.as_ref().map(|item| item.value), Some(resource.wanted));
-                assert_eq!(resource.remembered, Some(version));
+        match decide(&self.input(resource)) {
+            ConfigAction::Report(SyncState::Synced(version)) => {
+                assert_eq!(self.store.item.as_ref().map(|item| item.value), Some(resource.wanted));
+                assert_eq!(resource.last_synced, Some(version));
             }
-            Deed::Tell(Standing::Hindered(hindrance)) => match hindrance.reason {
-                Reason::Drifted => assert_eq!(on_drift, DriftPolicy::Report),
-                Reason::Conflict => assert_eq!(on_conflict, ConflictPolicy::Fail),
-                Reason::Duplicate
-                | Reason::InvalidSpec
-                | Reason::SourceMissing
-                | Reason::ClusterNotFound
-                | Reason::ClusterUnavailable
-                | Reason::NamespaceNotFound
-                | Reason::Refused => panic!("{hindrance:?} of nothing"),
+            ConfigAction::Report(SyncState::OutOfSync(problem)) => match problem.reason {
+                SyncReason::Drifted => assert_eq!(on_drift, DriftPolicy::Report),
+                SyncReason::Conflict => assert_eq!(on_conflict, ConflictPolicy::Fail),
+                SyncReason::Duplicate
+                | SyncReason::InvalidSpec
+                | SyncReason::SourceMissing
+                | SyncReason::ClusterNotFound
+                | SyncReason::ClusterUnavailable
+                | SyncReason::NamespaceNotFound
+                | SyncReason::Refused => panic!("{problem:?} of nothing"),
             },
-            deed @ (Deed::Nothing
-            | Deed::Bind
-            | Deed::Release(_)
-            | Deed::Write { .. }
-            | Deed::Delete { .. }) => {
-                panic!("{deed:?} is still to be done for {resource:?}")
+            action @ (ConfigAction::Nothing
+            | ConfigAction::AddFinalizer
+            | ConfigAction::RemoveFinalizer(_)
+            | ConfigAction::Write { .. }
+            | ConfigAction::Delete { .. }) => {
+                panic!("{action:?} is still to be done for {resource:?}")
             }
         }
     }
 }
 
-fn value(number: u8) -> Value {
-    Value { bytes: vec![number], content_type: "text/plain".to_owned() }
+fn value(number: u8) -> TypedValue {
+    TypedValue { bytes: vec![number], content_type: "text/plain".to_owned() }
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn event() -> impl Strategy<Value = ConfigEvent> {
     let conflict = prop_oneof![Just(ConflictPolicy::Fail), Just(ConflictPolicy::Overwrite)];
     let drift = prop_oneof![Just(DriftPolicy::Correct), Just(DriftPolicy::Report)];
     let deletion = prop_oneof![Just(Deletion::Delete), Just(Deletion::Retain)];
-    let trouble = prop_oneof![
-        3 => Just(Trouble::None),
-        1 => Just(Trouble::RequestLost),
-        1 => Just(Trouble::AnswerLost),
-        1 => Just(Trouble::StatusLost),
+    let crash = prop_oneof![
+        3 => Just(CrashPoint::None),
+        1 => Just(CrashPoint::RequestLost),
+        1 => Just(CrashPoint::ResponseLost),
+        1 => Just(CrashPoint::StatusLost),
     ];
     prop_oneof![
-        12 => trouble.prop_map(Happening::Look),
-        3 => (0_u8..3).prop_map(Happening::Edit),
-        2 => (conflict, drift, deletion).prop_map(|(c, d, e)| Happening::SetPolicies(c, d, e)),
-        3 => (0_u8..3).prop_map(Happening::OtherWrites),
-        2 => Just(Happening::OtherDeletes),
-        1 => Just(Happening::EraseStatus),
-        1 => Just(Happening::Delete),
-        2 => (0_u8..3).prop_map(Happening::Make),
-        1 => Just(Happening::BackUp),
-        1 => Just(Happening::Restore),
-        1 => Just(Happening::BeginAnew),
-        1 => Just(Happening::Fall),
-        2 => Just(Happening::Rise),
+        12 => crash.prop_map(ConfigEvent::Reconcile),
+        3 => (0_u8..3).prop_map(ConfigEvent::Edit),
+        2 => (conflict, drift, deletion).prop_map(|(c, d, e)| ConfigEvent::SetPolicies(c, d, e)),
+        3 => (0_u8..3).prop_map(ConfigEvent::OtherWrites),
+        2 => Just(ConfigEvent::OtherDeletes),
+        1 => Just(ConfigEvent::EraseStatus),
+        1 => Just(ConfigEvent::Delete),
+        2 => (0_u8..3).prop_map(ConfigEvent::Create),
+        1 => Just(ConfigEvent::BackUp),
+        1 => Just(ConfigEvent::Restore),
+        1 => Just(ConfigEvent::Recreate),
+        1 => Just(ConfigEvent::GoDown),
+        2 => Just(ConfigEvent::ComeUp),
     ]
 }
 
@@ -329,13 +335,13 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2_000) })]
 
     #[test]
-    fn a_value_is_where_it_is_wanted_when_nothing_else_happens(
-        happenings in proptest::collection::vec(happening(), 0..60),
+    fn a_key_converges_after_random_events(
+        events in proptest::collection::vec(event(), 0..60),
     ) {
-        let mut world = World::new();
-        for happening in happenings {
-            world.happen(happening);
+        let mut model = ConfigModel::new();
+        for event in events {
+            model.apply(event);
         }
-        world.settle();
+        model.settle();
     }
 }

@@ -16,10 +16,10 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
-use crate::config::Guarded;
-use crate::config::decide::{Hindrance, Reason, Value};
-use crate::config::standing::is_moved;
-use crate::entries::within;
+use crate::config::GuardedConfig;
+use crate::config::decide::{SyncProblem, SyncReason, TypedValue};
+use crate::config::status::is_moved;
+use crate::controller::scoped_api;
 use crate::kubernetes::{CallError, failed, is_forbidden};
 
 /// What the service makes of a value without a media type, and of one that `curl -d` sent.
@@ -27,13 +27,13 @@ const OCTETS: &str = "application/octet-stream";
 const FORM: &str = "application/x-www-form-urlencoded";
 
 /// What came of looking for a value.
-type Sought<T> = Result<Result<T, Hindrance>, CallError>;
+type ValueLookup<T> = Result<Result<T, SyncProblem>, CallError>;
 
 /// The value that a resource wants.
 ///
 /// # Errors
-/// [`CallError`] when the API server does not answer. A value that is not there is a [`Hindrance`].
-pub(super) async fn wanted(kube: &kube::Client, config: &HoldfastConfig) -> Sought<Value> {
+/// [`CallError`] when the API server does not answer. A value that is not there is a [`SyncProblem`].
+pub(super) async fn wanted(kube: &kube::Client, config: &HoldfastConfig) -> ValueLookup<TypedValue> {
     if is_moved(config) {
         let why = "clusterRef, namespace and key are immutable; revert them, or create a new HoldfastConfig";
         return Ok(Err(invalid(why)));
@@ -42,7 +42,7 @@ pub(super) async fn wanted(kube: &kube::Client, config: &HoldfastConfig) -> Soug
     let source = match (&spec.value, &spec.value_from) {
         (Some(text), None) => {
             let value =
-                Value { bytes: text.clone().into_bytes(), content_type: as_stored(&spec.content_type) };
+                TypedValue { bytes: text.clone().into_bytes(), content_type: as_stored(&spec.content_type) };
             return Ok(Ok(value));
         }
         (None, Some(source)) => source,
@@ -58,11 +58,11 @@ pub(super) async fn wanted(kube: &kube::Client, config: &HoldfastConfig) -> Soug
             Err(invalid("set exactly one of configMapKeyRef and secretKeyRef"))
         }
     };
-    Ok(found.map(|bytes| Value { bytes, content_type: as_stored(&spec.content_type) }))
+    Ok(found.map(|bytes| TypedValue { bytes, content_type: as_stored(&spec.content_type) }))
 }
 
-fn invalid(why: &str) -> Hindrance {
-    Hindrance::new(Reason::InvalidSpec, why)
+fn invalid(why: &str) -> SyncProblem {
+    SyncProblem::new(SyncReason::InvalidSpec, why)
 }
 
 /// A media type as the service keeps it: another spelling would never be in sync.
@@ -80,7 +80,7 @@ async fn read<K>(
     namespace: &str,
     at: &KeyRef,
     take: fn(&K, &str) -> Option<Vec<u8>>,
-) -> Sought<Vec<u8>>
+) -> ValueLookup<Vec<u8>>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
 {
@@ -95,7 +95,7 @@ where
         Err(error) if is_forbidden(&error) => format!("the operator has no permission to read {kind} {name}"),
         Err(error) => return Err(failed("read the ConfigMap or Secret in valueFrom")(error)),
     };
-    Ok(Err(Hindrance::new(Reason::SourceMissing, why)))
+    Ok(Err(SyncProblem::new(SyncReason::SourceMissing, why)))
 }
 
 fn of_config_map(object: &ConfigMap, key: &str) -> Option<Vec<u8>> {
@@ -111,8 +111,8 @@ fn of_secret(object: &Secret, key: &str) -> Option<Vec<u8>> {
 pub(super) fn config_maps(
     kube: &kube::Client,
     scope: Option<&str>,
-    objects: Store<Guarded>,
-) -> BoxStream<'static, Result<ReconcileRequest<Guarded>, watcher::Error>> {
+    objects: Store<GuardedConfig>,
+) -> BoxStream<'static, Result<ReconcileRequest<GuardedConfig>, watcher::Error>> {
     changes::<ConfigMap>(kube, scope, objects, |source| source.config_map_key_ref.as_ref())
 }
 
@@ -120,8 +120,8 @@ pub(super) fn config_maps(
 pub(super) fn secrets(
     kube: &kube::Client,
     scope: Option<&str>,
-    objects: Store<Guarded>,
-) -> BoxStream<'static, Result<ReconcileRequest<Guarded>, watcher::Error>> {
+    objects: Store<GuardedConfig>,
+) -> BoxStream<'static, Result<ReconcileRequest<GuardedConfig>, watcher::Error>> {
     changes::<Secret>(kube, scope, objects, |source| source.secret_key_ref.as_ref())
 }
 
@@ -130,9 +130,9 @@ pub(super) fn secrets(
 fn changes<K>(
     kube: &kube::Client,
     scope: Option<&str>,
-    objects: Store<Guarded>,
+    objects: Store<GuardedConfig>,
     refers: fn(&ValueSource) -> Option<&KeyRef>,
-) -> BoxStream<'static, Result<ReconcileRequest<Guarded>, watcher::Error>>
+) -> BoxStream<'static, Result<ReconcileRequest<GuardedConfig>, watcher::Error>>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
         + Clone
@@ -141,11 +141,11 @@ where
         + Send
         + 'static,
 {
-    let api: Api<PartialObjectMeta<K>> = within(kube, scope);
+    let api: Api<PartialObjectMeta<K>> = scoped_api(kube, scope);
     let touched = watcher(api, watcher::Config::default()).default_backoff().touched_objects();
     let touched = touched.take_while(|touched| ready(may_watch::<K, _>(touched)));
     let users = move |source: PartialObjectMeta<K>| users(&objects, &source, refers);
-    trigger_with::<_, Guarded, _, _>(touched, users).boxed()
+    trigger_with::<_, GuardedConfig, _, _>(touched, users).boxed()
 }
 
 fn may_watch<K: Resource<DynamicType = ()>, T>(touched: &Result<T, watcher::Error>) -> bool {
@@ -160,12 +160,12 @@ fn may_watch<K: Resource<DynamicType = ()>, T>(touched: &Result<T, watcher::Erro
 
 /// The resources whose value is in an object.
 fn users(
-    objects: &Store<Guarded>,
+    objects: &Store<GuardedConfig>,
     source: &impl Resource,
     refers: fn(&ValueSource) -> Option<&KeyRef>,
-) -> Vec<ObjectRef<Guarded>> {
+) -> Vec<ObjectRef<GuardedConfig>> {
     let (name, namespace) = (source.name_any(), source.namespace());
-    let uses = |object: &Guarded| {
+    let uses = |object: &GuardedConfig| {
         let spec = object.0.as_ref().ok().map(|config| &config.spec);
         let at = spec.and_then(|spec| spec.value_from.as_ref()).and_then(refers);
         object.namespace() == namespace && at.is_some_and(|at| at.name == name)
@@ -176,30 +176,30 @@ fn users(
 #[cfg(test)]
 mod tests {
     use super::{as_stored, of_config_map, wanted};
-    use crate::config::decide::{Reason, Remembered, Standing};
+    use crate::config::decide::{SyncReason, SyncState, SyncedVersion};
     use crate::config::decide_test::resource;
-    use crate::config::standing::{next, target};
+    use crate::config::status::{next, target};
     use crate::fixtures::api_server::ApiServer;
     use jiff::Timestamp;
     use k8s_openapi::ByteString;
     use k8s_openapi::api::core::v1::ConfigMap;
 
     #[tokio::test]
-    async fn a_value_stays_where_it_was_written_and_nothing_is_wanted_elsewhere() {
+    async fn changing_the_key_after_a_write_is_an_invalid_spec() {
         let kube = ApiServer::with([]).client();
         let mut config = resource("color", "red");
-        let synced = Standing::Synced(Remembered { history: "1f".to_owned(), revision: 7 });
+        let synced = SyncState::Synced(SyncedVersion { history: "1f".to_owned(), revision: 7 });
         config.status = Some(next(&config, &synced, None, Timestamp::UNIX_EPOCH));
         assert!(wanted(&kube, &config).await.unwrap().is_ok());
 
         config.spec.key = "shape".to_owned();
         let refused = wanted(&kube, &config).await.unwrap().unwrap_err();
-        assert_eq!(refused.reason, Reason::InvalidSpec);
+        assert_eq!(refused.reason, SyncReason::InvalidSpec);
         assert_eq!(target(&config).key, "color", "it is deleted there with the resource");
     }
 
     #[test]
-    fn a_media_type_is_compared_as_the_service_keeps_it() {
+    fn a_media_type_is_normalized_as_the_server_stores_it() {
         assert_eq!(as_stored(" text/plain; charset=utf-8 "), "text/plain; charset=utf-8");
         for nothing in ["", " ", "application/x-www-form-urlencoded"] {
             assert_eq!(as_stored(nothing), "application/octet-stream", "{nothing:?}");

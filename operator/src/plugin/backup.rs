@@ -18,35 +18,35 @@ use sha2::{Digest, Sha256};
 
 use crate::exit::ExitReason;
 use crate::plugin::command_line::Destination;
-use crate::plugin::error::Failure;
-use crate::plugin::output::{self, Format};
-use crate::plugin::target::Place;
+use crate::plugin::error::PluginError;
+use crate::plugin::output::{self, OutputFormat};
+use crate::plugin::target::KubeTarget;
 
 /// How often a backup in a volume is looked at.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the operator may take to notice it. An operator that is not there never does.
-const NOTICE_LIMIT: Duration = Duration::from_secs(60);
+const PICKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
 ///
 /// # Errors
-/// [`Failure`] says why there is no backup.
+/// [`PluginError`] says why there is no backup.
 pub(super) async fn run(
-    place: &Place,
+    target: &KubeTarget,
     cluster: Option<&str>,
     destination: Destination,
-    format: Format,
-) -> Result<(), Failure> {
-    let cluster = place.cluster_name(cluster).await?;
+    format: OutputFormat,
+) -> Result<(), PluginError> {
+    let cluster = target.cluster_name(cluster).await?;
     match destination {
         Destination::File { path, is_replaced, is_stale } => {
             let draft = Draft::begin(&path, is_replaced).map_err(|error| not_written(&path, &error))?;
-            let taken = into_file(place, &cluster, draft, &path, is_stale).await?;
-            output::answer(format, &taken, Taken::text)
+            let written = into_file(target, &cluster, draft, &path, is_stale).await?;
+            output::print_result(format, &written, BackupFile::text)
         }
         Destination::Claim(claim) => {
-            let backup = into_volume(place, &cluster, claim).await?;
-            output::answer(format, &backup, volume_text)
+            let backup = into_volume(target, &cluster, claim).await?;
+            output::print_result(format, &backup, volume_text)
         }
     }
 }
@@ -54,7 +54,7 @@ pub(super) async fn run(
 /// A backup that is in a file.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Taken {
+struct BackupFile {
     file: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<String>,
@@ -65,7 +65,7 @@ struct Taken {
     sha256: String,
 }
 
-impl Taken {
+impl BackupFile {
     fn text(&self) -> String {
         let Self { file, cluster_id, revision, bytes, sha256 } = self;
         facts(&[
@@ -79,14 +79,14 @@ impl Taken {
 }
 
 async fn into_file(
-    place: &Place,
+    target: &KubeTarget,
     cluster: &str,
     mut draft: Draft,
     path: &Path,
     is_stale: bool,
-) -> Result<Taken, Failure> {
+) -> Result<BackupFile, PluginError> {
     let what = format!("back up cluster {cluster}");
-    let members = place.reach(cluster).await?;
+    let members = target.connect(cluster).await?;
     let query = SnapshotQuery { consistency: is_stale.then_some(Consistency::Stale) };
     let answer = members.client.back_up(&query).await.map_err(|error| members.failed(&what, &error))?;
     let mut backup: Backup = answer.value;
@@ -94,7 +94,7 @@ async fn into_file(
     loop {
         let chunk = backup.chunk().await.map_err(|error| {
             let why = format!("the download failed after {bytes} bytes: {error}");
-            Failure::with_advice(
+            PluginError::with_advice(
                 ExitReason::Unavailable,
                 &what,
                 &why,
@@ -108,7 +108,7 @@ async fn into_file(
         bytes += chunk.len() as u64;
     }
     draft.keep().map_err(|error| not_written(path, &error))?;
-    Ok(Taken {
+    Ok(BackupFile {
         file: path.display().to_string(),
         cluster_id: answer.cluster_id,
         revision: answer.revision,
@@ -117,45 +117,50 @@ async fn into_file(
     })
 }
 
-fn not_written(path: &Path, error: &io::Error) -> Failure {
-    let ending =
+fn not_written(path: &Path, error: &io::Error) -> PluginError {
+    let exit =
         if error.kind() == ErrorKind::AlreadyExists { ExitReason::Conflict } else { ExitReason::Refused };
-    Failure::new(ending, format!("cannot write {}: {error}", path.display()))
+    PluginError::new(exit, format!("cannot write {}: {error}", path.display()))
 }
 
 /// Lets the operator write the backup, and waits until it is done.
-async fn into_volume(place: &Place, cluster: &str, claim: String) -> Result<HoldfastBackup, Failure> {
-    let backups: Api<HoldfastBackup> = Api::namespaced(place.kube.clone(), &place.namespace);
+async fn into_volume(
+    target: &KubeTarget,
+    cluster: &str,
+    claim: String,
+) -> Result<HoldfastBackup, PluginError> {
+    let backups: Api<HoldfastBackup> = Api::namespaced(target.kube.clone(), &target.namespace);
     let what = format!("back up cluster {cluster} to PVC {claim}");
-    let failed = |error: kube::Error| Failure::of_kubernetes(&what, "create and get holdfastbackups", &error);
+    let failed =
+        |error: kube::Error| PluginError::of_kubernetes(&what, "create and get holdfastbackups", &error);
     let made = backups.create(&PostParams::default(), &resource(cluster, &claim)).await.map_err(failed)?;
     let name = made.name_any();
-    output::remark(&format!(
+    output::note(&format!(
         "holdfastbackup.holdfast.dev/{name} created; the backup continues if you interrupt this command"
     ));
     let (begun, mut told) = (Instant::now(), String::new());
     loop {
         let backup = backups.get(&name).await.map_err(failed)?;
-        match stand(&backup) {
-            Stand::Completed => return Ok(backup),
-            Stand::Failed(why) => {
-                return Err(Failure::new(ExitReason::Refused, format!("cannot {what}: {why}")));
+        match progress(&backup) {
+            BackupProgress::Completed => return Ok(backup),
+            BackupProgress::Failed(why) => {
+                return Err(PluginError::new(ExitReason::Refused, format!("cannot {what}: {why}")));
             }
-            Stand::Unnoticed if NOTICE_LIMIT <= begun.elapsed() => {
+            BackupProgress::NotReconciled if PICKUP_TIMEOUT <= begun.elapsed() => {
                 let next =
                     format!("check that the operator is running; it will then process holdfastbackup/{name}");
                 let why = "the operator has not picked up the HoldfastBackup";
-                return Err(Failure::with_advice(ExitReason::Unavailable, &what, why, &next));
+                return Err(PluginError::with_advice(ExitReason::Unavailable, &what, why, &next));
             }
-            Stand::Unnoticed => {}
-            Stand::Waiting(why) => {
+            BackupProgress::NotReconciled => {}
+            BackupProgress::Waiting(why) => {
                 if why != told {
-                    output::remark(&why);
+                    output::note(&why);
                     told = why;
                 }
             }
         }
-        tokio::time::sleep(LOOK_PERIOD).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -169,9 +174,9 @@ fn resource(cluster: &str, claim: &str) -> HoldfastBackup {
 
 /// Where a backup stands.
 #[derive(Debug, PartialEq, Eq)]
-enum Stand {
+enum BackupProgress {
     /// The operator has said nothing yet.
-    Unnoticed,
+    NotReconciled,
     /// It waits or is written, and what there is to say about that.
     Waiting(String),
     /// It is there.
@@ -180,17 +185,19 @@ enum Stand {
     Failed(String),
 }
 
-fn stand(backup: &HoldfastBackup) -> Stand {
-    let Some(status) = &backup.status else { return Stand::Unnoticed };
+fn progress(backup: &HoldfastBackup) -> BackupProgress {
+    let Some(status) = &backup.status else { return BackupProgress::NotReconciled };
     let ready = status.conditions.iter().find(|condition| condition.type_ == "Ready");
     let said = ready.map(|condition| condition.message.as_str()).filter(|message| !message.is_empty());
     let told = |otherwise: &str| printable(said.unwrap_or(otherwise));
     match status.phase {
-        BackupPhase::Pending if status.observed_generation.is_none() && ready.is_none() => Stand::Unnoticed,
-        BackupPhase::Pending => Stand::Waiting(told("the backup is pending")),
-        BackupPhase::Running => Stand::Waiting(told("the backup is being written")),
-        BackupPhase::Completed => Stand::Completed,
-        BackupPhase::Failed => Stand::Failed(told("the operator reported no reason")),
+        BackupPhase::Pending if status.observed_generation.is_none() && ready.is_none() => {
+            BackupProgress::NotReconciled
+        }
+        BackupPhase::Pending => BackupProgress::Waiting(told("the backup is pending")),
+        BackupPhase::Running => BackupProgress::Waiting(told("the backup is being written")),
+        BackupPhase::Completed => BackupProgress::Completed,
+        BackupPhase::Failed => BackupProgress::Failed(told("the operator reported no reason")),
     }
 }
 
@@ -210,7 +217,7 @@ fn volume_text(backup: &HoldfastBackup) -> String {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{HoldfastBackup, Stand, Taken, resource, stand, volume_text};
+    use super::{BackupFile, BackupProgress, HoldfastBackup, progress, resource, volume_text};
 
     fn backup(status: Value) -> HoldfastBackup {
         let mut backup = resource("prod", "backups");
@@ -220,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn kubernetes_chooses_the_name_and_the_definition_the_rest() {
+    fn a_backup_resource_has_a_generated_name_and_the_default_deadline() {
         let made = serde_json::to_value(resource("prod", "backups")).unwrap();
         assert_eq!(made["metadata"], json!({"generateName": "prod-"}));
         assert_eq!(
@@ -230,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_waited_for_until_it_is_there_or_failed() {
+    fn the_progress_follows_the_phase_and_the_ready_condition() {
         let ready = |message: &str| {
             json!([{
                 "type": "Ready", "status": "False", "reason": "x", "message": message,
@@ -241,19 +248,19 @@ mod tests {
             json!({"phase": "Pending", "conditions": ready("another backup is written to that claim")});
         let failed = json!({"phase": "Failed", "conditions": ready("the volume is full")});
         for (status, expected) in [
-            (Value::Null, Stand::Unnoticed),
-            (json!({}), Stand::Unnoticed),
-            (pending, Stand::Waiting("another backup is written to that claim".to_owned())),
-            (json!({"phase": "Running"}), Stand::Waiting("the backup is being written".to_owned())),
-            (json!({"phase": "Completed"}), Stand::Completed),
-            (failed, Stand::Failed("the volume is full".to_owned())),
+            (Value::Null, BackupProgress::NotReconciled),
+            (json!({}), BackupProgress::NotReconciled),
+            (pending, BackupProgress::Waiting("another backup is written to that claim".to_owned())),
+            (json!({"phase": "Running"}), BackupProgress::Waiting("the backup is being written".to_owned())),
+            (json!({"phase": "Completed"}), BackupProgress::Completed),
+            (failed, BackupProgress::Failed("the volume is full".to_owned())),
         ] {
-            assert_eq!(stand(&backup(status.clone())), expected, "{status}");
+            assert_eq!(progress(&backup(status.clone())), expected, "{status}");
         }
     }
 
     #[test]
-    fn what_there_is_now_is_told() {
+    fn a_finished_backup_is_summarized() {
         let done = json!({"phase": "Completed", "file": "7f3a-812", "revision": 812, "bytes": 90_000});
         assert_eq!(
             volume_text(&backup(done)),
@@ -265,7 +272,7 @@ revision  812
 size      90000 bytes
 "
         );
-        let taken = Taken {
+        let written = BackupFile {
             file: "nightly.backup".to_owned(),
             cluster_id: Some("7f3a".to_owned()),
             revision: Some(812),
@@ -273,7 +280,7 @@ size      90000 bytes
             sha256: "0badc0de".to_owned(),
         };
         assert_eq!(
-            taken.text(),
+            written.text(),
             "\
 file      nightly.backup
 cluster   7f3a

@@ -7,7 +7,7 @@ use clap::{Args, Parser, Subcommand};
 use holdfast_api::duration;
 
 use crate::exit::EXIT_CODES;
-use crate::plugin::output::Format;
+use crate::plugin::output::OutputFormat;
 
 /// Inspect and manage Holdfast clusters on Kubernetes.
 ///
@@ -27,7 +27,7 @@ pub(super) struct CommandLine {
     #[command(flatten)]
     pub(super) globals: Globals,
     #[command(subcommand)]
-    pub(super) command: Command,
+    pub(super) command: PluginCommand,
 }
 
 /// The flags that all commands share, accepted before and after the command's name.
@@ -49,11 +49,11 @@ pub(super) struct Globals {
         long,
         value_name = "FORMAT",
         value_enum,
-        default_value_t = Format::Table,
+        default_value_t = OutputFormat::Table,
         hide_possible_values = true,
         global = true
     )]
-    pub(super) output: Format,
+    pub(super) output: OutputFormat,
     /// Time limit of each request to the members, including its retries, such as 2s or 1m30s.
     /// It does not shorten a backup [default: 15s; 5s for `status`]
     #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "TIME", value_parser = timeout, global = true)]
@@ -69,7 +69,7 @@ fn timeout(text: &str) -> Result<Duration, String> {
 
 /// What is to be done.
 #[derive(Debug, Subcommand)]
-pub(super) enum Command {
+pub(super) enum PluginCommand {
     /// Show a cluster's members, their health and the evidence for it
     ///
     /// Queries every member. NODE is its Kubernetes node, RAFT the leader's view of it,
@@ -91,7 +91,7 @@ pub(super) enum Command {
     #[command(after_help = "Examples:
   kubectl holdfast why
   kubectl holdfast why prod -o json | jq -r '.blockedBy[].guard'")]
-    Why {
+    PlanReport {
         /// Name of the HoldfastCluster [default: the only one in the namespace]
         #[arg(value_name = "CLUSTER")]
         cluster: Option<String>,
@@ -194,15 +194,15 @@ mod tests {
 
     use clap::{CommandFactory, Parser};
 
-    use super::{Command, CommandLine, Destination};
-    use crate::plugin::output::Format;
+    use super::{CommandLine, Destination, PluginCommand};
+    use crate::plugin::output::OutputFormat;
 
     fn parsed(line: &str) -> CommandLine {
         CommandLine::try_parse_from(line.split(' ')).unwrap()
     }
 
     fn backup(line: &str) -> Result<(Option<String>, Destination), &'static str> {
-        let Command::Backup(args) = parsed(line).command else { panic!("{line} is another command") };
+        let PluginCommand::Backup(args) = parsed(line).command else { panic!("{line} is another command") };
         args.read()
     }
 
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn help_fits_a_terminal_and_speaks_of_the_plugin() {
+    fn help_fits_a_terminal_and_names_the_plugin() {
         let command = built();
         for mut command in std::iter::once(command.clone()).chain(command.get_subcommands().cloned()) {
             let help = command.render_long_help().to_string();
@@ -241,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn the_namespace_of_kubernetes_is_not_that_of_holdfast() {
+    fn the_kubernetes_and_holdfast_namespaces_are_separate_flags() {
         for line in [
             "-n apps locks prod --holdfast-namespace payments",
             "locks -n apps --holdfast-namespace payments prod",
         ] {
             let parsed = parsed(line);
             assert_eq!(parsed.globals.namespace.as_deref(), Some("apps"));
-            let Command::Locks { cluster, holdfast_namespace, prefix } = parsed.command else {
+            let PluginCommand::Locks { cluster, holdfast_namespace, prefix } = parsed.command else {
                 panic!("{line}")
             };
             assert_eq!((cluster.as_deref(), &*holdfast_namespace, prefix), (Some("prod"), "payments", None));
@@ -256,13 +256,13 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_of_kubectl_are_taken_before_and_after_the_command() {
+    fn global_flags_are_accepted_before_and_after_the_command() {
         for line in ["--context a --kubeconfig b -o yaml status", "status -o yaml --kubeconfig b --context a"]
         {
             let globals = parsed(line).globals;
             assert_eq!(globals.context.as_deref(), Some("a"));
             assert_eq!(globals.kubeconfig, Some(PathBuf::from("b")));
-            assert_eq!(globals.output, Format::Yaml);
+            assert_eq!(globals.output, OutputFormat::Yaml);
         }
     }
 
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_goes_to_a_file_here_or_a_claim_there() {
+    fn a_backup_goes_to_a_local_file_or_a_pvc() {
         let file = |is_replaced, is_stale| Destination::File { path: "x".into(), is_replaced, is_stale };
         let prod = || Some("prod".to_owned());
         let claim = || Destination::Claim("backups".to_owned());

@@ -7,32 +7,32 @@ use holdfast_api::{Applied, ErrorCode};
 use holdfast_crds::names;
 
 use crate::exit::ExitReason;
-use crate::kubernetes::{account, root_cause};
+use crate::kubernetes::{describe_error, root_cause};
 
 /// A command that failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
-pub(super) struct Failure {
+pub(super) struct PluginError {
     /// In which way.
-    pub(super) ending: ExitReason,
+    pub(super) exit: ExitReason,
     /// Why, and what to do.
     pub(super) reason: String,
 }
 
-impl Failure {
+impl PluginError {
     /// A failure with nothing more to say.
-    pub(super) fn new(ending: ExitReason, reason: impl Into<String>) -> Self {
-        Self { ending, reason: reason.into() }
+    pub(super) fn new(exit: ExitReason, reason: impl Into<String>) -> Self {
+        Self { exit, reason: reason.into() }
     }
 
     /// A failure that somebody can do something about. `what` follows "cannot", as in "read the pods".
-    pub(super) fn with_advice(ending: ExitReason, what: &str, why: &str, next: &str) -> Self {
-        Self::new(ending, format!("cannot {what}: {why}\n  next:  {next}"))
+    pub(super) fn with_advice(exit: ExitReason, what: &str, why: &str, next: &str) -> Self {
+        Self::new(exit, format!("cannot {what}: {why}\n  next:  {next}"))
     }
 
     /// What the Kubernetes API refused or did not answer. `may` is what a role must allow for it, as in "get secrets".
     pub(super) fn of_kubernetes(what: &str, may: &str, error: &kube::Error) -> Self {
-        let why = account(error);
+        let why = describe_error(error);
         let kube::Error::Api(status) = error else {
             let next = "check the connection with `kubectl version` and the context with \
                         `kubectl config current-context`";
@@ -42,14 +42,14 @@ impl Failure {
             let next = format!("request RBAC permission to {may}");
             return Self::with_advice(ExitReason::Denied, what, &why, &next);
         }
-        let ending = match status.code {
+        let exit = match status.code {
             401 => ExitReason::Denied,
             404 => ExitReason::NotFound,
             409 => ExitReason::Conflict,
             500.. => ExitReason::Unavailable,
             _ => ExitReason::Refused,
         };
-        Self::new(ending, format!("cannot {what}: {why}"))
+        Self::new(exit, format!("cannot {what}: {why}"))
     }
 
     /// What the members of a cluster refused or did not answer. `extra` is what else is known, such as what a port-forward said.
@@ -71,12 +71,12 @@ impl Failure {
         if let Some(next) = advice(cluster, error) {
             reason.push_str(&format!("\n  next:  {next}"));
         }
-        Self::new(ending_of(error), reason)
+        Self::new(exit_reason_of(error), reason)
     }
 }
 
 /// How a command ends after this. Codes that no request of the plugin can meet are told by their status alone.
-fn ending_of(error: &ClientError) -> ExitReason {
+fn exit_reason_of(error: &ClientError) -> ExitReason {
     match error {
         ClientError::Problem(problem) if problem.code() == ErrorCode::RouteNotFound => ExitReason::Refused,
         ClientError::Problem(problem) => match problem.status() {
@@ -98,7 +98,7 @@ fn ending_of(error: &ClientError) -> ExitReason {
 fn advice(cluster: &str, error: &ClientError) -> Option<String> {
     match error {
         ClientError::Problem(problem) => advice_on(cluster, problem.code()),
-        ClientError::Unreachable { .. } => Some(ask_why(cluster)),
+        ClientError::Unreachable { .. } => Some(why_hint(cluster)),
         ClientError::OutcomeUnknown { .. } => Some(
             "the request may have been applied or may still be; check the current state before you retry"
                 .to_owned(),
@@ -116,10 +116,10 @@ fn advice_on(cluster: &str, code: ErrorCode) -> Option<String> {
         let both = "--holdfast-namespace selects the Holdfast namespace; -n selects the Kubernetes namespace";
         return Some(both.to_owned());
     }
-    (code.status() == 503).then(|| ask_why(cluster))
+    (code.status() == 503).then(|| why_hint(cluster))
 }
 
-fn ask_why(cluster: &str) -> String {
+fn why_hint(cluster: &str) -> String {
     format!("run `kubectl holdfast why {cluster}` to see the operator's plan")
 }
 
@@ -133,15 +133,15 @@ mod tests {
     use holdfast_api::Problem;
     use kube::core::Status;
 
-    use super::{ErrorCode, ExitReason, Failure};
+    use super::{ErrorCode, ExitReason, PluginError};
     use crate::exit::EXIT_CODES;
 
-    fn refused(code: ErrorCode) -> Failure {
-        Failure::of_members("prod", "transfer leadership", &Problem::new(code, "no").into(), None)
+    fn refused(code: ErrorCode) -> PluginError {
+        PluginError::of_members("prod", "transfer leadership", &Problem::new(code, "no").into(), None)
     }
 
     #[test]
-    fn refusals_of_the_members_have_the_exit_codes_of_the_holdfast_command() {
+    fn member_errors_have_the_exit_codes_of_the_holdfast_command() {
         for (code, exit_code) in [
             (ErrorCode::InvalidName, 2),
             (ErrorCode::Unauthenticated, 6),
@@ -153,14 +153,14 @@ mod tests {
             (ErrorCode::OutcomeUnknown, 5),
             (ErrorCode::DiskReserve, 5),
         ] {
-            let ending = refused(code).ending;
-            assert_eq!(ending.code(), exit_code, "{code}");
+            let exit = refused(code).exit;
+            assert_eq!(exit.code(), exit_code, "{code}");
             assert!(EXIT_CODES.contains(&format!("\n  {exit_code}  ")), "{code}");
         }
     }
 
     #[test]
-    fn a_refusal_says_what_helps() {
+    fn an_error_names_its_remedy() {
         let token = refused(ErrorCode::Unauthenticated);
         assert!(token.reason.ends_with(
             "\n  next:  the admin token is in Secret prod-keys; request RBAC permission to get it"
@@ -170,12 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn what_kubernetes_forbids_names_the_right_that_is_missing() {
+    fn a_forbidden_request_names_the_missing_permission() {
         let status = Status::failure("pods is forbidden", "Forbidden").with_code(403);
-        let failure = Failure::of_kubernetes("list the pods", "list pods", &kube::Error::Api(status.boxed()));
-        assert_eq!(failure.ending, ExitReason::Denied);
+        let error =
+            PluginError::of_kubernetes("list the pods", "list pods", &kube::Error::Api(status.boxed()));
+        assert_eq!(error.exit, ExitReason::Denied);
         assert_eq!(
-            failure.reason,
+            error.reason,
             "cannot list the pods: pods is forbidden\n  next:  request RBAC permission to list pods"
         );
     }

@@ -9,17 +9,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::kubernetes::account;
+use crate::kubernetes::describe_error;
 
 /// A port on loopback that leads to a port of a pod, until it is dropped. Each connection to it is one to the pod.
 #[derive(Debug)]
-pub(super) struct Forward {
+pub(super) struct PortForward {
     address: SocketAddr,
-    passing: JoinHandle<()>,
-    complaint: watch::Receiver<Option<String>>,
+    task: JoinHandle<()>,
+    last_error: watch::Receiver<Option<String>>,
 }
 
-impl Forward {
+impl PortForward {
     /// Listens. Nothing is asked of the pod before somebody connects.
     ///
     /// # Errors
@@ -27,25 +27,25 @@ impl Forward {
     pub(super) async fn to(pods: Api<Pod>, pod: String, port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        let (complain, complaint) = watch::channel(None);
-        let passing = tokio::spawn(async move {
+        let (errors, last_error) = watch::channel(None);
+        let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             loop {
                 tokio::select! {
                     accepted = listener.accept() => {
                         // Without a listener the next connection is refused, which its client tells.
-                        let Ok((near, _)) = accepted else { return };
-                        connections.spawn(pass(near, pods.clone(), pod.clone(), port));
+                        let Ok((local, _)) = accepted else { return };
+                        connections.spawn(relay(local, pods.clone(), pod.clone(), port));
                     }
                     Some(passed) = connections.join_next() => {
                         if let Ok(Err(why)) = passed {
-                            complain.send_replace(Some(format!("the port-forward to {pod} failed: {why}")));
+                            errors.send_replace(Some(format!("the port-forward to {pod} failed: {why}")));
                         }
                     }
                 }
             }
         });
-        Ok(Self { address, passing, complaint })
+        Ok(Self { address, task, last_error })
     }
 
     /// Where it listens.
@@ -54,25 +54,25 @@ impl Forward {
     }
 
     /// What went wrong last, if anything did. Whoever uses the port only sees that its connection ends.
-    pub(super) fn complaint(&self) -> Option<String> {
-        self.complaint.borrow().clone()
+    pub(super) fn last_error(&self) -> Option<String> {
+        self.last_error.borrow().clone()
     }
 }
 
-impl Drop for Forward {
+impl Drop for PortForward {
     fn drop(&mut self) {
-        self.passing.abort();
+        self.task.abort();
     }
 }
 
 /// Passes on what one connection sends either way, until both ends are done.
-async fn pass(mut near: TcpStream, pods: Api<Pod>, pod: String, port: u16) -> Result<(), String> {
-    let mut forwarder = pods.portforward(&pod, &[port]).await.map_err(|error| account(&error))?;
-    let mut far = forwarder.take_stream(port).expect("the port was asked for, and is taken once");
+async fn relay(mut local: TcpStream, pods: Api<Pod>, pod: String, port: u16) -> Result<(), String> {
+    let mut forwarder = pods.portforward(&pod, &[port]).await.map_err(|error| describe_error(&error))?;
+    let mut remote = forwarder.take_stream(port).expect("the port was asked for, and is taken once");
     let refused = forwarder.take_error(port).expect("the port was asked for, and is taken once");
     // How the stream ends says less than the two below.
-    let _ = tokio::io::copy_bidirectional(&mut near, &mut far).await;
-    drop(far);
+    let _ = tokio::io::copy_bidirectional(&mut local, &mut remote).await;
+    drop(remote);
     let ended = forwarder.join().await;
     match refused.await {
         Some(why) => Err(why.trim().to_owned()),

@@ -6,23 +6,23 @@ use holdfast_api::locks::{HolderView, LockList, LockView, QUEUE_SHOWN_IN_LIST_MA
 use holdfast_api::query::{ListQuery, ReadQuery};
 use holdfast_api::terminal::table;
 
-use crate::plugin::error::Failure;
-use crate::plugin::output::{self, Format};
-use crate::plugin::target::Place;
+use crate::plugin::error::PluginError;
+use crate::plugin::output::{self, OutputFormat};
+use crate::plugin::target::KubeTarget;
 
 /// Runs the command.
 ///
 /// # Errors
-/// [`Failure`] says what failed, and what to do.
+/// [`PluginError`] says what failed, and what to do.
 pub(super) async fn run(
-    place: &Place,
+    target: &KubeTarget,
     cluster: Option<&str>,
     namespace: &str,
     prefix: Option<String>,
-    format: Format,
-) -> Result<(), Failure> {
-    let cluster = place.cluster_name(cluster).await?;
-    let members = place.reach(&cluster).await?;
+    format: OutputFormat,
+) -> Result<(), PluginError> {
+    let cluster = target.cluster_name(cluster).await?;
+    let members = target.connect(&cluster).await?;
     let failed =
         |error: ClientError| members.failed(&format!("list the locks of namespace {namespace}"), &error);
     let mut query = ListQuery { prefix, ..ListQuery::default() };
@@ -38,11 +38,11 @@ pub(super) async fn run(
         let whole = members.client.get_lock(namespace, &lock.name, &ReadQuery::default()).await;
         *lock = whole.map_err(failed)?.value;
     }
-    if format == Format::Table && list.items.iter().all(is_free) {
-        output::remark(&format!("no locks are held in namespace {namespace}"));
+    if format == OutputFormat::Table && list.items.iter().all(is_free) {
+        output::note(&format!("no locks are held in namespace {namespace}"));
         return Ok(());
     }
-    output::answer(format, &list, text)
+    output::print_result(format, &list, text)
 }
 
 const fn is_free(lock: &LockView) -> bool {

@@ -31,9 +31,9 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::exit::ExitReason;
-use crate::plugin::command_line::{Command, CommandLine};
-use crate::plugin::error::Failure;
-use crate::plugin::target::Place;
+use crate::plugin::command_line::{CommandLine, PluginCommand};
+use crate::plugin::error::PluginError;
+use crate::plugin::target::KubeTarget;
 
 /// The exit code of a command that was stopped by Ctrl-C, as shells have it.
 const INTERRUPTED: u8 = 130;
@@ -45,7 +45,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            return end(&Failure::new(
+            return report_error(&PluginError::new(
                 ExitReason::Refused,
                 format!("cannot start the async runtime: {error}"),
             ));
@@ -62,37 +62,37 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     runtime.shutdown_background();
     match outcome {
         Some(Ok(())) => ExitCode::SUCCESS,
-        Some(Err(failure)) => end(&failure),
+        Some(Err(error)) => report_error(&error),
         None => ExitCode::from(INTERRUPTED),
     }
 }
 
-async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Failure> {
+async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), PluginError> {
     let format = globals.output;
-    let place = Box::pin(Place::of(&globals));
+    let target = Box::pin(KubeTarget::of(&globals));
     match command {
-        Command::Status { cluster } => status::run(&place.await?, cluster.as_deref(), format).await,
-        Command::Why { cluster } => why::run(&place.await?, cluster.as_deref(), format).await,
-        Command::Locks { cluster, holdfast_namespace, prefix } => {
-            locks::run(&place.await?, cluster.as_deref(), &holdfast_namespace, prefix, format).await
+        PluginCommand::Status { cluster } => status::run(&target.await?, cluster.as_deref(), format).await,
+        PluginCommand::PlanReport { cluster } => why::run(&target.await?, cluster.as_deref(), format).await,
+        PluginCommand::Locks { cluster, holdfast_namespace, prefix } => {
+            locks::run(&target.await?, cluster.as_deref(), &holdfast_namespace, prefix, format).await
         }
-        Command::TransferLeader { cluster, to } => {
-            transfer::run(&place.await?, cluster.as_deref(), to.as_deref(), format).await
+        PluginCommand::TransferLeader { cluster, to } => {
+            transfer::run(&target.await?, cluster.as_deref(), to.as_deref(), format).await
         }
-        Command::Backup(args) => {
+        PluginCommand::Backup(args) => {
             let (cluster, destination) = args.read().map_err(|why| {
                 let next = "see `kubectl holdfast backup --help` for examples";
-                Failure::with_advice(ExitReason::Usage, "take a backup", why, next)
+                PluginError::with_advice(ExitReason::Usage, "take a backup", why, next)
             })?;
-            backup::run(&place.await?, cluster.as_deref(), destination, format).await
+            backup::run(&target.await?, cluster.as_deref(), destination, format).await
         }
     }
 }
 
 /// Says why a command failed, and gives its exit code.
-fn end(failure: &Failure) -> ExitCode {
-    if failure.ending != ExitReason::ReaderGone {
-        output::remark(&format!("error: {failure}"));
+fn report_error(error: &PluginError) -> ExitCode {
+    if error.exit != ExitReason::ReaderGone {
+        output::note(&format!("error: {error}"));
     }
-    ExitCode::from(failure.ending.code())
+    ExitCode::from(error.exit.code())
 }

@@ -11,11 +11,11 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::exit::ExitReason;
-use crate::plugin::error::Failure;
+use crate::plugin::error::PluginError;
 
 /// The form of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum Format {
+pub(super) enum OutputFormat {
     /// Human-readable tables.
     Table,
     /// JSON.
@@ -27,39 +27,41 @@ pub(super) enum Format {
 /// Prints a command's answer: for people as `text` words it, or as a document.
 ///
 /// # Errors
-/// [`Failure`] when standard output does not take it.
-pub(super) fn answer<T: Serialize>(
-    format: Format,
+/// [`PluginError`] when standard output does not take it.
+pub(super) fn print_result<T: Serialize>(
+    format: OutputFormat,
     value: &T,
     text: impl FnOnce(&T) -> String,
-) -> Result<(), Failure> {
+) -> Result<(), PluginError> {
     print(&match format {
-        Format::Table => text(value),
-        Format::Json => serde_json::to_string_pretty(value).expect("the output serializes to JSON") + "\n",
-        Format::Yaml => serde_yaml::to_string(value).expect("the output serializes to YAML"),
+        OutputFormat::Table => text(value),
+        OutputFormat::Json => {
+            serde_json::to_string_pretty(value).expect("the output serializes to JSON") + "\n"
+        }
+        OutputFormat::Yaml => serde_yaml::to_string(value).expect("the output serializes to YAML"),
     })
 }
 
-fn print(text: &str) -> Result<(), Failure> {
+fn print(text: &str) -> Result<(), PluginError> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            Failure::new(ExitReason::ReaderGone, "standard output was closed")
+            PluginError::new(ExitReason::ReaderGone, "standard output was closed")
         } else {
-            Failure::new(ExitReason::Refused, format!("cannot write the output: {error}"))
+            PluginError::new(ExitReason::Refused, format!("cannot write the output: {error}"))
         }
     })
 }
 
 /// Prints to standard error.
-pub(super) fn remark(text: &str) {
+pub(super) fn note(text: &str) {
     // There is nobody left to tell when standard error is closed.
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
 /// Prints a warning to standard error.
 pub(super) fn warning(text: &str) {
-    remark(&format!("warning: {text}"));
+    note(&format!("warning: {text}"));
 }
 
 /// How long ago something was, in whole seconds: Kubernetes keeps no more of a time. The clocks of two machines differ, so

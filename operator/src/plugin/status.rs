@@ -14,51 +14,55 @@ use kube::ResourceExt;
 use serde::Serialize;
 
 use crate::cluster::evidence::{
-    self, GossipSays, KubernetesSays, MemberEvidence, NodeSays, RaftSays, Sources, role_to_text,
+    self, GossipEvidence, MemberEvidence, PodEvidence, RaftEvidence, SelfReport, Sources, role_to_text,
 };
 use crate::cluster::observe;
-use crate::cluster::observed::{NodeAnswer, Observed, Slot};
+use crate::cluster::observed::{MemberResponse, Observed, Slot};
 use crate::cluster::validate::validate;
 use crate::members::Members;
-use crate::plugin::error::Failure;
-use crate::plugin::output::{self, Format};
-use crate::plugin::target::{NodePod, Place};
+use crate::plugin::error::PluginError;
+use crate::plugin::output::{self, OutputFormat};
+use crate::plugin::target::{KubeTarget, MemberPod};
 use crate::plugin::why;
 
 /// How long a member may take to answer through a port-forward, which needs some round trips before the question is asked.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The role of those who count for the quorum.
 const VOTER: &str = "voter";
 
 /// Runs the command.
 ///
 /// # Errors
-/// [`Failure`] says what failed, and what to do.
-pub(super) async fn run(place: &Place, cluster: Option<&str>, format: Format) -> Result<(), Failure> {
-    let cluster = place.cluster(cluster).await?;
+/// [`PluginError`] says what failed, and what to do.
+pub(super) async fn run(
+    target: &KubeTarget,
+    cluster: Option<&str>,
+    format: OutputFormat,
+) -> Result<(), PluginError> {
+    let cluster = target.cluster(cluster).await?;
     let now = Timestamp::now();
-    let report = match Box::pin(look(place, &cluster, now)).await {
-        Ok((observed, members)) => Report::of_look(&cluster, &observed, members),
+    let report = match Box::pin(observe_cluster(target, &cluster, now)).await {
+        Ok((observed, members)) => StatusReport::of_observation(&cluster, &observed, members),
         Err(why) => {
             output::warning(&format!(
                 "showing the status last recorded by the operator, because the members could not \
                  be queried: {why}"
             ));
-            Report::of_status(&cluster)
+            StatusReport::of_status(&cluster)
         }
     };
-    if let Some(outage) = report.outage().filter(|_| format != Format::Table) {
+    if let Some(outage) = report.outage().filter(|_| format != OutputFormat::Table) {
         output::warning(&outage);
     }
-    output::answer(format, &report, |report| report.text(now))
+    output::print_result(format, &report, |report| report.text(now))
 }
 
 /// Looks as the operator does, and asks the members.
 ///
 /// # Errors
 /// Why that is not possible, such as a right that is missing.
-async fn look(
-    place: &Place,
+async fn observe_cluster(
+    target: &KubeTarget,
     cluster: &HoldfastCluster,
     now: Timestamp,
 ) -> Result<(Observed, Vec<MemberEvidence>), String> {
@@ -69,14 +73,15 @@ async fn look(
         let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
         format!("the HoldfastCluster is invalid: {}", faults.join("; "))
     })?;
-    let pods = place.pods(&cluster.name_any()).await.map_err(|failure| failure.reason)?;
+    let pods = target.pods(&cluster.name_any()).await.map_err(|error| error.reason)?;
     if let Some(first) = pods.first() {
-        place.check_right(first).await.map_err(|failure| failure.reason)?;
+        target.check_port_forward(first).await.map_err(|error| error.reason)?;
     }
-    let looked = Box::pin(observe::objects(&place.kube, cluster)).await;
-    let observe::Look { mut observed, members, .. } = looked.map_err(|error| format!("cannot {error}"))?;
+    let objects = Box::pin(observe::objects(&target.kube, cluster)).await;
+    let observe::Observation { mut observed, members, .. } =
+        objects.map_err(|error| format!("cannot {error}"))?;
     let members = &members;
-    let answers = pods.iter().map(|pod| async move { (pod.slot, ask(place, members, pod).await) });
+    let answers = pods.iter().map(|pod| async move { (pod.slot, query_member(target, members, pod).await) });
     for (slot, answer) in join_all(answers).await {
         observed.slots.entry(Slot(slot)).or_default().answer = answer;
     }
@@ -85,15 +90,15 @@ async fn look(
 }
 
 /// What the node in a pod answers.
-async fn ask(place: &Place, members: &Members, pod: &NodePod) -> Option<NodeAnswer> {
-    let way = place.way_to(pod).await.ok()?;
-    let client = members.client(&way.endpoint()).ok()?;
-    let timeout = place.timeout.unwrap_or(ANSWER_LIMIT);
+async fn query_member(target: &KubeTarget, members: &Members, pod: &MemberPod) -> Option<MemberResponse> {
+    let route = target.route_to(pod).await.ok()?;
+    let client = members.client(&route.endpoint()).ok()?;
+    let timeout = target.timeout.unwrap_or(RESPONSE_TIMEOUT);
     let client = client.with_attempt_timeout(timeout).with_deadline(timeout);
-    let answer = observe::answer(&client, &pod.name).await;
+    let answer = observe::query_status(&client, &pod.name).await;
     // Without this, a broken port-forward would look like a member that is down.
-    if let Some(complaint) = way.complaint().filter(|_| answer.is_none()) {
-        output::warning(&terminal::printable(&complaint));
+    if let Some(last_error) = route.last_error().filter(|_| answer.is_none()) {
+        output::warning(&terminal::printable(&last_error));
     }
     answer
 }
@@ -101,7 +106,7 @@ async fn ask(place: &Place, members: &Members, pod: &NodePod) -> Option<NodeAnsw
 /// What is told of a cluster.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct StatusReport {
     cluster: String,
     /// Whether the members were asked just now. Else all is as the operator last wrote it down.
     is_live: bool,
@@ -110,17 +115,17 @@ struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    leader: Option<Leader>,
+    leader: Option<LeaderSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
     next_step: String,
     is_held_back: bool,
-    members: Vec<Member>,
+    members: Vec<MemberRow>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Leader {
+struct LeaderSummary {
     name: String,
     node_id: String,
     term: u64,
@@ -128,7 +133,7 @@ struct Leader {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Member {
+struct MemberRow {
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     node_id: Option<String>,
@@ -139,11 +144,11 @@ struct Member {
     #[serde(skip_serializing_if = "Option::is_none")]
     machine: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    evidence: Option<Evidence>,
+    evidence: Option<EvidenceSummary>,
 }
 
 /// A state as the resource spells it.
-const fn word(state: MemberState) -> &'static str {
+const fn state_name(state: MemberState) -> &'static str {
     match state {
         MemberState::Alive => "Alive",
         MemberState::Suspect => "Suspect",
@@ -155,7 +160,7 @@ const fn word(state: MemberState) -> &'static str {
 
 /// Who says what of a member, in a word or two.
 #[derive(Debug, Serialize)]
-struct Evidence {
+struct EvidenceSummary {
     raft: String,
     gossip: String,
     kubernetes: String,
@@ -165,11 +170,11 @@ struct Evidence {
     cells: [String; 4],
 }
 
-impl Report {
+impl StatusReport {
     /// What the resource says by itself.
     fn of_status(cluster: &HoldfastCluster) -> Self {
         let status = cluster.status.clone().unwrap_or_default();
-        let leader = status.leader.map(|leader| Leader {
+        let leader = status.leader.map(|leader| LeaderSummary {
             name: leader.member,
             node_id: leader.node_id,
             term: u64::try_from(leader.term).unwrap_or(0),
@@ -183,23 +188,23 @@ impl Report {
             revision: None,
             is_held_back: !status.plan.blocked_by.is_empty(),
             next_step: status.plan.next_step,
-            members: status.members.into_iter().map(Member::of_status).collect(),
+            members: status.members.into_iter().map(MemberRow::of_status).collect(),
         }
     }
 
     /// The same with what the members say now.
-    fn of_look(cluster: &HoldfastCluster, observed: &Observed, members: Vec<MemberEvidence>) -> Self {
-        let led = observed.led();
-        let leader = led.map(|led| Leader {
-            name: led.name.clone(),
-            node_id: led.node_id.to_string(),
-            term: led.term,
+    fn of_observation(cluster: &HoldfastCluster, observed: &Observed, members: Vec<MemberEvidence>) -> Self {
+        let leader_view = observed.led();
+        let leader = leader_view.map(|leader_view| LeaderSummary {
+            name: leader_view.name.clone(),
+            node_id: leader_view.node_id.to_string(),
+            term: leader_view.term,
         });
         Self {
             is_live: true,
             leader,
-            revision: led.map(|led| led.revision),
-            members: members.into_iter().map(|member| Member::of_look(member, observed)).collect(),
+            revision: leader_view.map(|leader_view| leader_view.revision),
+            members: members.into_iter().map(|member| MemberRow::of_observation(member, observed)).collect(),
             ..Self::of_status(cluster)
         }
     }
@@ -217,10 +222,10 @@ impl Report {
     }
 
     fn text(&self, now: Timestamp) -> String {
-        let Some(phase) = &self.phase else { return why::unseen(&self.cluster) };
+        let Some(phase) = &self.phase else { return why::not_reconciled_text(&self.cluster) };
         let leader = self.leader.as_ref().map_or_else(
             || "none".to_owned(),
-            |Leader { name, node_id, term }| format!("{name} ({node_id}) in term {term}"),
+            |LeaderSummary { name, node_id, term }| format!("{name} ({node_id}) in term {term}"),
         );
         let mut facts = vec![
             ("cluster", self.cluster.clone()),
@@ -243,8 +248,8 @@ impl Report {
         let outage = self.outage().map(|outage| outage + "\n\n").unwrap_or_default();
         let mut text = format!("{outage}{}\n{}", terminal::facts(&facts), terminal::table(shown, &rows));
         for member in self.members.iter().filter(|member| member.state != MemberState::Alive) {
-            let Member { name, state, reason, .. } = member;
-            text.push_str(&format!("\n{name} is {}: {}", word(*state), terminal::printable(reason)));
+            let MemberRow { name, state, reason, .. } = member;
+            text.push_str(&format!("\n{name} is {}: {}", state_name(*state), terminal::printable(reason)));
         }
         text.trim_end().to_owned() + "\n"
     }
@@ -258,14 +263,14 @@ impl Report {
         }
     }
 
-    fn row(&self, member: &Member, now: Timestamp) -> Vec<String> {
+    fn row(&self, member: &MemberRow, now: Timestamp) -> Vec<String> {
         let unknown = || "-".to_owned();
         let leads =
             self.leader.as_ref().is_some_and(|leader| Some(&leader.node_id) == member.node_id.as_ref());
         let mut row = vec![
             member.name.clone(),
             if leads { "leader".to_owned() } else { member.role.clone() },
-            word(member.state).to_owned(),
+            state_name(member.state).to_owned(),
             output::age(member.since.0, now),
             member.machine.clone().unwrap_or_else(unknown),
         ];
@@ -276,13 +281,13 @@ impl Report {
     }
 }
 
-impl Member {
+impl MemberRow {
     fn of_status(member: MemberStatus) -> Self {
         let MemberStatus { name, slot: _, node_id, role, state, since, reason, node } = member;
         Self { name, node_id, role, state, since, reason, machine: node, evidence: None }
     }
 
-    fn of_look(member: MemberEvidence, observed: &Observed) -> Self {
+    fn of_observation(member: MemberEvidence, observed: &Observed) -> Self {
         let MemberEvidence { name, slot, node, role, state, since, reason, sources } = member;
         let pod = slot.and_then(|slot| observed.slots.get(&slot)?.pod.as_ref());
         Self {
@@ -293,79 +298,79 @@ impl Member {
             since: Time(since),
             reason,
             machine: pod.and_then(|pod| Some(pod.machine.as_ref()?.name.clone())),
-            evidence: Some(Evidence::of(&sources)),
+            evidence: Some(EvidenceSummary::of(&sources)),
         }
     }
 }
 
-impl Evidence {
+impl EvidenceSummary {
     fn cells(Sources { raft, gossip, kubernetes, node }: &Sources) -> [String; 4] {
-        let GossipSays { dead_by, alive_by, of } = *gossip;
+        let GossipEvidence { dead_by, alive_by, of } = *gossip;
         let raft = match raft {
-            RaftSays::Hears => "ok".to_owned(),
-            RaftSays::Lags(lag) => format!("lagging by {lag}"),
-            RaftSays::Differs => "state differs".to_owned(),
-            RaftSays::Silent => "unreachable".to_owned(),
-            RaftSays::NoMember => "not a member".to_owned(),
-            RaftSays::NoLeader => "no leader".to_owned(),
+            RaftEvidence::Hears => "ok".to_owned(),
+            RaftEvidence::Lags(lag) => format!("lagging by {lag}"),
+            RaftEvidence::Differs => "state differs".to_owned(),
+            RaftEvidence::Silent => "unreachable".to_owned(),
+            RaftEvidence::NoMember => "not a member".to_owned(),
+            RaftEvidence::NoLeader => "no leader".to_owned(),
         };
         let gossip = match dead_by {
             0 => format!("{alive_by}/{of} alive"),
             _ => format!("{alive_by}/{of} alive, {dead_by} dead"),
         };
         let kubernetes = match kubernetes {
-            KubernetesSays::Ready => "ready",
-            KubernetesSays::NotReady(_) => "not ready",
-            KubernetesSays::Ending => "terminating",
-            KubernetesSays::NoPod => "no pod",
-            KubernetesSays::MachineSilent { .. } => "node NotReady",
-            KubernetesSays::MachineGone { .. } => "node deleted",
+            PodEvidence::Ready => "ready",
+            PodEvidence::NotReady(_) => "not ready",
+            PodEvidence::Ending => "terminating",
+            PodEvidence::NoPod => "no pod",
+            PodEvidence::MachineSilent { .. } => "node NotReady",
+            PodEvidence::MachineGone { .. } => "node deleted",
         };
         let node = match node {
-            NodeSays::Does(Phase::Waiting) => "waiting to join",
-            NodeSays::Does(Phase::Electing) => "electing",
-            NodeSays::Does(Phase::Synchronizing) => "catching up",
-            NodeSays::Does(Phase::Serving) => "serving",
-            NodeSays::Does(Phase::NoQuorum) => "no quorum",
-            NodeSays::Does(Phase::Removed) => "removed",
-            NodeSays::Nothing => "no response",
+            SelfReport::Does(Phase::Waiting) => "waiting to join",
+            SelfReport::Does(Phase::Electing) => "electing",
+            SelfReport::Does(Phase::Synchronizing) => "catching up",
+            SelfReport::Does(Phase::Serving) => "serving",
+            SelfReport::Does(Phase::NoQuorum) => "no quorum",
+            SelfReport::Does(Phase::Removed) => "removed",
+            SelfReport::Nothing => "no response",
         };
         [raft, gossip, kubernetes.to_owned(), node.to_owned()]
     }
 
     fn of(sources: &Sources) -> Self {
         let Sources { raft, gossip, kubernetes, node } = sources;
-        let GossipSays { dead_by, alive_by, of } = *gossip;
+        let GossipEvidence { dead_by, alive_by, of } = *gossip;
         Self {
             cells: Self::cells(sources),
             raft: match raft {
-                RaftSays::Hears => "heard".to_owned(),
-                RaftSays::Lags(lag) => format!("heard, lacks {lag}"),
-                RaftSays::Differs => "heard, state differs".to_owned(),
-                RaftSays::Silent => "silent".to_owned(),
-                RaftSays::NoMember => "no member".to_owned(),
-                RaftSays::NoLeader => "no leader".to_owned(),
+                RaftEvidence::Hears => "heard".to_owned(),
+                RaftEvidence::Lags(lag) => format!("heard, lacks {lag}"),
+                RaftEvidence::Differs => "heard, state differs".to_owned(),
+                RaftEvidence::Silent => "silent".to_owned(),
+                RaftEvidence::NoMember => "no member".to_owned(),
+                RaftEvidence::NoLeader => "no leader".to_owned(),
             },
             gossip: match dead_by {
                 0 => format!("heard by {alive_by} of {of}"),
                 _ => format!("heard by {alive_by} of {of}, not by {dead_by}"),
             },
             kubernetes: match kubernetes {
-                KubernetesSays::Ready => "ready".to_owned(),
-                KubernetesSays::NotReady(_) => "not ready".to_owned(),
-                KubernetesSays::Ending => "ending".to_owned(),
-                KubernetesSays::NoPod => "no pod".to_owned(),
-                KubernetesSays::MachineSilent { .. } => "machine silent".to_owned(),
-                KubernetesSays::MachineGone { .. } => "machine gone".to_owned(),
+                PodEvidence::Ready => "ready".to_owned(),
+                PodEvidence::NotReady(_) => "not ready".to_owned(),
+                PodEvidence::Ending => "ending".to_owned(),
+                PodEvidence::NoPod => "no pod".to_owned(),
+                PodEvidence::MachineSilent { .. } => "machine silent".to_owned(),
+                PodEvidence::MachineGone { .. } => "machine gone".to_owned(),
             },
             asked: match node {
-                NodeSays::Does(Phase::Waiting) => "waits to join",
-                NodeSays::Does(Phase::Electing) => "looks for a leader",
-                NodeSays::Does(Phase::Synchronizing) => "catches up",
-                NodeSays::Does(Phase::Serving) => "serves",
-                NodeSays::Does(Phase::NoQuorum) => "lacks a quorum",
-                NodeSays::Does(Phase::Removed) => "was removed",
-                NodeSays::Nothing => "silent",
+                SelfReport::Does(Phase::Waiting) => "waits to join",
+                SelfReport::Does(Phase::Electing) => "looks for a leader",
+                SelfReport::Does(Phase::Synchronizing) => "catches up",
+                SelfReport::Does(Phase::Serving) => "serves",
+                SelfReport::Does(Phase::NoQuorum) => "lacks a quorum",
+                SelfReport::Does(Phase::Removed) => "was removed",
+                SelfReport::Nothing => "silent",
             }
             .to_owned(),
         }
@@ -380,7 +385,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::observed::SlotSeen;
+    use crate::cluster::observed::ObservedSlot;
 
     fn cluster() -> HoldfastCluster {
         let member = |name: &str, id: u64, state: &str, reason: &str| {
@@ -412,9 +417,9 @@ mod tests {
     }
 
     #[test]
-    fn without_rights_the_operators_own_words_are_repeated() {
+    fn without_permissions_the_recorded_status_is_shown() {
         assert_eq!(
-            Report::of_status(&cluster()).text(now()),
+            StatusReport::of_status(&cluster()).text(now()),
             "\
 cluster  prod
 id       7f3a
@@ -433,15 +438,15 @@ prod-1 is Down: CrashLoopBackOff
     }
 
     #[test]
-    fn each_verdict_stands_beside_who_says_what() {
+    fn each_state_is_shown_with_its_evidence() {
         let view = json!({
             "cluster_id": "7f3a", "node_id": NodeId(1), "name": "prod-0", "leader": NodeId(1), "term": 4, "phase": "serving",
             "revision": 812, "applied_index": 90, "membership_log_id": "4-1-7", "members": [],
             "self": {"id": NodeId(1), "name": "prod-0", "api": "a:1", "peer": "a:2", "gossip": "a:3", "ops": "a:4"},
             "policy": "open", "joint": null, "removed": [], "quorum_ack_ms": 4, "snapshot_progress": null,
         });
-        let answer = NodeAnswer { cluster: serde_json::from_value(view).unwrap(), gossip: None };
-        let leading = SlotSeen { answer: Some(answer), ..SlotSeen::default() };
+        let answer = MemberResponse { cluster: serde_json::from_value(view).unwrap(), gossip: None };
+        let leading = ObservedSlot { answer: Some(answer), ..ObservedSlot::default() };
         let observed = Observed {
             status: cluster().status.unwrap(),
             stateful_set: None,
@@ -461,23 +466,23 @@ prod-1 is Down: CrashLoopBackOff
             sources,
         };
         let heard = Sources {
-            raft: RaftSays::Hears,
-            gossip: GossipSays { dead_by: 0, alive_by: 1, of: 1 },
-            kubernetes: KubernetesSays::Ready,
-            node: NodeSays::Does(Phase::Serving),
+            raft: RaftEvidence::Hears,
+            gossip: GossipEvidence { dead_by: 0, alive_by: 1, of: 1 },
+            kubernetes: PodEvidence::Ready,
+            node: SelfReport::Does(Phase::Serving),
         };
         let silent = Sources {
-            raft: RaftSays::Silent,
-            gossip: GossipSays { dead_by: 1, alive_by: 0, of: 1 },
-            kubernetes: KubernetesSays::NotReady("CrashLoopBackOff".to_owned()),
-            node: NodeSays::Nothing,
+            raft: RaftEvidence::Silent,
+            gossip: GossipEvidence { dead_by: 1, alive_by: 0, of: 1 },
+            kubernetes: PodEvidence::NotReady("CrashLoopBackOff".to_owned()),
+            node: SelfReport::Nothing,
         };
         let members = vec![
             member(0, MemberState::Alive, "in contact with the leader", heard),
             member(1, MemberState::Down, "CrashLoopBackOff", silent),
         ];
         assert_eq!(
-            Report::of_look(&cluster(), &observed, members).text(now()),
+            StatusReport::of_observation(&cluster(), &observed, members).text(now()),
             "\
 cluster   prod
 id        7f3a
@@ -498,15 +503,17 @@ prod-1 is Down: CrashLoopBackOff
 
     #[test]
     fn a_lost_quorum_comes_first_even_if_the_recorded_phase_is_running() {
-        let report = Report { is_live: true, leader: None, ..Report::of_status(&cluster()) };
+        let report = StatusReport { is_live: true, leader: None, ..StatusReport::of_status(&cluster()) };
         let text = report.text(now());
         assert!(text.starts_with("NO QUORUM: ") && text.contains("phase    Running"), "{text}");
-        assert_eq!(Report { cluster_id: None, ..report }.outage(), None);
+        assert_eq!(StatusReport { cluster_id: None, ..report }.outage(), None);
     }
 
     #[test]
-    fn a_resource_that_no_operator_has_seen_is_told_so() {
+    fn a_resource_that_was_never_reconciled_is_reported() {
         let new = HoldfastCluster { status: None, ..cluster() };
-        assert!(Report::of_status(&new).text(now()).starts_with("No operator has reconciled prod yet."));
+        assert!(
+            StatusReport::of_status(&new).text(now()).starts_with("No operator has reconciled prod yet.")
+        );
     }
 }

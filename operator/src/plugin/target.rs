@@ -18,8 +18,8 @@ use crate::exit::ExitReason;
 use crate::kubernetes::{self, is_forbidden, root_cause};
 use crate::members::{self, API_PORT};
 use crate::plugin::command_line::Globals;
-use crate::plugin::error::Failure;
-use crate::plugin::forward::Forward;
+use crate::plugin::error::PluginError;
+use crate::plugin::forward::PortForward;
 use crate::plugin::output;
 
 /// How long a call is tried: several elections fit in, and a person still waits for the answer.
@@ -31,7 +31,7 @@ const OTHER_NAMESPACES: &str =
     "list the clusters of all namespaces with `kubectl get hfc -A`, then select a namespace with -n";
 
 /// A Kubernetes namespace, and who asks.
-pub(super) struct Place {
+pub(super) struct KubeTarget {
     /// The client of the Kubernetes API.
     pub(super) kube: kube::Client,
     /// The namespace.
@@ -41,23 +41,23 @@ pub(super) struct Place {
     /// The URL of the API server.
     server: String,
     /// Whether this process runs in a pod, and so reaches others directly.
-    is_inside: bool,
+    is_in_cluster: bool,
 }
 
-impl Place {
+impl KubeTarget {
     /// The place that the flags, the kubeconfig or the pod of this process names.
     ///
     /// # Errors
-    /// [`Failure`] when none of them does.
-    pub(super) async fn of(globals: &Globals) -> Result<Self, Failure> {
-        let (config, is_inside) = config(globals).await?;
+    /// [`PluginError`] when none of them does.
+    pub(super) async fn of(globals: &Globals) -> Result<Self, PluginError> {
+        let (config, is_in_cluster) = config(globals).await?;
         let namespace = globals.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let server = config.cluster_url.to_string();
         let kube = kubernetes::client(config);
         let kube = kube.map_err(|error| {
-            Failure::of_kubernetes("create the Kubernetes client", "access the API server", &error)
+            PluginError::of_kubernetes("create the Kubernetes client", "access the API server", &error)
         })?;
-        Ok(Self { kube, namespace, timeout: globals.timeout, server, is_inside })
+        Ok(Self { kube, namespace, timeout: globals.timeout, server, is_in_cluster })
     }
 
     /// Awaits a command's first request, and warns if the API server is slow to respond.
@@ -75,8 +75,8 @@ impl Place {
     /// Only metadata is read, so that a resource which this program does not understand keeps nobody from its members.
     ///
     /// # Errors
-    /// [`Failure`] when there is no such cluster, or when there are several and none was named.
-    pub(super) async fn cluster_name(&self, named: Option<&str>) -> Result<String, Failure> {
+    /// [`PluginError`] when there is no such cluster, or when there are several and none was named.
+    pub(super) async fn cluster_name(&self, named: Option<&str>) -> Result<String, PluginError> {
         let (clusters, namespace) = (self.clusters(), &self.namespace);
         if let Some(name) = named {
             let found = self.first_request(Box::pin(clusters.get_metadata(name))).await;
@@ -91,8 +91,8 @@ impl Place {
     /// The cluster that is meant.
     ///
     /// # Errors
-    /// As [`Place::cluster_name`].
-    pub(super) async fn cluster(&self, named: Option<&str>) -> Result<HoldfastCluster, Failure> {
+    /// As [`KubeTarget::cluster_name`].
+    pub(super) async fn cluster(&self, named: Option<&str>) -> Result<HoldfastCluster, PluginError> {
         let name = match named {
             Some(name) => name.to_owned(),
             None => self.cluster_name(None).await?,
@@ -106,19 +106,19 @@ impl Place {
         Api::namespaced(self.kube.clone(), &self.namespace)
     }
 
-    fn no_cluster(&self, name: &str, error: &kube::Error) -> Failure {
+    fn no_cluster(&self, name: &str, error: &kube::Error) -> PluginError {
         no_cluster(&format!("get cluster {name} in namespace {}", self.namespace), error)
     }
 
     /// The pods of a cluster that run a node, in the order of their slots.
     ///
     /// # Errors
-    /// [`Failure`] when they may not be read.
-    pub(super) async fn pods(&self, cluster: &str) -> Result<Vec<NodePod>, Failure> {
+    /// [`PluginError`] when they may not be read.
+    pub(super) async fn pods(&self, cluster: &str) -> Result<Vec<MemberPod>, PluginError> {
         let of_cluster = ListParams::default().labels(&format!("{}={cluster}", names::LABEL_CLUSTER));
         let pods = self.pod_api().list(&of_cluster).await;
-        let pods = pods.map_err(|error| Failure::of_kubernetes("list the pods", "list pods", &error))?;
-        let mut found: Vec<NodePod> = pods.iter().filter_map(|pod| NodePod::of(cluster, pod)).collect();
+        let pods = pods.map_err(|error| PluginError::of_kubernetes("list the pods", "list pods", &error))?;
+        let mut found: Vec<MemberPod> = pods.iter().filter_map(|pod| MemberPod::of(cluster, pod)).collect();
         found.sort_by_key(|pod| pod.slot);
         Ok(found)
     }
@@ -126,30 +126,30 @@ impl Place {
     /// The members of a cluster behind one client, which shows them the admin token if the caller may read it.
     ///
     /// # Errors
-    /// [`Failure`] when no pod runs, or when the caller may not reach them.
-    pub(super) async fn reach(&self, cluster: &str) -> Result<Reach, Failure> {
+    /// [`PluginError`] when no pod runs, or when the caller may not reach them.
+    pub(super) async fn connect(&self, cluster: &str) -> Result<MemberConnection, PluginError> {
         let mut pods = self.pods(cluster).await?;
         // Those that take requests first; the others can still give what they have.
         pods.sort_by_key(|pod| !pod.is_ready);
         let Some(first) = pods.first() else {
             let what = format!("connect to cluster {cluster}");
             let next = format!("run `kubectl holdfast why {cluster}` to see the operator's plan");
-            return Err(Failure::with_advice(
+            return Err(PluginError::with_advice(
                 ExitReason::Unavailable,
                 &what,
                 "none of its pods is running",
                 &next,
             ));
         };
-        self.check_right(first).await?;
+        self.check_port_forward(first).await?;
         let token = self.admin_token(cluster).await?;
-        let mut ways = Vec::new();
+        let mut routes = Vec::new();
         for pod in &pods {
-            ways.push(self.way_to(pod).await?);
+            routes.push(self.route_to(pod).await?);
         }
-        let names = ways.iter().zip(pods).map(|(way, pod)| (way.endpoint(), pod.name));
-        let unreported = Unreported(Mutex::new(names.collect()));
-        let client = Client::builder(ways.iter().map(Way::endpoint))
+        let names = routes.iter().zip(pods).map(|(route, pod)| (route.endpoint(), pod.name));
+        let unreported = UnreportedPods(Mutex::new(names.collect()));
+        let client = Client::builder(routes.iter().map(PodRoute::endpoint))
             .deadline(self.timeout.unwrap_or(CALL_DEADLINE))
             .on_retry(move |endpoint, error| {
                 if let Some(warning) = unreported.warning(endpoint, error) {
@@ -157,31 +157,33 @@ impl Place {
                 }
             });
         let client = token.as_deref().into_iter().fold(client, ClientBuilder::admin_token).build();
-        let client = client.map_err(|error| Failure::new(ExitReason::Refused, error.to_string()))?;
-        Ok(Reach { client, ways, cluster: cluster.to_owned() })
+        let client = client.map_err(|error| PluginError::new(ExitReason::Refused, error.to_string()))?;
+        Ok(MemberConnection { client, routes, cluster: cluster.to_owned() })
     }
 
     /// The way to the API of a pod.
     ///
     /// # Errors
-    /// [`Failure`] when there is no port to listen on.
-    pub(super) async fn way_to(&self, pod: &NodePod) -> Result<Way, Failure> {
-        if self.is_inside {
-            return Ok(Way::Direct(SocketAddr::new(pod.ip, API_PORT)));
+    /// [`PluginError`] when there is no port to listen on.
+    pub(super) async fn route_to(&self, pod: &MemberPod) -> Result<PodRoute, PluginError> {
+        if self.is_in_cluster {
+            return Ok(PodRoute::Direct(SocketAddr::new(pod.ip, API_PORT)));
         }
-        let forward = Forward::to(self.pod_api(), pod.name.clone(), API_PORT).await;
-        forward.map(Way::Forwarded).map_err(|error| {
-            Failure::new(ExitReason::Refused, format!("cannot listen on a local port: {error}"))
+        let forward = PortForward::to(self.pod_api(), pod.name.clone(), API_PORT).await;
+        forward.map(PodRoute::Forwarded).map_err(|error| {
+            PluginError::new(ExitReason::Refused, format!("cannot listen on a local port: {error}"))
         })
     }
 
     /// The admin token; none where the caller may not read it, or the cluster has none.
-    async fn admin_token(&self, cluster: &str) -> Result<Option<String>, Failure> {
+    async fn admin_token(&self, cluster: &str) -> Result<Option<String>, PluginError> {
         let secrets: Api<Secret> = Api::namespaced(self.kube.clone(), &self.namespace);
         let secret = match secrets.get_opt(&names::keys_secret(cluster)).await {
             Ok(secret) => secret,
             Err(error) if is_forbidden(&error) => None,
-            Err(error) => return Err(Failure::of_kubernetes("read the admin token", "get secrets", &error)),
+            Err(error) => {
+                return Err(PluginError::of_kubernetes("read the admin token", "get secrets", &error));
+            }
         };
         Ok(secret.as_ref().and_then(members::admin_token))
     }
@@ -193,15 +195,15 @@ impl Place {
     /// Finds out whether the caller may reach pods at all. Else every call would be tried in vain until its time is over.
     ///
     /// # Errors
-    /// [`Failure`] names the right that is missing.
-    pub(super) async fn check_right(&self, pod: &NodePod) -> Result<(), Failure> {
-        if self.is_inside {
+    /// [`PluginError`] names the right that is missing.
+    pub(super) async fn check_port_forward(&self, pod: &MemberPod) -> Result<(), PluginError> {
+        if self.is_in_cluster {
             return Ok(());
         }
         match self.pod_api().portforward(&pod.name, &[API_PORT]).await {
             Err(error) if is_forbidden(&error) => {
                 let what = format!("port-forward to pod {}", pod.name);
-                Err(Failure::of_kubernetes(&what, "get and create pods/portforward", &error))
+                Err(PluginError::of_kubernetes(&what, "get and create pods/portforward", &error))
             }
             // A pod that cannot be reached is no reason to ask no other.
             Err(_) => Ok(()),
@@ -214,9 +216,9 @@ impl Place {
 }
 
 /// The names of the pods that no warning has mentioned yet, by their endpoints.
-struct Unreported(Mutex<BTreeMap<String, String>>);
+struct UnreportedPods(Mutex<BTreeMap<String, String>>);
 
-impl Unreported {
+impl UnreportedPods {
     /// Returns the warning about a pod's first failed attempt. It names the pod, because the local port of a
     /// port-forward means nothing to the user.
     fn warning(&self, endpoint: &str, error: &AttemptError) -> Option<String> {
@@ -227,13 +229,13 @@ impl Unreported {
 }
 
 /// The configuration of the Kubernetes client, and whether it is that of the pod in which this process runs.
-async fn config(globals: &Globals) -> Result<(Config, bool), Failure> {
+async fn config(globals: &Globals) -> Result<(Config, bool), PluginError> {
     let Globals { context, kubeconfig, .. } = globals;
     let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
     let unusable = |error: KubeconfigError| {
         let next =
             "set --kubeconfig or KUBECONFIG, and choose a --context from `kubectl config get-contexts`";
-        Failure::with_advice(ExitReason::Usage, "load the kubeconfig", &error.to_string(), next)
+        PluginError::with_advice(ExitReason::Usage, "load the kubeconfig", &error.to_string(), next)
     };
     if let Some(path) = kubeconfig {
         let read = Kubeconfig::read_from(path).map_err(unusable)?;
@@ -247,33 +249,33 @@ async fn config(globals: &Globals) -> Result<(Config, bool), Failure> {
 }
 
 /// The one cluster that is meant when none was named.
-fn only_one(namespace: &str, clusters: Vec<String>) -> Result<String, Failure> {
+fn only_one(namespace: &str, clusters: Vec<String>) -> Result<String, PluginError> {
     let what = "select a cluster";
     match <[String; 1]>::try_from(clusters) {
         Ok([only]) => Ok(only),
         Err(none) if none.is_empty() => {
             let why = format!("namespace {namespace} has no HoldfastCluster");
-            Err(Failure::with_advice(ExitReason::NotFound, what, &why, OTHER_NAMESPACES))
+            Err(PluginError::with_advice(ExitReason::NotFound, what, &why, OTHER_NAMESPACES))
         }
         Err(several) => {
             let why = format!("namespace {namespace} has several: {}", several.join(", "));
-            Err(Failure::with_advice(ExitReason::Usage, what, &why, "specify the cluster name"))
+            Err(PluginError::with_advice(ExitReason::Usage, what, &why, "specify the cluster name"))
         }
     }
 }
 
 /// Why a cluster could not be read.
-fn no_cluster(what: &str, error: &kube::Error) -> Failure {
+fn no_cluster(what: &str, error: &kube::Error) -> PluginError {
     if let kube::Error::Api(status) = error
         && status.is_not_found()
     {
         // Where the kind itself is missing, Kubernetes names no object.
         let is_kind_known = status.details.as_ref().is_some_and(|details| !details.name.is_empty());
         return if is_kind_known {
-            Failure::with_advice(ExitReason::NotFound, what, "not found", OTHER_NAMESPACES)
+            PluginError::with_advice(ExitReason::NotFound, what, "not found", OTHER_NAMESPACES)
         } else {
             let why = "the HoldfastCluster CRD is not installed";
-            Failure::with_advice(
+            PluginError::with_advice(
                 ExitReason::NotFound,
                 what,
                 why,
@@ -283,19 +285,19 @@ fn no_cluster(what: &str, error: &kube::Error) -> Failure {
     }
     if let kube::Error::SerdeError(error) = error {
         let next = "use the plugin version that matches the operator; it is included in the operator's image";
-        return Failure::with_advice(
+        return PluginError::with_advice(
             ExitReason::Refused,
             what,
             &format!("cannot parse the resource: {error}"),
             next,
         );
     }
-    Failure::of_kubernetes(what, "get and list holdfastclusters", error)
+    PluginError::of_kubernetes(what, "get and list holdfastclusters", error)
 }
 
 /// A pod that runs a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct NodePod {
+pub(super) struct MemberPod {
     /// Its number.
     pub(super) slot: u32,
     /// Its name, which is also the node's.
@@ -305,7 +307,7 @@ pub(super) struct NodePod {
     is_ready: bool,
 }
 
-impl NodePod {
+impl MemberPod {
     /// The pod, if it runs a node of this cluster.
     fn of(cluster: &str, pod: &Pod) -> Option<Self> {
         let name = pod.name_any();
@@ -319,14 +321,14 @@ impl NodePod {
 
 /// How the API of a pod is reached.
 #[derive(Debug)]
-pub(super) enum Way {
+pub(super) enum PodRoute {
     /// By its address.
     Direct(SocketAddr),
     /// Through the API server.
-    Forwarded(Forward),
+    Forwarded(PortForward),
 }
 
-impl Way {
+impl PodRoute {
     /// What the client is given.
     pub(super) fn endpoint(&self) -> String {
         match self {
@@ -336,28 +338,28 @@ impl Way {
     }
 
     /// Returns the last error of the port-forward, if there is one.
-    pub(super) fn complaint(&self) -> Option<String> {
+    pub(super) fn last_error(&self) -> Option<String> {
         match self {
             Self::Direct(_) => None,
-            Self::Forwarded(forward) => forward.complaint(),
+            Self::Forwarded(forward) => forward.last_error(),
         }
     }
 }
 
 /// The members of a cluster, within reach until this is dropped.
 #[derive(Debug)]
-pub(super) struct Reach {
+pub(super) struct MemberConnection {
     /// Asks whichever of them answers.
     pub(super) client: Client,
-    ways: Vec<Way>,
+    routes: Vec<PodRoute>,
     cluster: String,
 }
 
-impl Reach {
+impl MemberConnection {
     /// Why a call failed. `what` follows "cannot", as in "look at lock x".
-    pub(super) fn failed(&self, what: &str, error: &ClientError) -> Failure {
-        let complaint = self.ways.iter().find_map(Way::complaint);
-        Failure::of_members(&self.cluster, what, error, complaint.as_deref())
+    pub(super) fn failed(&self, what: &str, error: &ClientError) -> PluginError {
+        let last_error = self.routes.iter().find_map(PodRoute::last_error);
+        PluginError::of_members(&self.cluster, what, error, last_error.as_deref())
     }
 }
 
@@ -366,12 +368,12 @@ mod tests {
     use kube::core::Status;
     use serde_json::json;
 
-    use super::{AttemptError, BTreeMap, ExitReason, Mutex, NodePod, Unreported, no_cluster, only_one};
+    use super::{AttemptError, BTreeMap, ExitReason, MemberPod, Mutex, UnreportedPods, no_cluster, only_one};
 
     #[test]
     fn a_failing_pod_is_reported_once_by_its_name() {
         let pods = BTreeMap::from([("127.0.0.1:4000".to_owned(), "prod-1".to_owned())]);
-        let unreported = Unreported(Mutex::new(pods));
+        let unreported = UnreportedPods(Mutex::new(pods));
         let warning = || unreported.warning("http://127.0.0.1:4000", &AttemptError::Status(502));
         assert_eq!(warning().unwrap(), "pod prod-1: status 502 without a problem document; retrying");
         assert_eq!(warning(), None);
@@ -381,9 +383,9 @@ mod tests {
     fn the_only_cluster_needs_no_name() {
         assert_eq!(only_one("apps", vec!["prod".to_owned()]), Ok("prod".to_owned()));
         let none = only_one("apps", Vec::new()).unwrap_err();
-        assert_eq!(none.ending, ExitReason::NotFound);
+        assert_eq!(none.exit, ExitReason::NotFound);
         let several = only_one("apps", vec!["prod".to_owned(), "test".to_owned()]).unwrap_err();
-        assert_eq!(several.ending, ExitReason::Usage);
+        assert_eq!(several.exit, ExitReason::Usage);
         assert_eq!(
             several.reason,
             "cannot select a cluster: namespace apps has several: prod, test\n  next:  specify the cluster \
@@ -392,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_cluster_is_told_apart_from_a_missing_operator() {
+    fn a_missing_cluster_is_distinguished_from_a_missing_crd() {
         let status = |json| kube::Error::Api(serde_json::from_value::<Status>(json).unwrap().boxed());
         let object = json!({"reason": "NotFound", "code": 404, "message": "x", "details": {"name": "prod"}});
         let kind = json!({"reason": "NotFound", "code": 404, "message": "x", "details": {}});
@@ -403,14 +405,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_pod_that_runs_can_be_asked() {
+    fn only_a_running_pod_can_be_queried() {
         let pod = |phase: &str, ready: &str| {
             let status = json!({"phase": phase, "podIP": "10.0.0.7", "conditions": [{"type": "Ready", "status": ready}]});
             let pod = json!({"metadata": {"name": "prod-1"}, "status": status});
-            NodePod::of("prod", &serde_json::from_value(pod).unwrap())
+            MemberPod::of("prod", &serde_json::from_value(pod).unwrap())
         };
         let running = |is_ready| {
-            Some(NodePod { slot: 1, name: "prod-1".to_owned(), ip: "10.0.0.7".parse().unwrap(), is_ready })
+            Some(MemberPod { slot: 1, name: "prod-1".to_owned(), ip: "10.0.0.7".parse().unwrap(), is_ready })
         };
         assert_eq!(pod("Running", "True"), running(true));
         assert_eq!(pod("Running", "False"), running(false));

@@ -5,43 +5,43 @@ use holdfast_api::cluster::{ClusterView, MemberRole, NodeId, TransferRequest, Tr
 use holdfast_api::terminal::printable;
 
 use crate::exit::ExitReason;
-use crate::plugin::error::Failure;
-use crate::plugin::output::{self, Format};
-use crate::plugin::target::Place;
+use crate::plugin::error::PluginError;
+use crate::plugin::output::{self, OutputFormat};
+use crate::plugin::target::KubeTarget;
 
 /// Runs the command.
 ///
 /// # Errors
-/// [`Failure`] says what failed, and what to do.
+/// [`PluginError`] says what failed, and what to do.
 pub(super) async fn run(
-    place: &Place,
+    target: &KubeTarget,
     cluster: Option<&str>,
     to: Option<&str>,
-    format: Format,
-) -> Result<(), Failure> {
+    format: OutputFormat,
+) -> Result<(), PluginError> {
     let what =
         to.map_or_else(|| "transfer leadership".to_owned(), |to| format!("transfer leadership to {to}"));
-    let cluster = place.cluster_name(cluster).await?;
-    let members = place.reach(&cluster).await?;
+    let cluster = target.cluster_name(cluster).await?;
+    let members = target.connect(&cluster).await?;
     let failed = |error: ClientError| members.failed(&what, &error);
     let view = members.client.cluster().await.map_err(failed)?.value;
     let to = to.map(|named| voter(&view, &what, named)).transpose()?;
-    let handed = members.client.transfer_leader(&TransferRequest { to }).await.map_err(failed)?.value;
-    if Some(handed.leader) == view.leader && handed.term == view.term {
+    let transferred = members.client.transfer_leader(&TransferRequest { to }).await.map_err(failed)?.value;
+    if Some(transferred.leader) == view.leader && transferred.term == view.term {
         let why = if to.is_some() { "that member is already the leader" } else { "there is no other voter" };
         output::warning(&format!("leadership was not transferred: {why}"));
     }
-    output::answer(format, &handed, |handed| text(&view, handed))
+    output::print_result(format, &transferred, |transferred| text(&view, transferred))
 }
 
 /// The voter of this name or id. A pod whose disk was lost may have two ids for a while, of which one votes.
-fn voter(view: &ClusterView, what: &str, named: &str) -> Result<NodeId, Failure> {
+fn voter(view: &ClusterView, what: &str, named: &str) -> Result<NodeId, PluginError> {
     let voters = || view.members.iter().filter(|member| member.role == MemberRole::Voter);
     let found = voters().find(|member| member.name == named || member.id.to_string() == named);
     found.map(|member| member.id).ok_or_else(|| {
         let names: Vec<&str> = voters().map(|member| &*member.name).collect();
         let why = format!("no voter has the name or id {named}");
-        Failure::with_advice(
+        PluginError::with_advice(
             ExitReason::NotFound,
             what,
             &why,
@@ -89,8 +89,8 @@ mod tests {
     }
 
     #[test]
-    fn the_new_leader_is_told_by_name_and_id() {
-        let handed = TransferView { leader: NodeId(2), term: 4 };
-        assert_eq!(text(&view(), &handed), "prod-1 (0000000000000002) is the leader in term 4\n");
+    fn the_new_leader_is_shown_by_name_and_id() {
+        let transferred = TransferView { leader: NodeId(2), term: 4 };
+        assert_eq!(text(&view(), &transferred), "prod-1 (0000000000000002) is the leader in term 4\n");
     }
 }

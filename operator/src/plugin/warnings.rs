@@ -11,16 +11,16 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 use serde::Serialize;
 
-use crate::kubernetes::account;
+use crate::kubernetes::describe_error;
 use crate::plugin::output;
-use crate::plugin::target::Place;
+use crate::plugin::target::KubeTarget;
 
 /// Kubernetes keeps events for an hour, which is longer than most of them are of interest.
-const LATELY_SECONDS: i64 = 600;
+const MAX_AGE_SECONDS: i64 = 600;
 
 /// An event that somebody should look at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Warning {
+pub(super) struct WarningEvent {
     /// Of what kind it is.
     pub(super) reason: String,
     /// What happened.
@@ -30,8 +30,12 @@ pub(super) struct Warning {
 }
 
 /// The warnings about a cluster, the newest first. If the events cannot be read, says so and returns none.
-pub(super) async fn about(place: &Place, cluster: &HoldfastCluster, now: Timestamp) -> Vec<Warning> {
-    let events: Api<Event> = Api::namespaced(place.kube.clone(), &place.namespace);
+pub(super) async fn about(
+    target: &KubeTarget,
+    cluster: &HoldfastCluster,
+    now: Timestamp,
+) -> Vec<WarningEvent> {
+    let events: Api<Event> = Api::namespaced(target.kube.clone(), &target.namespace);
     let uid = cluster.uid().unwrap_or_default();
     let of_cluster = ListParams::default().fields(&format!("involvedObject.uid={uid},type=Warning"));
     match events.list(&of_cluster).await {
@@ -39,7 +43,7 @@ pub(super) async fn about(place: &Place, cluster: &HoldfastCluster, now: Timesta
         Err(error) => {
             output::warning(&format!(
                 "cannot list events, so the operator's warnings are missing: {}",
-                account(&error)
+                describe_error(&error)
             ));
             Vec::new()
         }
@@ -47,11 +51,11 @@ pub(super) async fn about(place: &Place, cluster: &HoldfastCluster, now: Timesta
 }
 
 /// The newest of each kind, if it is not too old.
-fn latest(events: Vec<Event>, now: Timestamp) -> Vec<Warning> {
-    let mut warnings: Vec<Warning> = events.into_iter().filter_map(Warning::of).collect();
-    warnings.retain(|warning| now.duration_since(warning.seen.0).as_secs() < LATELY_SECONDS);
+fn latest(events: Vec<Event>, now: Timestamp) -> Vec<WarningEvent> {
+    let mut warnings: Vec<WarningEvent> = events.into_iter().filter_map(WarningEvent::of).collect();
+    warnings.retain(|warning| now.duration_since(warning.seen.0).as_secs() < MAX_AGE_SECONDS);
     warnings.sort_by_key(|warning| Reverse(warning.seen.0));
-    let mut newest: Vec<Warning> = Vec::new();
+    let mut newest: Vec<WarningEvent> = Vec::new();
     for warning in warnings {
         if !newest.iter().any(|newer| newer.reason == warning.reason) {
             newest.push(warning);
@@ -60,7 +64,7 @@ fn latest(events: Vec<Event>, now: Timestamp) -> Vec<Warning> {
     newest
 }
 
-impl Warning {
+impl WarningEvent {
     fn of(event: Event) -> Option<Self> {
         let again = event.series.and_then(|series| series.last_observed_time);
         let seen = again.or(event.event_time).map(|time| Time(time.0)).or(event.last_timestamp)?;
@@ -76,7 +80,7 @@ mod tests {
     use super::latest;
 
     #[test]
-    fn the_newest_warning_of_each_kind_is_told() {
+    fn the_newest_warning_of_each_reason_is_shown() {
         let event = |reason: &str, message: &str, times: Value| -> Event {
             let mut event =
                 json!({"metadata": {}, "involvedObject": {}, "reason": reason, "message": message});

@@ -8,10 +8,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 use serde::Serialize;
 
-use crate::plugin::error::Failure;
-use crate::plugin::output::{self, Format};
-use crate::plugin::target::Place;
-use crate::plugin::warnings::{self, Warning};
+use crate::plugin::error::PluginError;
+use crate::plugin::output::{self, OutputFormat};
+use crate::plugin::target::KubeTarget;
+use crate::plugin::warnings::{self, WarningEvent};
 
 /// Conditions that say that something is wrong or stands still, each with the status by which it does. `Secured` is none: it is
 /// about the network, not about what the operator does.
@@ -33,18 +33,22 @@ const OPERATORS: &str = "kubectl get pods -A -l app.kubernetes.io/name=holdfast-
 /// Runs the command.
 ///
 /// # Errors
-/// [`Failure`] says what failed, and what to do.
-pub(super) async fn run(place: &Place, cluster: Option<&str>, format: Format) -> Result<(), Failure> {
-    let cluster = place.cluster(cluster).await?;
+/// [`PluginError`] says what failed, and what to do.
+pub(super) async fn run(
+    target: &KubeTarget,
+    cluster: Option<&str>,
+    format: OutputFormat,
+) -> Result<(), PluginError> {
+    let cluster = target.cluster(cluster).await?;
     let now = Timestamp::now();
-    let warnings = warnings::about(place, &cluster, now).await;
-    output::answer(format, &Why::of(&cluster, warnings), |why| why.text(now))
+    let warnings = warnings::about(target, &cluster, now).await;
+    output::print_result(format, &PlanReport::of(&cluster, warnings), |why| why.text(now))
 }
 
 /// What the operator says of its plan.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Why {
+struct PlanReport {
     cluster: String,
     /// Whether all that follows is about the resource as it is.
     is_current: bool,
@@ -55,12 +59,12 @@ struct Why {
     #[serde(skip_serializing_if = "Option::is_none")]
     intent: Option<Intent>,
     concerns: Vec<Condition>,
-    warnings: Vec<Warning>,
+    warnings: Vec<WarningEvent>,
     past_steps: Vec<PastStep>,
 }
 
-impl Why {
-    fn of(cluster: &HoldfastCluster, mut warnings: Vec<Warning>) -> Self {
+impl PlanReport {
+    fn of(cluster: &HoldfastCluster, mut warnings: Vec<WarningEvent>) -> Self {
         let status = cluster.status.clone().unwrap_or_default();
         let HoldfastClusterStatus {
             observed_generation, phase, plan, intent, past_steps, conditions, ..
@@ -92,8 +96,8 @@ impl Why {
             warnings,
             past_steps,
         } = self;
-        let warned = warned(warnings, now);
-        let Some(phase) = phase else { return unseen(cluster) + &warned };
+        let warnings_text = warnings_text(warnings, now);
+        let Some(phase) = phase else { return not_reconciled_text(cluster) + &warnings_text };
         let mut text = format!("{cluster} is {}.\n", printable(phase));
         if !is_current {
             text.push_str(&format!(
@@ -102,7 +106,7 @@ impl Why {
             ));
         }
         if let Some(intent) = intent {
-            text.push_str(&under_way(intent, now));
+            text.push_str(&intent_text(intent, now));
         }
         let is_stalled = concerns.iter().any(|condition| condition.type_ == "Stalled");
         if next_step.is_empty() && intent.is_none() && !is_stalled {
@@ -119,8 +123,8 @@ impl Why {
             let rows: Vec<Vec<String>> = blocked_by.iter().map(row).collect();
             text.push_str(&format!("\n{}", table(&["BLOCKED BY", "DURATION", "REASON"], &rows)));
         }
-        text.push_str(&told(concerns, now));
-        text.push_str(&warned);
+        text.push_str(&conditions_text(concerns, now));
+        text.push_str(&warnings_text);
         if !past_steps.is_empty() {
             let row = |past: &PastStep| {
                 let outcome = match past.outcome {
@@ -138,14 +142,14 @@ impl Why {
 }
 
 /// What there is to say of a resource that no operator has looked at.
-pub(super) fn unseen(cluster: &str) -> String {
+pub(super) fn not_reconciled_text(cluster: &str) -> String {
     format!(
         "No operator has reconciled {cluster} yet. If this persists, check that one is running and watches \
          this namespace:\n  {OPERATORS}\n"
     )
 }
 
-fn under_way(intent: &Intent, now: Timestamp) -> String {
+fn intent_text(intent: &Intent, now: Timestamp) -> String {
     let because = if intent.reason.is_empty() { String::new() } else { format!(": {}", intent.reason) };
     let text = format!("In progress for {}: {}{because}", output::age(intent.since.0, now), intent.step);
     printable(&text) + "\n"
@@ -161,7 +165,7 @@ fn concerns(conditions: Vec<Condition>, blocked_by: &[BlockedBy]) -> Vec<Conditi
 }
 
 /// Conditions in their own words. Those may have several lines, such as commands that help.
-fn told(concerns: &[Condition], now: Timestamp) -> String {
+fn conditions_text(concerns: &[Condition], now: Timestamp) -> String {
     let mut text = String::new();
     for condition in concerns {
         let Condition { type_, status, reason, message, .. } = condition;
@@ -175,11 +179,11 @@ fn told(concerns: &[Condition], now: Timestamp) -> String {
     text
 }
 
-fn warned(warnings: &[Warning], now: Timestamp) -> String {
+fn warnings_text(warnings: &[WarningEvent], now: Timestamp) -> String {
     if warnings.is_empty() {
         return String::new();
     }
-    let row = |Warning { reason, message, seen }: &Warning| {
+    let row = |WarningEvent { reason, message, seen }: &WarningEvent| {
         vec![reason.clone(), format!("{} ago", output::age(seen.0, now)), message.clone()]
     };
     let rows: Vec<Vec<String>> = warnings.iter().map(row).collect();
@@ -193,24 +197,24 @@ mod tests {
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use serde_json::{Value, json};
 
-    use super::{Warning, Why};
+    use super::{PlanReport, WarningEvent};
 
     fn text(status: Value) -> String {
         text_with(status, Vec::new())
     }
 
-    fn text_with(status: Value, warnings: Vec<Warning>) -> String {
+    fn text_with(status: Value, warnings: Vec<WarningEvent>) -> String {
         let metadata = json!({"name": "prod", "namespace": "apps", "generation": 3});
         let cluster = json!({
             "apiVersion": "holdfast.dev/v1alpha1", "kind": "HoldfastCluster", "metadata": metadata, "spec": {}, "status": status,
         });
         let cluster: HoldfastCluster = serde_json::from_value(cluster).unwrap();
         let now: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
-        Why::of(&cluster, warnings).text(now)
+        PlanReport::of(&cluster, warnings).text(now)
     }
 
     #[test]
-    fn a_held_step_is_told_with_every_reason_and_what_helps() {
+    fn a_blocked_step_is_shown_with_every_guard_and_remedy() {
         let told = text(json!({
             "observedGeneration": 3,
             "phase": "Updating",
@@ -258,7 +262,7 @@ DeletePod     pod prod-2  done     10m0s ago
     }
 
     #[test]
-    fn a_step_that_is_under_way_is_told_with_its_reason() {
+    fn a_step_in_progress_is_shown_with_its_reason() {
         let intent =
             json!({"step": "AddMember", "since": "2026-03-01T11:59:48Z", "reason": "prod-2 waits to join"});
         let plan = json!({"nextStep": "AddMember: pod prod-2"});
@@ -267,7 +271,7 @@ DeletePod     pod prod-2  done     10m0s ago
     }
 
     #[test]
-    fn an_operator_that_is_done_is_told_apart_from_one_that_is_away() {
+    fn an_idle_operator_is_distinguished_from_an_absent_one() {
         let done = json!({"observedGeneration": 3, "phase": "Running"});
         assert_eq!(text(done), "prod is Running.\nNo changes are pending.\n");
         let behind = json!({"observedGeneration": 2, "phase": "Running"});
@@ -276,8 +280,8 @@ DeletePod     pod prod-2  done     10m0s ago
     }
 
     #[test]
-    fn a_warning_that_stands_nowhere_else_is_told() {
-        let warning = |reason: &str| Warning {
+    fn a_warning_is_shown_unless_a_guard_repeats_it() {
+        let warning = |reason: &str| WarningEvent {
             reason: reason.to_owned(),
             message: "cluster prod belongs to another operator".to_owned(),
             seen: Time("2026-03-01T11:58:00Z".parse().unwrap()),

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::entries::tell;
+use crate::controller::publish_event;
 use crate::kubernetes::{CallError, failed};
 
 /// The key of the ConfigMap.
@@ -95,7 +95,8 @@ impl FirstCluster {
         let Some(found) = self.unapplied().await? else { return Ok(()) };
         if let Err(error) = self.apply(&found, PatchParams::apply(MANAGER)).await {
             let about = found.object_ref(&());
-            tell(recorder, &about, EventType::Warning, "FirstClusterRejected", &error.to_string()).await;
+            publish_event(recorder, &about, EventType::Warning, "FirstClusterRejected", &error.to_string())
+                .await;
             return Err(error);
         }
         info!(config_map = self.config_map, namespace = self.namespace, "applied the first cluster");
@@ -168,7 +169,7 @@ mod tests {
         let data =
             json!({"cluster.yaml": "{kind: HoldfastCluster, metadata: {name: prod}, spec: {replicas: 4}}"});
         let config_map = json!({"metadata": {"name": "first", "namespace": "apps"}, "data": data});
-        let server = ApiServer::with([("configmaps/first", config_map)]).meanwhile(|asked, _| {
+        let server = ApiServer::with([("configmaps/first", config_map)]).on_request(|asked, _| {
             let invalid = Status::failure("spec.replicas: Unsupported value: 4", "Invalid").with_code(422);
             (asked == "PATCH holdfastclusters/prod").then_some(invalid)
         });
@@ -191,13 +192,13 @@ mod tests {
             Some("apply the first cluster: spec.replicas: Unsupported value: 4")
         );
 
-        let server = server.meanwhile(|_, _| None);
+        let server = server.on_request(|_, _| None);
         Box::pin(FirstCluster { kube: server.client(), ..first }.check(&unready)).await;
         assert_eq!(*reported.borrow(), None);
     }
 
     #[test]
-    fn nothing_is_applied_but_what_the_text_says() {
+    fn only_the_fields_of_the_manifest_are_applied() {
         let text = "kind: HoldfastCluster\nmetadata: {name: prod, namespace: other}\nspec: {replicas: 1}\n";
         let expected = json!({
             "apiVersion": "holdfast.dev/v1alpha1",
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_no_cluster_is_refused() {
+    fn a_manifest_that_is_not_a_cluster_is_rejected() {
         for text in ["", "kind: Pod\nmetadata: {name: prod}", "kind: HoldfastCluster", "{"] {
             assert!(cluster(text).is_err(), "{text}");
         }

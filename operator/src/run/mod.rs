@@ -1,7 +1,7 @@
 //! The process of the operator: its parts, and how it ends.
 
 mod first_cluster;
-mod leadership;
+mod leader_election;
 mod ops;
 
 use std::future::pending;
@@ -18,16 +18,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::RunArgs;
 use crate::cluster::children::Monitor;
-use crate::cluster::context::{Context, Memories};
+use crate::cluster::context::{ClusterContext, ReconcileMemories};
 use crate::cluster::controller;
-use crate::cluster::events::Events;
-use crate::entries::EntriesContext;
-use crate::exit::Ending;
-use crate::kubernetes::{KnownAbilities, account, client};
-use crate::metrics::Metrics;
+use crate::cluster::events::EventPublisher;
+use crate::controller::ControllerContext;
+use crate::exit::FatalError;
+use crate::kubernetes::{CapabilityCache, client, describe_error};
+use crate::metrics::OperatorMetrics;
 use crate::run::first_cluster::FirstCluster;
-use crate::run::leadership::{Candidate, lead};
-use crate::run::ops::{Health, serve};
+use crate::run::leader_election::{Candidate, run_while_leader};
+use crate::run::ops::{OpsState, serve};
 use crate::{backup, config, telemetry};
 
 /// Is the operator until it is told to stop.
@@ -37,7 +37,7 @@ pub fn main(args: &RunArgs) -> ExitCode {
     telemetry::exit_on_panic();
     let runtime = match Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return Ending::Defect(format!("start the async runtime: {error}")).report(),
+        Err(error) => return FatalError::Defect(format!("start the async runtime: {error}")).report(),
     };
     let ended = runtime.block_on(run(args));
     // Calls that are under way may end anywhere.
@@ -47,17 +47,17 @@ pub fn main(args: &RunArgs) -> ExitCode {
             telemetry::flush();
             ExitCode::SUCCESS
         }
-        Err(ending) => ending.report(),
+        Err(error) => error.report(),
     }
 }
 
-async fn run(args: &RunArgs) -> Result<(), Ending> {
-    let config = Config::infer().await.map_err(|error| Ending::Usage(error.to_string()))?;
-    let kube = client(config).map_err(|error| Ending::Usage(account(&error)))?;
+async fn run(args: &RunArgs) -> Result<(), FatalError> {
+    let config = Config::infer().await.map_err(|error| FatalError::Usage(error.to_string()))?;
+    let kube = client(config).map_err(|error| FatalError::Usage(describe_error(&error)))?;
     let addr = args.addr;
-    let listener = TcpListener::bind(addr).await.map_err(|source| Ending::Address { addr, source })?;
+    let listener = TcpListener::bind(addr).await.map_err(|source| FatalError::Address { addr, source })?;
     let (namespace, identity) = (args.namespace(kube.default_namespace()), args.name());
-    let (metrics, is_ready) = (Arc::new(Metrics::new()), Arc::new(AtomicBool::new(false)));
+    let (metrics, is_ready) = (Arc::new(OperatorMetrics::new()), Arc::new(AtomicBool::new(false)));
     let candidate = Candidate {
         leases: Api::namespaced(kube.clone(), &namespace),
         lease: args.lease.clone(),
@@ -75,18 +75,24 @@ async fn run(args: &RunArgs) -> Result<(), Ending> {
     if let Some(first_cluster) = first_cluster.clone() {
         tokio::spawn(async move { Box::pin(first_cluster.check(&unready)).await });
     }
-    let work =
-        Work { args: args.clone(), kube, namespace, identity, metrics: Arc::clone(&metrics), first_cluster };
+    let controllers = Controllers {
+        args: args.clone(),
+        kube,
+        namespace,
+        identity,
+        metrics: Arc::clone(&metrics),
+        first_cluster,
+    };
     let stop = CancellationToken::new();
     tokio::select! {
-        led = lead(&candidate, &stop, |term| Box::pin(work.clone().until(term))) => {
-            led.map_err(|ended| Ending::Defect(ended.to_string()))
+        led = run_while_leader(&candidate, &stop, |term| Box::pin(controllers.clone().run(term))) => {
+            led.map_err(|ended| FatalError::Defect(ended.to_string()))
         }
-        served = serve(listener, Health { metrics, is_ready, first_cluster_error }) => match served {
-            Ok(()) => Err(Ending::Defect("the server for probes and metrics stopped".to_owned())),
-            Err(source) => Err(Ending::Address { addr, source }),
+        served = serve(listener, OpsState { metrics, is_ready, first_cluster_error }) => match served {
+            Ok(()) => Err(FatalError::Defect("the server for probes and metrics stopped".to_owned())),
+            Err(source) => Err(FatalError::Address { addr, source }),
         },
-        error = cancel_on_signal(&stop) => Err(Ending::Defect(format!("install signal handlers: {error}"))),
+        error = cancel_on_signal(&stop) => Err(FatalError::Defect(format!("install signal handlers: {error}"))),
     }
 }
 
@@ -108,32 +114,32 @@ async fn cancel_on_signal(stop: &CancellationToken) -> std::io::Error {
 
 /// All that the copy does that acts.
 #[derive(Clone)]
-struct Work {
+struct Controllers {
     args: RunArgs,
     kube: Client,
     namespace: String,
     identity: String,
-    metrics: Arc<Metrics>,
+    metrics: Arc<OperatorMetrics>,
     first_cluster: Option<FirstCluster>,
 }
 
-impl Work {
+impl Controllers {
     /// Does it until the end of the term. Nothing is kept from one term to the next.
-    async fn until(self, term: CancellationToken) {
+    async fn run(self, term: CancellationToken) {
         let Self { args, kube, namespace, identity, metrics, first_cluster } = self;
-        let context = Context {
+        let context = ClusterContext {
             kube: kube.clone(),
             operator: args.id(&namespace),
             image: args.image(),
-            events: Events::new(kube.clone(), &identity),
+            events: EventPublisher::new(kube.clone(), &identity),
             metrics,
-            abilities: KnownAbilities::default(),
-            memories: Memories::default(),
+            capabilities: CapabilityCache::default(),
+            memories: ReconcileMemories::default(),
             monitor: Monitor::default(),
         };
         let namespaces = args.namespaces();
-        let entries = EntriesContext { kube, namespaces: namespaces.clone(), image: args.image() };
-        let recorder = entries.recorder();
+        let shared = ControllerContext { kube, namespaces: namespaces.clone(), image: args.image() };
+        let recorder = shared.recorder();
         let first_cluster = async {
             match first_cluster {
                 Some(first_cluster) => first_cluster.run(&recorder).await,
@@ -143,8 +149,8 @@ impl Work {
         // None of them ends before the term does. If one did, nobody would do its work, so then all end.
         tokio::select! {
             () = Box::pin(controller::run(Arc::new(context), &namespaces, term.clone())) => {}
-            () = Box::pin(config::run(entries.clone(), term.clone())) => {}
-            () = Box::pin(backup::run(entries, term.clone())) => {}
+            () = Box::pin(config::run(shared.clone(), term.clone())) => {}
+            () = Box::pin(backup::run(shared, term.clone())) => {}
             () = Box::pin(first_cluster) => {}
         }
     }

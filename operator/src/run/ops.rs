@@ -14,12 +14,12 @@ use jiff::Timestamp;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::metrics::Metrics;
+use crate::metrics::OperatorMetrics;
 
 /// What the port tells.
 #[derive(Clone)]
-pub(crate) struct Health {
-    pub(crate) metrics: Arc<Metrics>,
+pub(crate) struct OpsState {
+    pub(crate) metrics: Arc<OperatorMetrics>,
     /// Whether the API server has ever answered. It may go away later: the operator waits for it, and a restart would
     /// not help.
     pub(crate) is_ready: Arc<AtomicBool>,
@@ -31,34 +31,34 @@ pub(crate) struct Health {
 ///
 /// # Errors
 /// When the socket fails.
-pub(crate) async fn serve(listener: TcpListener, health: Health) -> std::io::Result<()> {
-    axum::serve(listener, router(health)).await
+pub(crate) async fn serve(listener: TcpListener, state: OpsState) -> std::io::Result<()> {
+    axum::serve(listener, router(state)).await
 }
 
-fn router(health: Health) -> Router {
+fn router(state: OpsState) -> Router {
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .with_state(health)
+        .with_state(state)
 }
 
 async fn livez() -> &'static str {
     "ok\n"
 }
 
-async fn readyz(State(health): State<Health>) -> Response {
-    if !health.is_ready.load(Ordering::Relaxed) {
+async fn readyz(State(state): State<OpsState>) -> Response {
+    if !state.is_ready.load(Ordering::Relaxed) {
         return (StatusCode::SERVICE_UNAVAILABLE, "no response from the API server yet\n").into_response();
     }
-    let error = health.first_cluster_error.borrow().clone();
+    let error = state.first_cluster_error.borrow().clone();
     match error {
         Some(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
         None => (StatusCode::OK, "ok\n").into_response(),
     }
 }
 
-async fn metrics(State(health): State<Health>) -> Response {
+async fn metrics(State(state): State<OpsState>) -> Response {
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, content_type)], health.metrics.encode(Timestamp::now())).into_response()
+    ([(header::CONTENT_TYPE, content_type)], state.metrics.encode(Timestamp::now())).into_response()
 }

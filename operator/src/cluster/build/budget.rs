@@ -10,7 +10,7 @@ use holdfast_crds::names;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::cluster::build::{matching, owned, selected};
+use crate::cluster::build::{matching, owned, selector_labels};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
 
@@ -62,7 +62,7 @@ pub fn budget_for(desired: &Desired, Headcount { voters, pods }: Headcount) -> O
         metadata: owned(&desired.identity, names::stateful_set(&desired.identity.name)),
         spec: Some(PodDisruptionBudgetSpec {
             min_available: Some(IntOrString::Int(needed)),
-            selector: Some(matching(selected(&desired.identity))),
+            selector: Some(matching(selector_labels(&desired.identity))),
             ..PodDisruptionBudgetSpec::default()
         }),
         ..PodDisruptionBudget::default()
@@ -75,18 +75,18 @@ mod tests {
 
     use super::{Headcount, budget_for};
     use crate::cluster::observed::Slot;
-    use crate::cluster::plan::model::{Reach, World};
+    use crate::cluster::plan::model::{ClusterModel, ReconcileEnd};
     use crate::fixtures::{NAME, desired, observed};
 
-    fn min_available(world: &World) -> Option<usize> {
-        let budget = budget_for(&world.desired, Headcount::of(NAME, &world.observe())?)?;
+    fn min_available(model: &ClusterModel) -> Option<usize> {
+        let budget = budget_for(&model.desired, Headcount::of(NAME, &model.observe())?)?;
         let Some(IntOrString::Int(needed)) = budget.spec?.min_available else { panic!("not a count") };
         usize::try_from(needed).ok()
     }
 
     #[test]
     fn a_settled_cluster_allows_one_eviction() {
-        let needed = [1, 3, 5, 7].map(|voters| min_available(&World::founded(voters)));
+        let needed = [1, 3, 5, 7].map(|voters| min_available(&ClusterModel::bootstrapped(voters)));
         assert_eq!(needed, [None, Some(2), Some(4), Some(6)]);
     }
 
@@ -104,20 +104,20 @@ mod tests {
     #[test]
     fn the_budget_keeps_the_quorum_if_the_operator_stops_after_any_step() {
         for (from, to) in [(1, 3), (3, 5), (5, 3), (3, 1)] {
-            let mut world = World::founded(from);
-            world.resize(to);
+            let mut model = ClusterModel::bootstrapped(from);
+            model.resize(to);
             for _ in 0..40 {
-                let needed = min_available(&world);
-                world.look(Reach::Acts);
-                world.tick();
-                let observed = world.observe();
+                let needed = min_available(&model);
+                model.reconcile(ReconcileEnd::ExecutesStep);
+                model.tick();
+                let observed = model.observe();
                 let pods = observed.slots.values().filter_map(|seen| seen.pod.as_ref());
                 let ready = pods.filter(|pod| pod.is_ready).count();
-                let voters = world.membership().unwrap().voters.len();
+                let voters = model.membership().unwrap().voters.len();
                 let evicted = ready.saturating_sub(needed.unwrap_or(0));
-                assert!(voters == 1 || evicted <= (voters - 1) / 2, "{from} to {to}: {}", world.account());
+                assert!(voters == 1 || evicted <= (voters - 1) / 2, "{from} to {to}: {}", model.summary());
             }
-            assert_eq!(world.membership().unwrap().voters.len(), usize::try_from(to).unwrap());
+            assert_eq!(model.membership().unwrap().voters.len(), usize::try_from(to).unwrap());
         }
     }
 }

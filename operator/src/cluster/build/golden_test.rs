@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{
     budget, client_service, first_claim, keys, labels, matching, nodes_service, pod_template, restore_job,
-    selected, selector, service_monitor, spec_hash, stateful_set,
+    selector, selector_labels, service_monitor, spec_hash, stateful_set,
 };
 use crate::cluster::desired::Desired;
 use crate::cluster::validate::validate;
@@ -72,18 +72,18 @@ fn check(name: &str) {
 }
 
 #[test]
-fn a_resource_that_says_nothing_has_these_objects() {
+fn a_minimal_resource_matches_its_golden_file() {
     check("minimal");
 }
 
 #[test]
-fn a_resource_that_says_everything_has_these_objects() {
+fn a_full_resource_matches_its_golden_file() {
     check("full");
 }
 
 /// A setting that a node does not know changes nothing, and nobody notices.
 #[test]
-fn a_node_reads_every_variable_that_its_pod_has() {
+fn a_member_reads_every_variable_of_its_pod() {
     let sources =
         ["args", "raft"].map(|file| read(&package().join(format!("../service/node/src/config/{file}.rs"))));
     let desired = desired("minimal");
@@ -97,7 +97,7 @@ fn a_node_reads_every_variable_that_its_pod_has() {
 }
 
 #[test]
-fn a_hash_is_of_the_template_without_itself() {
+fn the_template_hash_excludes_its_own_annotation() {
     let desired = desired("minimal");
     let template = pod_template(&desired.identity, &desired.pods);
     assert_eq!(spec_hash(&template), desired.spec_hash);
@@ -107,17 +107,17 @@ fn a_hash_is_of_the_template_without_itself() {
 }
 
 #[test]
-fn what_finds_nodes_finds_nothing_else() {
+fn the_selector_matches_members_and_their_pvcs_but_not_jobs() {
     let desired = desired("full");
-    let found_by = selected(&desired.identity);
+    let found_by = selector_labels(&desired.identity);
     let finds = |labels: std::collections::BTreeMap<String, String>| {
         found_by.iter().all(|(label, value)| labels.get(label) == Some(value))
     };
     let node = pod_template(&desired.identity, &desired.pods).metadata.unwrap().labels.unwrap();
-    let claim = first_claim(&desired).metadata.labels.unwrap();
+    let pvc = first_claim(&desired).metadata.labels.unwrap();
     let job = restore_job(&desired, desired.from_backup.as_ref().unwrap());
     let restoring = job.spec.unwrap().template.metadata.unwrap().labels.unwrap();
-    assert!(finds(node) && finds(claim) && finds(labels(&desired.identity)));
+    assert!(finds(node) && finds(pvc) && finds(labels(&desired.identity)));
     assert!(!finds(restoring));
     let set = stateful_set(&desired, 5, None, "o");
     assert_eq!(set.spec.selector, matching(found_by));

@@ -46,7 +46,7 @@ const LABEL_NAME: &str = "app.kubernetes.io/name";
 /// these never change either.
 #[must_use]
 pub fn labels(identity: &Identity) -> BTreeMap<String, String> {
-    let mut labels = selected(identity);
+    let mut labels = selector_labels(identity);
     labels.insert("app.kubernetes.io/instance".to_owned(), identity.name.clone());
     labels.insert("app.kubernetes.io/managed-by".to_owned(), "holdfast-operator".to_owned());
     labels
@@ -56,12 +56,12 @@ pub fn labels(identity: &Identity) -> BTreeMap<String, String> {
 #[must_use]
 pub fn selector(identity: &Identity) -> String {
     let equal: Vec<String> =
-        selected(identity).iter().map(|(label, value)| format!("{label}={value}")).collect();
+        selector_labels(identity).iter().map(|(label, value)| format!("{label}={value}")).collect();
     equal.join(",")
 }
 
 /// The labels by which nodes are found. The pods of Jobs have the cluster's label too, and serve nobody.
-fn selected(identity: &Identity) -> BTreeMap<String, String> {
+fn selector_labels(identity: &Identity) -> BTreeMap<String, String> {
     BTreeMap::from([
         (LABEL_NAME.to_owned(), "holdfast-node".to_owned()),
         (LABEL_CLUSTER.to_owned(), identity.name.clone()),

@@ -20,7 +20,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use sha2::{Digest, Sha256};
 
 use crate::cluster::build::port::{self, Port};
-use crate::cluster::build::{labels, matching, selected};
+use crate::cluster::build::{labels, matching, selector_labels};
 use crate::cluster::desired::{Identity, PodShape, SpecHash};
 
 /// Where a node's volume is mounted.
@@ -39,14 +39,14 @@ const HASH_DIGITS: usize = 16;
 /// The template of a cluster's pods, with its own hash as an annotation.
 #[must_use]
 pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
-    let mut own_and_ours = shape.own.labels.clone();
-    own_and_ours.extend(labels(identity));
+    let mut pod_labels = shape.own.labels.clone();
+    pod_labels.extend(labels(identity));
     let metadata = ObjectMeta {
-        labels: Some(own_and_ours),
+        labels: Some(pod_labels),
         annotations: Some(shape.own.annotations.clone()),
         ..ObjectMeta::default()
     };
-    let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(node(identity, shape)) };
+    let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(member_pod(identity, shape)) };
     let SpecHash(hash) = spec_hash(&template);
     if let Some(annotations) = annotations_of(&mut template) {
         annotations.insert(ANNOTATION_SPEC_HASH.to_owned(), hash);
@@ -73,11 +73,11 @@ fn annotations_of(template: &mut PodTemplateSpec) -> Option<&mut BTreeMap<String
 }
 
 /// The pod of a node.
-fn node(identity: &Identity, shape: &PodShape) -> PodSpec {
+fn member_pod(identity: &Identity, shape: &PodShape) -> PodSpec {
     let container = Container {
         command: Some(vec!["holdfast".to_owned(), "serve".to_owned()]),
         env: Some(environment(identity, shape)),
-        ports: Some(Vec::from(port::ALL.map(Port::of_container))),
+        ports: Some(Vec::from(port::ALL.map(Port::container_port))),
         // An election is over before this says no: it must not take all members out of the client Service.
         readiness_probe: Some(Probe {
             period_seconds: Some(2),
@@ -108,13 +108,13 @@ fn node(identity: &Identity, shape: &PodShape) -> PodSpec {
         default_mode: Some(0o440),
         ..SecretVolumeSource::default()
     };
-    let mut tolerations = Vec::from(["not-ready", "unreachable"].map(waiting_for_machine));
+    let mut tolerations = Vec::from(["not-ready", "unreachable"].map(tolerate_forever));
     tolerations.extend_from_slice(&shape.scheduling.tolerations);
     PodSpec {
         containers: vec![container],
         volumes: Some(vec![Volume { name: KEYS_VOLUME.to_owned(), secret: Some(keys), ..Volume::default() }]),
-        affinity: machines_apart(identity, shape.scheduling.spread_nodes),
-        topology_spread_constraints: zones_even(identity, shape.scheduling.spread_zones),
+        affinity: anti_affinity(identity, shape.scheduling.spread_nodes),
+        topology_spread_constraints: zone_spread(identity, shape.scheduling.spread_zones),
         tolerations: Some(tolerations),
         // Handing over the leadership and ending streams takes a node up to 25 seconds.
         termination_grace_period_seconds: Some(60),
@@ -132,7 +132,7 @@ pub(super) fn pod(shape: &PodShape) -> PodSpec {
         // They would put a variable for each Service of the namespace beside the node's own.
         enable_service_links: Some(false),
         image_pull_secrets: (!secrets.is_empty()).then_some(secrets),
-        node_selector: if_any(&shape.scheduling.node_selector),
+        node_selector: non_empty(&shape.scheduling.node_selector),
         priority_class_name: shape.scheduling.priority_class_name.clone(),
         tolerations: (!tolerations.is_empty()).then(|| tolerations.clone()),
         security_context: Some(pod_security()),
@@ -194,8 +194,8 @@ pub(super) fn container(shape: &PodShape) -> Container {
         image: Some(shape.image.reference.clone()),
         image_pull_policy: Some(pull_policy(shape.image.pull_policy).to_owned()),
         resources: Some(ResourceRequirements {
-            requests: if_any(&shape.resources.requests),
-            limits: if_any(&shape.resources.limits),
+            requests: non_empty(&shape.resources.requests),
+            limits: non_empty(&shape.resources.limits),
             ..ResourceRequirements::default()
         }),
         // A node says why it ends, and the log's last lines do where it could not.
@@ -272,7 +272,7 @@ fn probe(path: &str) -> Probe {
 
 /// Stays on a machine that does not answer, for as long as that takes. Kubernetes would delete the pod after five minutes, past
 /// every disruption budget, and the data is on that machine or bound to the pod that runs there.
-fn waiting_for_machine(taint: &str) -> Toleration {
+fn tolerate_forever(taint: &str) -> Toleration {
     Toleration {
         key: Some(format!("node.kubernetes.io/{taint}")),
         operator: Some("Exists".to_owned()),
@@ -283,9 +283,9 @@ fn waiting_for_machine(taint: &str) -> Toleration {
 
 /// Keeps the nodes on machines of their own. Not by a topology spread constraint: one of those lets two pods onto a machine once
 /// each has one, and has no say at all about machines that lack the label of another, as those without a zone do.
-fn machines_apart(identity: &Identity, spread: Spread) -> Option<Affinity> {
+fn anti_affinity(identity: &Identity, spread: Spread) -> Option<Affinity> {
     let others = PodAffinityTerm {
-        label_selector: Some(matching(selected(identity))),
+        label_selector: Some(matching(selector_labels(identity))),
         topology_key: "kubernetes.io/hostname".to_owned(),
         ..PodAffinityTerm::default()
     };
@@ -307,7 +307,7 @@ fn machines_apart(identity: &Identity, spread: Spread) -> Option<Affinity> {
 }
 
 /// Spreads the nodes evenly over zones: there may be more nodes than zones.
-fn zones_even(identity: &Identity, spread: Spread) -> Option<Vec<TopologySpreadConstraint>> {
+fn zone_spread(identity: &Identity, spread: Spread) -> Option<Vec<TopologySpreadConstraint>> {
     let otherwise = match spread {
         Spread::Required => "DoNotSchedule",
         Spread::Preferred => "ScheduleAnyway",
@@ -317,13 +317,13 @@ fn zones_even(identity: &Identity, spread: Spread) -> Option<Vec<TopologySpreadC
         max_skew: 1,
         topology_key: "topology.kubernetes.io/zone".to_owned(),
         when_unsatisfiable: otherwise.to_owned(),
-        label_selector: Some(matching(selected(identity))),
+        label_selector: Some(matching(selector_labels(identity))),
         ..TopologySpreadConstraint::default()
     }])
 }
 
 /// A map, unless it is empty: leaving it out is how Kubernetes writes that.
-fn if_any<Value: Clone>(map: &BTreeMap<String, Value>) -> Option<BTreeMap<String, Value>> {
+fn non_empty<Value: Clone>(map: &BTreeMap<String, Value>) -> Option<BTreeMap<String, Value>> {
     (!map.is_empty()).then(|| map.clone())
 }
 

@@ -27,7 +27,7 @@ pub(super) const ALL: [Port; 5] = [API, PEER, GOSSIP, GOSSIP_TCP, OPS];
 
 impl Port {
     /// As a container opens it.
-    pub(super) fn of_container(self) -> ContainerPort {
+    pub(super) fn container_port(self) -> ContainerPort {
         ContainerPort {
             name: Some(self.name.to_owned()),
             container_port: self.number,
@@ -37,7 +37,7 @@ impl Port {
     }
 
     /// As a Service leads to it, by the same number.
-    pub(super) fn of_service(self) -> ServicePort {
+    pub(super) fn service_port(self) -> ServicePort {
         ServicePort {
             name: Some(self.name.to_owned()),
             port: self.number,

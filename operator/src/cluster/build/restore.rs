@@ -48,8 +48,8 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
             // A failed pod stays, with its log.
             restart_policy: Some("Never".to_owned()),
             volumes: Some(vec![
-                mounting(DATA_VOLUME, names::claim(&identity.name, 0)),
-                mounting(BACKUP_VOLUME, backup.claim_name.clone()),
+                pvc_volume(DATA_VOLUME, names::claim(&identity.name, 0)),
+                pvc_volume(BACKUP_VOLUME, backup.claim_name.clone()),
             ]),
             ..pod(&desired.pods)
         }),
@@ -64,11 +64,11 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
     }
 }
 
-fn mounting(volume: &str, claim: String) -> Volume {
+fn pvc_volume(volume: &str, pvc: String) -> Volume {
     Volume {
         name: volume.to_owned(),
         persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-            claim_name: claim,
+            claim_name: pvc,
             ..PersistentVolumeClaimVolumeSource::default()
         }),
         ..Volume::default()

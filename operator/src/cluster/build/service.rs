@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::cluster::build::port::{self, Port};
-use crate::cluster::build::{matching, owned, selected};
+use crate::cluster::build::{matching, owned, selector_labels};
 use crate::cluster::desired::Desired;
 
 /// The Service through which clients reach members that take requests.
@@ -24,7 +24,7 @@ pub fn client_service(desired: &Desired) -> Service {
             annotations: (!annotations.is_empty()).then(|| annotations.clone()),
             ..owned(&desired.identity, names::client_service(&desired.identity.name))
         },
-        spec: Some(ServiceSpec { type_: Some(kind.to_owned()), ..leading_to(desired, &[port::API]) }),
+        spec: Some(ServiceSpec { type_: Some(kind.to_owned()), ..service_spec(desired, &[port::API]) }),
         ..Service::default()
     }
 }
@@ -37,7 +37,7 @@ pub fn nodes_service(desired: &Desired) -> Service {
         spec: Some(ServiceSpec {
             cluster_ip: Some("None".to_owned()),
             publish_not_ready_addresses: Some(true),
-            ..leading_to(desired, &port::ALL)
+            ..service_spec(desired, &port::ALL)
         }),
         ..Service::default()
     }
@@ -52,16 +52,16 @@ pub fn service_monitor(desired: &Desired) -> serde_json::Value {
         "kind": "ServiceMonitor",
         "metadata": owned(&desired.identity, names::stateful_set(&desired.identity.name)),
         "spec": {
-            "selector": matching(selected(&desired.identity)),
+            "selector": matching(selector_labels(&desired.identity)),
             "endpoints": [{"port": port::OPS.name, "path": "/metrics"}],
         },
     })
 }
 
-fn leading_to(desired: &Desired, ports: &[Port]) -> ServiceSpec {
+fn service_spec(desired: &Desired, ports: &[Port]) -> ServiceSpec {
     ServiceSpec {
-        selector: Some(selected(&desired.identity)),
-        ports: Some(ports.iter().map(|port| port.of_service()).collect()),
+        selector: Some(selector_labels(&desired.identity)),
+        ports: Some(ports.iter().map(|port| port.service_port()).collect()),
         ..ServiceSpec::default()
     }
 }

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::cluster::build::{labels, matching, owned, pod_template, selected};
+use crate::cluster::build::{labels, matching, owned, pod_template, selector_labels};
 use crate::cluster::desired::{Desired, Identity};
 
 /// The StatefulSet with so many pods. It only makes pods that are missing: which pod goes, and when, is the operator's decision.
@@ -25,7 +25,7 @@ pub fn stateful_set(
     operator: &str,
 ) -> StatefulSet {
     let identity = &desired.identity;
-    let mut annotations = made_by(identity);
+    let mut annotations = owner_annotation(identity);
     annotations.insert(ANNOTATION_OPERATOR.to_owned(), operator.to_owned());
     annotations.extend(cluster_id.map(|id| (ANNOTATION_CLUSTER_ID.to_owned(), id.to_owned())));
     StatefulSet {
@@ -36,7 +36,7 @@ pub fn stateful_set(
         spec: StatefulSetSpec {
             // Never left out: Kubernetes would make it 1, and delete the other pods.
             replicas: Some(i32::try_from(replicas).unwrap_or(i32::MAX)),
-            selector: matching(selected(identity)),
+            selector: matching(selector_labels(identity)),
             service_name: Some(names::nodes_service(&identity.name)),
             pod_management_policy: Some("Parallel".to_owned()),
             update_strategy: Some(StatefulSetUpdateStrategy {
@@ -44,7 +44,7 @@ pub fn stateful_set(
                 ..StatefulSetUpdateStrategy::default()
             }),
             template: pod_template(identity, &desired.pods),
-            volume_claim_templates: Some(vec![claim(desired, DATA_VOLUME.to_owned())]),
+            volume_claim_templates: Some(vec![pvc(desired, DATA_VOLUME.to_owned())]),
             ..StatefulSetSpec::default()
         },
         ..StatefulSet::default()
@@ -54,19 +54,19 @@ pub fn stateful_set(
 /// The claim of slot 0 as the StatefulSet would make it, for a backup that is restored before there is one.
 #[must_use]
 pub fn first_claim(desired: &Desired) -> PersistentVolumeClaim {
-    let mut claim = claim(desired, names::claim(&desired.identity.name, 0));
-    claim.metadata.namespace = Some(desired.identity.namespace.clone());
-    claim
+    let mut pvc = pvc(desired, names::claim(&desired.identity.name, 0));
+    pvc.metadata.namespace = Some(desired.identity.namespace.clone());
+    pvc
 }
 
 /// A claim of a node's data. Nobody owns it: data outlives the resource unless that says otherwise.
-fn claim(desired: &Desired, name: String) -> PersistentVolumeClaim {
+fn pvc(desired: &Desired, name: String) -> PersistentVolumeClaim {
     let size = BTreeMap::from([("storage".to_owned(), desired.storage.size.clone())]);
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(name),
             labels: Some(labels(&desired.identity)),
-            annotations: Some(made_by(&desired.identity)),
+            annotations: Some(owner_annotation(&desired.identity)),
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeClaimSpec {
@@ -83,6 +83,6 @@ fn claim(desired: &Desired, name: String) -> PersistentVolumeClaim {
 }
 
 /// The annotation by which data is known to be this resource's, and not that of an earlier one of the same name.
-fn made_by(identity: &Identity) -> BTreeMap<String, String> {
+fn owner_annotation(identity: &Identity) -> BTreeMap<String, String> {
     BTreeMap::from([(ANNOTATION_CLUSTER_UID.to_owned(), identity.uid.clone())])
 }

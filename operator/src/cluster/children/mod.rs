@@ -4,7 +4,7 @@
 //! with the next look. A cluster shares its name with some of these, and so may somebody else's objects: those are left
 //! as they are.
 
-mod marks;
+mod labels;
 mod monitor;
 mod readiness;
 
@@ -22,9 +22,9 @@ use serde_json::Value;
 use crate::cluster::build::{self, Headcount};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
-use crate::kubernetes::{Abilities, CallError, changing, failed, is_forbidden, making};
+use crate::kubernetes::{ApiCapabilities, CallError, failed, is_forbidden, patch_params, post_params};
 
-pub(crate) use marks::mark;
+pub(crate) use labels::label_pods;
 pub(crate) use monitor::Monitor;
 
 /// Why something around the pods is not as it is wanted.
@@ -35,12 +35,12 @@ pub(crate) enum ChildError {
     Kubernetes(#[from] CallError),
     /// An object of that name is there, and was not made for a cluster.
     #[error(
-        "{doing}: an object named {name} already exists and does not belong to this cluster; delete it, or \
+        "{operation}: an object named {name} already exists and does not belong to this cluster; delete it, or \
          use another name for the HoldfastCluster"
     )]
     Foreign {
         /// What could not be done.
-        doing: &'static str,
+        operation: &'static str,
         /// The name.
         name: String,
     },
@@ -76,22 +76,23 @@ impl ChildError {
 /// Returns what could not be done.
 pub(crate) async fn apply(
     kube: &kube::Client,
-    abilities: &Abilities,
+    capabilities: &ApiCapabilities,
     desired: &Desired,
     headcount: Option<Headcount>,
 ) -> Vec<ChildError> {
     let services: Api<Service> = Api::namespaced(kube.clone(), &desired.identity.namespace);
-    let (nodes, clients) = (plain(&build::nodes_service(desired)), plain(&build::client_service(desired)));
+    let (nodes, clients) =
+        (to_json(&build::nodes_service(desired)), to_json(&build::client_service(desired)));
     let (nodes, clients, budget, monitor) = tokio::join!(
-        put(&services, desired, &nodes, "apply the headless Service"),
-        put(&services, desired, &clients, "apply the client Service"),
-        budget(kube, abilities, desired, headcount),
-        service_monitor(kube, abilities, desired),
+        apply_owned(&services, desired, &nodes, "apply the headless Service"),
+        apply_owned(&services, desired, &clients, "apply the client Service"),
+        budget(kube, capabilities, desired, headcount),
+        service_monitor(kube, capabilities, desired),
     );
     [nodes, clients, budget, monitor].into_iter().filter_map(Result::err).collect()
 }
 
-fn plain(object: &impl Serialize) -> Value {
+fn to_json(object: &impl Serialize) -> Value {
     serde_json::to_value(object).expect("an object is plain data, which always is JSON")
 }
 
@@ -101,52 +102,53 @@ fn name_of(object: &Value) -> &str {
 
 /// Applies an object, unless there is one of its name that is no cluster's. That one would not do any more what it is
 /// for, and would be deleted with the cluster.
-async fn put<K>(
+async fn apply_owned<K>(
     api: &Api<K>,
     desired: &Desired,
     object: &Value,
-    doing: &'static str,
+    operation: &'static str,
 ) -> Result<(), ChildError>
 where
     K: Clone + DeserializeOwned + Debug,
 {
     let name = name_of(object);
-    let found = api.get_metadata_opt(name).await.map_err(failed(doing))?;
+    let found = api.get_metadata_opt(name).await.map_err(failed(operation))?;
     let labels = found.map(|found| found.metadata.labels.unwrap_or_default());
     if labels.is_some_and(|labels| labels.get(names::LABEL_CLUSTER) != Some(&desired.identity.name)) {
-        return Err(ChildError::Foreign { doing, name: name.to_owned() });
+        return Err(ChildError::Foreign { operation, name: name.to_owned() });
     }
-    api.patch(name, &changing().force(), &Patch::Apply(object)).await.map_err(failed(doing))?;
+    api.patch(name, &patch_params().force(), &Patch::Apply(object)).await.map_err(failed(operation))?;
     Ok(())
 }
 
 async fn budget(
     kube: &kube::Client,
-    abilities: &Abilities,
+    capabilities: &ApiCapabilities,
     desired: &Desired,
     headcount: Option<Headcount>,
 ) -> Result<(), ChildError> {
     // Nobody knows how many vote: then the budget stays as strict as it is.
-    let (Some(kind), Some(headcount)) = (&abilities.budgets, headcount) else { return Ok(()) };
+    let (Some(kind), Some(headcount)) = (&capabilities.budgets, headcount) else { return Ok(()) };
     let Some(budget) = build::budget_for(desired, headcount) else {
         return remove(kube, kind, desired, &names::stateful_set(&desired.identity.name)).await;
     };
-    let mut budget = plain(&budget);
+    let mut budget = to_json(&budget);
     budget["apiVersion"] = Value::String(kind.api_version.clone());
-    put(&objects(kube, kind, desired), desired, &budget, "apply the PodDisruptionBudget").await
+    apply_owned(&objects(kube, kind, desired), desired, &budget, "apply the PodDisruptionBudget").await
 }
 
 async fn service_monitor(
     kube: &kube::Client,
-    abilities: &Abilities,
+    capabilities: &ApiCapabilities,
     desired: &Desired,
 ) -> Result<(), ChildError> {
-    let Some(kind) = &abilities.service_monitors else {
+    let Some(kind) = &capabilities.service_monitors else {
         return if desired.has_service_monitor { Err(ChildError::NoServiceMonitors) } else { Ok(()) };
     };
     let monitor = build::service_monitor(desired);
     if desired.has_service_monitor {
-        return put(&objects(kube, kind, desired), desired, &monitor, "apply the ServiceMonitor").await;
+        return apply_owned(&objects(kube, kind, desired), desired, &monitor, "apply the ServiceMonitor")
+            .await;
     }
     remove(kube, kind, desired, name_of(&monitor)).await
 }
@@ -185,7 +187,7 @@ async fn remove(
 }
 
 /// Whether keys may be made: there are none, and no node runs that has others.
-pub(crate) fn may_make_keys(observed: &Observed) -> bool {
+pub(crate) fn may_create_keys(observed: &Observed) -> bool {
     // A pod gets its address when its volumes are mounted, the keys among them.
     let runs = observed.slots.values().any(|slot| slot.pod.as_ref().is_some_and(|pod| pod.ip.is_some()));
     !observed.has_keys && !runs
@@ -195,11 +197,11 @@ pub(crate) fn may_make_keys(observed: &Observed) -> bool {
 ///
 /// # Errors
 /// [`CallError`], also when it exists by now.
-pub(crate) async fn make_keys(kube: &kube::Client, desired: &Desired) -> Result<(), CallError> {
+pub(crate) async fn create_keys(kube: &kube::Client, desired: &Desired) -> Result<(), CallError> {
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &desired.identity.namespace);
     let random = [(); 3].map(|()| rand::random::<[u8; 32]>());
     secrets
-        .create(&making(), &build::keys(desired, random))
+        .create(&post_params(), &build::keys(desired, random))
         .await
         .map_err(failed("create the keys Secret"))?;
     Ok(())
@@ -209,22 +211,22 @@ pub(crate) async fn make_keys(kube: &kube::Client, desired: &Desired) -> Result<
 mod tests {
     use serde_json::json;
 
-    use super::{apply, may_make_keys};
+    use super::{apply, may_create_keys};
     use crate::cluster::observed::Slot;
     use crate::fixtures::api_server::ApiServer;
     use crate::fixtures::{desired, observed};
-    use crate::kubernetes::Abilities;
+    use crate::kubernetes::ApiCapabilities;
 
     #[tokio::test]
-    async fn a_service_of_somebody_else_stays_as_it_is() {
+    async fn a_foreign_service_is_not_modified() {
         let theirs = json!({"metadata": {"name": "prod"}, "spec": {"selector": {"app": "shop"}}});
         let server = ApiServer::with([("services/prod", theirs.clone())]);
         let desired = desired(|spec| spec.monitoring.service_monitor = true);
-        let abilities = Abilities { budgets: None, service_monitors: None };
+        let capabilities = ApiCapabilities { budgets: None, service_monitors: None };
         let kube = server.client();
-        let troubles = Box::pin(apply(&kube, &abilities, &desired, None)).await;
-        let troubles: Vec<String> = troubles.iter().map(ToString::to_string).collect();
-        let [foreign, missing] = &troubles[..] else { panic!("{troubles:?}") };
+        let errors = Box::pin(apply(&kube, &capabilities, &desired, None)).await;
+        let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        let [foreign, missing] = &errors[..] else { panic!("{errors:?}") };
         assert!(
             foreign.starts_with("apply the client Service: an object named prod already exists"),
             "{foreign}"
@@ -235,12 +237,12 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_made_only_while_no_node_runs_with_others() {
+    fn keys_are_created_only_while_no_member_runs() {
         let mut observed = observed(&desired(|_| {}), 1);
-        assert!(!may_make_keys(&observed), "they are there");
+        assert!(!may_create_keys(&observed), "they are there");
         observed.has_keys = false;
-        assert!(!may_make_keys(&observed), "a node runs");
+        assert!(!may_create_keys(&observed), "a node runs");
         observed.slots.get_mut(&Slot(0)).unwrap().pod.as_mut().unwrap().ip = None;
-        assert!(may_make_keys(&observed), "a pod that waits for them does not run");
+        assert!(may_create_keys(&observed), "a pod that waits for them does not run");
     }
 }

@@ -20,8 +20,8 @@ use tracing::debug;
 use crate::cluster::children::readiness;
 use crate::cluster::desired::Desired;
 use crate::cluster::evidence::assess;
-use crate::cluster::observe::{Look, Probes};
-use crate::cluster::observed::{NodeAnswer, Observed, Slot};
+use crate::cluster::observe::{MemberClients, Observation};
+use crate::cluster::observed::{MemberResponse, Observed, Slot};
 use crate::kubernetes::now;
 
 /// The interval between polls, and the timeout of each request. Gossip declares a member dead after about six seconds,
@@ -32,31 +32,31 @@ const EXPIRY: Duration = Duration::from_secs(90);
 
 /// The clusters to poll, by namespace and name.
 #[derive(Debug, Default)]
-pub(crate) struct Monitor(Mutex<BTreeMap<(String, String), Arc<Target>>>);
+pub(crate) struct Monitor(Mutex<BTreeMap<(String, String), Arc<PolledCluster>>>);
 
 /// A cluster as its last reconcile observed it.
 #[derive(Debug)]
-struct Target {
+struct PolledCluster {
     updated: Instant,
     desired: Desired,
     observed: Observed,
     pods: BTreeMap<Slot, Pod>,
-    probes: Probes,
+    clients: MemberClients,
 }
 
 impl Monitor {
     /// Takes over the result of a reconcile.
-    pub(crate) fn update(&self, desired: &Desired, look: &Look) {
+    pub(crate) fn update(&self, desired: &Desired, observation: &Observation) {
         let (namespace, name) = (&desired.identity.namespace, &desired.identity.name);
-        if desired.is_paused || desired.is_deleting || look.pods.len() < 2 {
+        if desired.is_paused || desired.is_deleting || observation.pods.len() < 2 {
             return self.forget(namespace, name);
         }
-        let target = Target {
+        let target = PolledCluster {
             updated: Instant::now(),
             desired: desired.clone(),
-            observed: look.observed.clone(),
-            pods: look.pods.clone(),
-            probes: Probes::new(look, name, namespace, PERIOD),
+            observed: observation.observed.clone(),
+            pods: observation.pods.clone(),
+            clients: MemberClients::new(observation, name, namespace, PERIOD),
         };
         self.targets().insert((namespace.clone(), name.clone()), Arc::new(target));
     }
@@ -73,20 +73,20 @@ impl Monitor {
         loop {
             ticks.tick().await;
             self.targets().retain(|_, target| target.updated.elapsed() < EXPIRY);
-            let targets: Vec<Arc<Target>> = self.targets().values().cloned().collect();
+            let targets: Vec<Arc<PolledCluster>> = self.targets().values().cloned().collect();
             join_all(targets.iter().map(|target| target.poll(kube))).await;
         }
     }
 
-    fn targets(&self) -> MutexGuard<'_, BTreeMap<(String, String), Arc<Target>>> {
+    fn targets(&self) -> MutexGuard<'_, BTreeMap<(String, String), Arc<PolledCluster>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Target {
+impl PolledCluster {
     async fn poll(&self, kube: &kube::Client) {
         let mut observed = self.observed.clone();
-        self.probes.ask(&mut observed).await;
+        self.clients.query_all(&mut observed).await;
         let pods: &Api<Pod> = &Api::namespaced(kube.clone(), &self.desired.identity.namespace);
         let corrections = assess(&self.desired, &observed, now()).into_iter().map(|member| async move {
             let Some(pod) = member.slot.and_then(|slot| self.pods.get(&slot)) else { return };
@@ -94,8 +94,8 @@ impl Target {
                 debug!(pod = member.name, %error, "failed to correct the pod's readiness");
             }
         });
-        let hints = hints(&observed).into_iter().map(|Hint { to, about, request }| async move {
-            let Some(client) = self.probes.client(to) else { return };
+        let hints = hints(&observed).into_iter().map(|AddressHint { to, about, request }| async move {
+            let Some(client) = self.clients.client(to) else { return };
             // Members of older releases reject the request, and wait for DNS.
             if let Err(error) = client.set_member_address(about, &request).await {
                 debug!(peer = request.peer, %error, "failed to send a pod's address to a member");
@@ -107,7 +107,7 @@ impl Target {
 
 /// A request that gives the member in slot `to` the pod address of the member `about`. It changes no membership.
 #[derive(Debug)]
-struct Hint {
+struct AddressHint {
     to: Slot,
     about: NodeId,
     request: SetAddressRequest,
@@ -116,11 +116,11 @@ struct Hint {
 /// The addresses that members may lack, because DNS caches an old address or "no such name" for 30 seconds. The leader
 /// gets those of the members that it does not reach. Without a leader, each member gets those of the members that its
 /// gossip does not report alive. A hint replaces the connection between the two, so working connections get none.
-fn hints(observed: &Observed) -> Vec<Hint> {
-    let answers = observed.slots.iter().filter_map(|(slot, seen)| Some((*slot, seen.answer.as_ref()?)));
-    let leader = observed.led().map(|led| led.node_id);
+fn hints(observed: &Observed) -> Vec<AddressHint> {
+    let responses = observed.slots.iter().filter_map(|(slot, seen)| Some((*slot, seen.answer.as_ref()?)));
+    let leader = observed.led().map(|leader_view| leader_view.node_id);
     let mut hints = Vec::new();
-    for (to, NodeAnswer { cluster: view, gossip }) in answers {
+    for (to, MemberResponse { cluster: view, gossip }) in responses {
         let is_alive = |id: NodeId| {
             gossip
                 .iter()
@@ -141,7 +141,7 @@ fn hints(observed: &Observed) -> Vec<Hint> {
                 expected_membership_log_id: view.membership_log_id.clone()?,
                 local: true,
             };
-            Some(Hint { to, about: member.id, request })
+            Some(AddressHint { to, about: member.id, request })
         }));
     }
     hints
@@ -153,7 +153,7 @@ mod tests {
 
     use super::hints;
     use crate::cluster::observed::{Observed, Slot};
-    use crate::cluster::plan::model::World;
+    use crate::cluster::plan::model::ClusterModel;
     use crate::fixtures::{desired, observed};
 
     fn sent(observed: &Observed) -> Vec<String> {
@@ -181,10 +181,10 @@ mod tests {
 
     #[test]
     fn members_that_gossip_with_each_other_get_no_hint_during_an_election() {
-        let mut observed = World::founded(3).observe();
+        let mut observed = ClusterModel::bootstrapped(3).observe();
         observed.slots.get_mut(&Slot(0)).unwrap().answer = None;
-        for answer in observed.slots.values_mut().filter_map(|seen| seen.answer.as_mut()) {
-            answer.cluster.members.iter_mut().for_each(|member| member.peer = "pod:7701".to_owned());
+        for response in observed.slots.values_mut().filter_map(|seen| seen.answer.as_mut()) {
+            response.cluster.members.iter_mut().for_each(|member| member.peer = "pod:7701".to_owned());
         }
         assert_eq!(sent(&observed), Vec::<String>::new());
         observed.slots.get_mut(&Slot(1)).unwrap().answer.as_mut().unwrap().gossip = None;

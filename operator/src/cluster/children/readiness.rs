@@ -13,8 +13,8 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 use tracing::info;
 
-use crate::cluster::evidence::{KubernetesSays, NodeSays, RaftSays, Sources};
-use crate::kubernetes::{CallError, changing, failed};
+use crate::cluster::evidence::{PodEvidence, RaftEvidence, SelfReport, Sources};
+use crate::kubernetes::{CallError, failed, patch_params};
 
 /// The reason of a `Ready` condition that the operator has set to False.
 const UNREACHABLE: &str = "MemberUnreachable";
@@ -42,7 +42,7 @@ pub(super) async fn correct(
     };
     let condition = json!({"type": "Ready", "status": status, "reason": reason, "message": message, "lastTransitionTime": Time(now)});
     let patch = json!({"metadata": {"resourceVersion": pod.resource_version()}, "status": {"conditions": [condition]}});
-    let patched = pods.patch_status(&name, &changing(), &Patch::Strategic(patch)).await;
+    let patched = pods.patch_status(&name, &patch_params(), &Patch::Strategic(patch)).await;
     patched.map_err(failed("update the pod's Ready condition"))?;
     info!(
         pod = name,
@@ -63,13 +63,13 @@ fn correction(pod: &Pod, sources: &Sources) -> Option<bool> {
     let condition = |kind: &str| conditions.iter().find(|one| one.type_ == kind);
     let ready = condition("Ready")?;
     if ready.status == "True" {
-        return (sources.raft == RaftSays::Silent && sources.gossip.is_dead()).then_some(false);
+        return (sources.raft == RaftEvidence::Silent && sources.gossip.is_dead()).then_some(false);
     }
     let is_back = ready.reason.as_deref() == Some(UNREACHABLE)
         && condition("ContainersReady")?.status == "True"
-        && sources.raft == RaftSays::Hears
-        && sources.node == NodeSays::Does(Phase::Serving)
-        && matches!(sources.kubernetes, KubernetesSays::Ready | KubernetesSays::NotReady(_));
+        && sources.raft == RaftEvidence::Hears
+        && sources.node == SelfReport::Does(Phase::Serving)
+        && matches!(sources.kubernetes, PodEvidence::Ready | PodEvidence::NotReady(_));
     is_back.then_some(true)
 }
 
@@ -82,7 +82,7 @@ mod tests {
     use super::{UNREACHABLE, correct, correction};
     use crate::cluster::evidence::{Sources, assess};
     use crate::cluster::observed::Slot;
-    use crate::cluster::plan::model::World;
+    use crate::cluster::plan::model::ClusterModel;
     use crate::fixtures::api_server::ApiServer;
     use crate::fixtures::at;
 
@@ -96,13 +96,13 @@ mod tests {
 
     /// The evidence about slot 2 of three, if its member has stopped or not, and the operator cannot reach `hidden`.
     fn sources(has_stopped: bool, hidden: &[u32]) -> Sources {
-        let mut world = World::founded(3);
-        world.pods.get_mut(&2).unwrap().is_started = !has_stopped;
-        let mut observed = world.observe();
+        let mut model = ClusterModel::bootstrapped(3);
+        model.pods.get_mut(&2).unwrap().is_started = !has_stopped;
+        let mut observed = model.observe();
         for slot in hidden {
             observed.slots.get_mut(&Slot(*slot)).unwrap().answer = None;
         }
-        assess(&world.desired, &observed, world.now).remove(2).sources
+        assess(&model.desired, &observed, model.now).remove(2).sources
     }
 
     #[test]

@@ -26,10 +26,10 @@ use holdfast_crds::cluster::{MemberState, MemberStatus};
 use holdfast_crds::names;
 use jiff::Timestamp;
 
-pub use sources::{GossipSays, KubernetesSays, NodeSays, RaftSays, Sources};
+pub use sources::{GossipEvidence, PodEvidence, RaftEvidence, SelfReport, Sources};
 
 use crate::cluster::desired::Desired;
-use crate::cluster::observed::{LastEnd, Observed, Slot, SlotSeen, VolumeState};
+use crate::cluster::observed::{Observed, ObservedSlot, Slot, Termination, VolumeState};
 
 /// How a node ends that finds its data damaged: exit code, and `ending` of its last words.
 const DATA_DAMAGED: (i32, &str) = (14, "data-damaged");
@@ -58,39 +58,40 @@ pub struct MemberEvidence {
 /// How every member does: first what is in each slot, then members whose slot has another node.
 #[must_use]
 pub fn assess(desired: &Desired, observed: &Observed, now: Timestamp) -> Vec<MemberEvidence> {
-    let case = Case {
+    let assessment = Assessment {
         cluster: &desired.identity.name,
         grace_seconds: i64::from(desired.repair.grace_seconds),
         observed,
-        led: observed.led(),
+        leader_view: observed.led(),
         membership: membership(observed),
         now,
     };
-    let mut members: Vec<MemberEvidence> = case.slots().into_iter().map(|slot| case.of_slot(slot)).collect();
-    let seated: BTreeSet<NodeId> = members.iter().filter_map(|member| member.node).collect();
-    let others = case.members().iter().filter(|member| !seated.contains(&member.id));
-    members.extend(others.map(|member| case.of_displaced(member)));
+    let mut members: Vec<MemberEvidence> =
+        assessment.slots().into_iter().map(|slot| assessment.of_slot(slot)).collect();
+    let in_slots: BTreeSet<NodeId> = members.iter().filter_map(|member| member.node).collect();
+    let others = assessment.members().iter().filter(|member| !in_slots.contains(&member.id));
+    members.extend(others.map(|member| assessment.of_displaced(member)));
     members
 }
 
 /// Who belongs to the cluster: as its leader says, or else as the node that has the newest word of it.
 fn membership(observed: &Observed) -> Option<&ClusterView> {
-    let answers = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
-    let members = answers.map(|answer| &answer.cluster).filter(|view| !view.members.is_empty());
+    let responses = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
+    let members = responses.map(|response| &response.cluster).filter(|view| !view.members.is_empty());
     observed.led().or_else(|| members.max_by_key(|view| (view.term, view.applied_index)))
 }
 
 /// What all verdicts rest on.
-struct Case<'a> {
+struct Assessment<'a> {
     cluster: &'a str,
     grace_seconds: i64,
     observed: &'a Observed,
-    led: Option<&'a ClusterView>,
+    leader_view: Option<&'a ClusterView>,
     membership: Option<&'a ClusterView>,
     now: Timestamp,
 }
 
-impl<'a> Case<'a> {
+impl<'a> Assessment<'a> {
     fn members(&self) -> &'a [MemberView] {
         self.membership.map(|view| view.members.as_slice()).unwrap_or_default()
     }
@@ -114,7 +115,7 @@ impl<'a> Case<'a> {
         let seen = self.observed.slots.get(&slot);
         let before = self.observed.status.members.iter().find(|member| member.name == name);
         let remembered = before.and_then(|member| member.node_id.as_deref()?.parse::<NodeId>().ok());
-        let answered = seen.and_then(|seen| seen.answer.as_ref()).map(|answer| answer.cluster.node_id);
+        let answered = seen.and_then(|seen| seen.answer.as_ref()).map(|response| response.cluster.node_id);
         let mut named = self.members().iter().filter(|member| member.name == name);
         // Two members of one name are two lives of one slot. The last look knows which of them is there.
         let by_name = named.clone().find(|member| Some(member.id) == remembered).or_else(|| named.next());
@@ -125,29 +126,29 @@ impl<'a> Case<'a> {
             None => before.filter(|_| remembered == node).and_then(|before| role_from_text(&before.role)),
         };
         let sources = Sources {
-            raft: RaftSays::of(self.led, member),
-            gossip: GossipSays::of(self.observed, self.membership, node),
-            kubernetes: KubernetesSays::of(seen),
-            node: NodeSays::of(seen),
+            raft: RaftEvidence::of(self.leader_view, member),
+            gossip: GossipEvidence::of(self.observed, self.membership, node),
+            kubernetes: PodEvidence::of(seen),
+            node: SelfReport::of(seen),
         };
-        let last_look = self.last_look(&name, node);
+        let previous = self.previous(&name, node);
         let (state, reason) = match role {
-            Some(_) => self.judge_member(seen, &sources, last_look),
-            None => self.judge_other(seen, &sources, node, last_look),
+            Some(_) => self.assess_member(seen, &sources, previous),
+            None => self.assess_non_member(seen, &sources, node, previous),
         };
-        let since = self.since(last_look, state);
+        let since = self.since(previous, state);
         MemberEvidence { name, slot: Some(slot), node, role, state, since, reason, sources }
     }
 
     /// What the last look said of a node. Another one in the same slot has another past.
-    fn last_look(&self, name: &str, node: Option<NodeId>) -> Option<&'a MemberStatus> {
+    fn previous(&self, name: &str, node: Option<NodeId>) -> Option<&'a MemberStatus> {
         let id = node.map(|node| node.to_string());
         self.observed.status.members.iter().find(|member| member.name == name && member.node_id == id)
     }
 
     /// A member that is not in the slot of its name.
     fn of_displaced(&self, member: &MemberView) -> MemberEvidence {
-        let raft = RaftSays::of(self.led, Some(member));
+        let raft = RaftEvidence::of(self.leader_view, Some(member));
         let is_elsewhere = names::slot_of_pod(self.cluster, &member.name).is_none();
         let (state, reason) = if raft.is_heard() {
             (
@@ -171,62 +172,64 @@ impl<'a> Case<'a> {
             node: Some(member.id),
             role: Some(member.role),
             state,
-            since: self.since(self.last_look(&member.name, Some(member.id)), state),
+            since: self.since(self.previous(&member.name, Some(member.id)), state),
             reason,
             sources: Sources {
                 raft,
-                gossip: GossipSays::of(self.observed, self.membership, Some(member.id)),
-                kubernetes: KubernetesSays::NoPod,
-                node: NodeSays::Nothing,
+                gossip: GossipEvidence::of(self.observed, self.membership, Some(member.id)),
+                kubernetes: PodEvidence::NoPod,
+                node: SelfReport::Nothing,
             },
         }
     }
 
-    fn judge_member(
+    fn assess_member(
         &self,
-        seen: Option<&SlotSeen>,
+        seen: Option<&ObservedSlot>,
         sources: &Sources,
-        last_look: Option<&MemberStatus>,
+        previous: Option<&MemberStatus>,
     ) -> (MemberState, String) {
         let Sources { raft, gossip, kubernetes, node } = sources;
         if raft.is_heard() {
             return (MemberState::Alive, raft.to_string());
         }
-        let is_silent = *node == NodeSays::Nothing;
-        if let Some(loss) = loss(seen).filter(|_| is_silent) {
-            return (MemberState::DataLost, loss);
+        let is_unresponsive = *node == SelfReport::Nothing;
+        if let Some(data_loss) = data_loss(seen).filter(|_| is_unresponsive) {
+            return (MemberState::DataLost, data_loss);
         }
-        if self.led.is_none() {
-            let state = if is_silent { MemberState::Unknown } else { MemberState::Suspect };
+        if self.leader_view.is_none() {
+            let state = if is_unresponsive { MemberState::Unknown } else { MemberState::Suspect };
             return (state, format!("{raft}; {kubernetes}"));
         }
-        let is_down = is_silent && gossip.is_dead() && *kubernetes != KubernetesSays::Ready;
+        let is_down = is_unresponsive && gossip.is_dead() && *kubernetes != PodEvidence::Ready;
         if is_down {
-            self.down_or_lost(seen, kubernetes, last_look)
+            self.down_or_lost(seen, kubernetes, previous)
         } else {
             (MemberState::Suspect, format!("{raft}; {gossip}; {kubernetes}"))
         }
     }
 
     /// A node that is no member has nothing that anybody could miss.
-    fn judge_other(
+    fn assess_non_member(
         &self,
-        seen: Option<&SlotSeen>,
+        seen: Option<&ObservedSlot>,
         sources: &Sources,
         node: Option<NodeId>,
-        last_look: Option<&MemberStatus>,
+        previous: Option<&MemberStatus>,
     ) -> (MemberState, String) {
         let Sources { kubernetes, node: says, .. } = sources;
-        let is_removed = self.led.is_some_and(|led| node.is_some_and(|node| led.removed.contains(&node)));
+        let is_removed = self
+            .leader_view
+            .is_some_and(|leader_view| node.is_some_and(|node| leader_view.removed.contains(&node)));
         match says {
-            NodeSays::Does(Phase::Removed) => (MemberState::DataLost, says.to_string()),
-            NodeSays::Does(_) if is_removed => {
-                (MemberState::DataLost, NodeSays::Does(Phase::Removed).to_string())
+            SelfReport::Does(Phase::Removed) => (MemberState::DataLost, says.to_string()),
+            SelfReport::Does(_) if is_removed => {
+                (MemberState::DataLost, SelfReport::Does(Phase::Removed).to_string())
             }
-            NodeSays::Does(_) => (MemberState::Alive, says.to_string()),
-            NodeSays::Nothing => match loss(seen) {
-                Some(loss) => (MemberState::DataLost, loss),
-                None if gone_machine(seen).is_some() => self.down_or_lost(seen, kubernetes, last_look),
+            SelfReport::Does(_) => (MemberState::Alive, says.to_string()),
+            SelfReport::Nothing => match data_loss(seen) {
+                Some(data_loss) => (MemberState::DataLost, data_loss),
+                None if deleted_kube_node(seen).is_some() => self.down_or_lost(seen, kubernetes, previous),
                 None => (MemberState::Unknown, kubernetes.to_string()),
             },
         }
@@ -235,40 +238,40 @@ impl<'a> Case<'a> {
     /// A machine that left may come back, and a volume on it with it.
     fn down_or_lost(
         &self,
-        seen: Option<&SlotSeen>,
-        kubernetes: &KubernetesSays,
-        last_look: Option<&MemberStatus>,
+        seen: Option<&ObservedSlot>,
+        kubernetes: &PodEvidence,
+        previous: Option<&MemberStatus>,
     ) -> (MemberState, String) {
-        let since = self.since(last_look, MemberState::Down);
-        match gone_machine(seen) {
-            Some(machine) if self.grace_seconds <= self.now.duration_since(since).as_secs() => (
+        let since = self.since(previous, MemberState::Down);
+        match deleted_kube_node(seen) {
+            Some(kube_node) if self.grace_seconds <= self.now.duration_since(since).as_secs() => (
                 MemberState::DataLost,
-                format!("its volume was on Kubernetes node {machine}, which no longer exists"),
+                format!("its volume was on Kubernetes node {kube_node}, which no longer exists"),
             ),
-            Some(machine) => (
+            Some(kube_node) => (
                 MemberState::Down,
-                format!("its volume is on Kubernetes node {machine}, which no longer exists"),
+                format!("its volume is on Kubernetes node {kube_node}, which no longer exists"),
             ),
             None => (MemberState::Down, kubernetes.to_string()),
         }
     }
 
     /// Since when a state lasts. What was down and turns out to be lost has been so all the time.
-    fn since(&self, last_look: Option<&MemberStatus>, state: MemberState) -> Timestamp {
+    fn since(&self, previous: Option<&MemberStatus>, state: MemberState) -> Timestamp {
         let is_out = |state: MemberState| matches!(state, MemberState::Down | MemberState::DataLost);
         let lasts = |last: &&MemberStatus| last.state == state || (is_out(last.state) && is_out(state));
-        last_look.filter(lasts).map_or(self.now, |last| last.since.0.min(self.now))
+        previous.filter(lasts).map_or(self.now, |last| last.since.0.min(self.now))
     }
 }
 
 /// Proof that the data of a slot is gone or damaged. Nothing else is one: no crash, no missing image, no length of time.
-fn loss(seen: Option<&SlotSeen>) -> Option<String> {
+fn data_loss(seen: Option<&ObservedSlot>) -> Option<String> {
     let Some(seen) = seen else { return Some("its pod and PVC no longer exist".to_owned()) };
     match (&seen.pod, &seen.claim) {
         (None, None) => Some("its pod and PVC no longer exist".to_owned()),
-        (_, Some(claim)) if claim.volume == VolumeState::Lost => Some("its volume is lost".to_owned()),
+        (_, Some(pvc)) if pvc.volume == VolumeState::Lost => Some("its volume is lost".to_owned()),
         (Some(pod), _) if !pod.is_ready => {
-            let end = pod.unsettled_end().filter(|end| says_damaged(end));
+            let end = pod.unsettled_end().filter(|end| reports_damage(end));
             end.map(|end| format!("its data is damaged: {}", end.message.trim()))
         }
         _ => None,
@@ -276,13 +279,13 @@ fn loss(seen: Option<&SlotSeen>) -> Option<String> {
 }
 
 /// Whether a node's last words were that its data is damaged.
-fn says_damaged(end: &LastEnd) -> bool {
+fn reports_damage(end: &Termination) -> bool {
     (end.exit_code, end.ending.as_deref()) == (DATA_DAMAGED.0, Some(DATA_DAMAGED.1))
 }
 
-fn gone_machine(seen: Option<&SlotSeen>) -> Option<&str> {
+fn deleted_kube_node(seen: Option<&ObservedSlot>) -> Option<&str> {
     match &seen?.claim.as_ref()?.volume {
-        VolumeState::OnGoneMachine(machine) => Some(machine),
+        VolumeState::OnGoneMachine(kube_node) => Some(kube_node),
         VolumeState::Pending | VolumeState::Bound | VolumeState::Lost | VolumeState::Unknown => None,
     }
 }
@@ -306,6 +309,13 @@ fn role_from_text(role: &str) -> Option<MemberRole> {
         _ => None,
     }
 }
+
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::{
+    GossipEvidence as GossipSays, PodEvidence as KubernetesSays, RaftEvidence as RaftSays,
+    SelfReport as NodeSays,
+};
 
 #[cfg(test)]
 mod tests;

@@ -6,24 +6,24 @@ use holdfast_api::cluster::{ClusterView, Health, MemberRole, MemberView, NodeId,
 use holdfast_api::gossip::{GossipNode, GossipView, NodeStatus};
 use jiff::Timestamp;
 
-use crate::cluster::observed::{Machine, MachineState, Observed, PodSeen, SlotSeen};
+use crate::cluster::observed::{KubeNode, KubeNodeState, Observed, ObservedPod, ObservedSlot};
 
 /// What each of those who could know says of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sources {
     /// The leader.
-    pub raft: RaftSays,
+    pub raft: RaftEvidence,
     /// The other voters, by gossip.
-    pub gossip: GossipSays,
+    pub gossip: GossipEvidence,
     /// Kubernetes, of its pod.
-    pub kubernetes: KubernetesSays,
+    pub kubernetes: PodEvidence,
     /// The node itself, when the operator asks it.
-    pub node: NodeSays,
+    pub node: SelfReport,
 }
 
 /// What the leader says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RaftSays {
+pub enum RaftEvidence {
     /// It acknowledges and has nearly all of the log.
     Hears,
     /// It acknowledges and lacks so many entries.
@@ -40,7 +40,7 @@ pub enum RaftSays {
 
 /// What the other voters say. Those who cannot be asked count as well: they are what a majority is a majority of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GossipSays {
+pub struct GossipEvidence {
     /// So many do not hear it.
     pub dead_by: usize,
     /// So many do.
@@ -51,7 +51,7 @@ pub struct GossipSays {
 
 /// What Kubernetes says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KubernetesSays {
+pub enum PodEvidence {
     /// Its pod takes requests.
     Ready,
     /// Its pod does not, and why.
@@ -76,17 +76,17 @@ pub enum KubernetesSays {
 
 /// What a node says when the operator asks it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NodeSays {
+pub enum SelfReport {
     /// What it is doing.
     Does(Phase),
     /// Nothing.
     Nothing,
 }
 
-impl RaftSays {
+impl RaftEvidence {
     /// What the leader's view has of a member.
-    pub(super) fn of(led: Option<&ClusterView>, member: Option<&MemberView>) -> Self {
-        if led.is_none() {
+    pub(super) fn of(leader_view: Option<&ClusterView>, member: Option<&MemberView>) -> Self {
+        if leader_view.is_none() {
             return Self::NoLeader;
         }
         let Some(member) = member else { return Self::NoMember };
@@ -108,25 +108,25 @@ impl RaftSays {
     }
 }
 
-impl GossipSays {
+impl GossipEvidence {
     /// Asks all voters but the node itself.
     pub(super) fn of(observed: &Observed, membership: Option<&ClusterView>, node: Option<NodeId>) -> Self {
         let members = membership.map(|view| view.members.as_slice()).unwrap_or_default();
         let others =
             members.iter().filter(|member| member.role == MemberRole::Voter && Some(member.id) != node);
-        let mut says = Self { dead_by: 0, alive_by: 0, of: 0 };
+        let mut report = Self { dead_by: 0, alive_by: 0, of: 0 };
         for other in others {
-            says.of += 1;
-            let mut answers = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
-            let asked = answers.find(|answer| answer.cluster.node_id == other.id);
-            let heard = asked.and_then(|answer| answer.gossip.as_ref()).zip(node);
-            match heard.and_then(|(gossip, node)| hears(gossip, other.id, node)) {
-                Some(true) => says.alive_by += 1,
-                Some(false) => says.dead_by += 1,
+            report.of += 1;
+            let mut responses = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
+            let asked = responses.find(|response| response.cluster.node_id == other.id);
+            let heard = asked.and_then(|response| response.gossip.as_ref()).zip(node);
+            match heard.and_then(|(gossip, node)| reports_alive(gossip, other.id, node)) {
+                Some(true) => report.alive_by += 1,
+                Some(false) => report.dead_by += 1,
                 None => {}
             }
         }
-        says
+        report
     }
 
     /// Whether more than half of all other voters do not hear it.
@@ -137,31 +137,33 @@ impl GossipSays {
 }
 
 /// Whether a voter hears a node. One that hears nobody at all is cut off itself and cannot say.
-fn hears(gossip: &GossipView, voter: NodeId, node: NodeId) -> Option<bool> {
+fn reports_alive(gossip: &GossipView, voter: NodeId, node: NodeId) -> Option<bool> {
     if let Some(known) = gossip.nodes.iter().find(|known| known.id == node) {
         return Some(known.status != NodeStatus::Dead);
     }
     // A voter that was started after the node had died never heard of it.
-    let hears_somebody = |known: &GossipNode| known.id != voter && known.status == NodeStatus::Alive;
-    gossip.nodes.iter().any(hears_somebody).then_some(false)
+    let is_live_peer = |known: &GossipNode| known.id != voter && known.status == NodeStatus::Alive;
+    gossip.nodes.iter().any(is_live_peer).then_some(false)
 }
 
-impl KubernetesSays {
+impl PodEvidence {
     /// What there is of a pod.
-    pub(super) fn of(slot: Option<&SlotSeen>) -> Self {
+    pub(super) fn of(slot: Option<&ObservedSlot>) -> Self {
         let Some(pod) = slot.and_then(|slot| slot.pod.as_ref()) else { return Self::NoPod };
         match &pod.machine {
-            Some(Machine { name, state: MachineState::NotReady(since) }) => {
+            Some(KubeNode { name, state: KubeNodeState::NotReady(since) }) => {
                 Self::MachineSilent { machine: name.clone(), since: *since }
             }
-            Some(Machine { name, state: MachineState::Gone }) => Self::MachineGone { machine: name.clone() },
-            Some(Machine { state: MachineState::Ready | MachineState::Unknown, .. }) | None => {
+            Some(KubeNode { name, state: KubeNodeState::Gone }) => {
+                Self::MachineGone { machine: name.clone() }
+            }
+            Some(KubeNode { state: KubeNodeState::Ready | KubeNodeState::Unknown, .. }) | None => {
                 if pod.is_deleting {
                     Self::Ending
                 } else if pod.is_ready {
                     Self::Ready
                 } else {
-                    Self::NotReady(trouble(pod))
+                    Self::NotReady(not_ready_reason(pod))
                 }
             }
         }
@@ -169,7 +171,7 @@ impl KubernetesSays {
 }
 
 /// Why a pod does not take requests, as far as Kubernetes tells.
-fn trouble(pod: &PodSeen) -> String {
+fn not_ready_reason(pod: &ObservedPod) -> String {
     if pod.is_pending {
         let cause = pod.obstacle.as_ref().map(|obstacle| format!(" ({obstacle})")).unwrap_or_default();
         return format!("pod is not scheduled yet{cause}");
@@ -186,15 +188,15 @@ fn trouble(pod: &PodSeen) -> String {
     }
 }
 
-impl NodeSays {
+impl SelfReport {
     /// What a node answered.
-    pub(super) fn of(slot: Option<&SlotSeen>) -> Self {
-        let answer = slot.and_then(|slot| slot.answer.as_ref());
-        answer.map_or(Self::Nothing, |answer| Self::Does(answer.cluster.phase))
+    pub(super) fn of(slot: Option<&ObservedSlot>) -> Self {
+        let response = slot.and_then(|slot| slot.answer.as_ref());
+        response.map_or(Self::Nothing, |response| Self::Does(response.cluster.phase))
     }
 }
 
-impl fmt::Display for RaftSays {
+impl fmt::Display for RaftEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Hears => f.write_str("in contact with the leader"),
@@ -207,29 +209,31 @@ impl fmt::Display for RaftSays {
     }
 }
 
-impl fmt::Display for GossipSays {
+impl fmt::Display for GossipEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { dead_by, alive_by, of } = self;
         write!(f, "gossip: {alive_by} of {of} other voters report it alive, {dead_by} report it dead")
     }
 }
 
-impl fmt::Display for KubernetesSays {
+impl fmt::Display for PodEvidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ready => f.write_str("pod is ready"),
             Self::NotReady(reason) => f.write_str(reason),
             Self::Ending => f.write_str("pod is terminating"),
             Self::NoPod => f.write_str("pod does not exist"),
-            Self::MachineSilent { machine, since } => {
-                write!(f, "Kubernetes node {machine} has been NotReady since {since:.0}")
+            Self::MachineSilent { machine: kube_node, since } => {
+                write!(f, "Kubernetes node {kube_node} has been NotReady since {since:.0}")
             }
-            Self::MachineGone { machine } => write!(f, "Kubernetes node {machine} no longer exists"),
+            Self::MachineGone { machine: kube_node } => {
+                write!(f, "Kubernetes node {kube_node} no longer exists")
+            }
         }
     }
 }
 
-impl fmt::Display for NodeSays {
+impl fmt::Display for SelfReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Does(Phase::Waiting) => "waiting to join a cluster",

@@ -24,23 +24,23 @@ pub(super) fn terms(volume: &PersistentVolume) -> &[NodeSelectorTerm] {
 }
 
 /// Names the Kubernetes node that holds a volume, if every term binds the volume to single nodes.
-pub(super) fn home(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<String> {
+pub(super) fn local_node(volume: &PersistentVolume, pvc: &PersistentVolumeClaim) -> Option<String> {
     let is_local = volume.spec.as_ref().is_some_and(|spec| spec.local.is_some() || spec.host_path.is_some());
-    let selected = claim.annotations().get(SELECTED_NODE);
+    let selected = pvc.annotations().get(SELECTED_NODE);
     let names_node = |one: &NodeSelectorRequirement| {
         let key = one.key.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
         one.key == NAME_FIELD
             || NODE_KEYS.contains(&key.as_str())
             || selected.is_some_and(|node| values(one).contains(node))
     };
-    let home_in = |term: &NodeSelectorTerm| {
+    let node_in = |term: &NodeSelectorTerm| {
         let all = term.match_expressions.iter().chain(&term.match_fields).flatten();
         let listing: Vec<&NodeSelectorRequirement> = all.filter(|one| one.operator == "In").collect();
         let pin = listing.iter().find(|one| names_node(one)).or(listing.first().filter(|_| is_local))?;
         values(pin).first().cloned()
     };
-    let homes: Option<Vec<String>> = terms(volume).iter().map(home_in).collect();
-    homes?.into_iter().next()
+    let nodes: Option<Vec<String>> = terms(volume).iter().map(node_in).collect();
+    nodes?.into_iter().next()
 }
 
 /// A label selector for the Nodes that can match a term, so that not all Nodes have to be listed.

@@ -8,10 +8,10 @@
 //! ```
 
 mod affinity;
-mod answers;
-mod machines;
+mod kube_nodes;
 mod objects;
 mod obstacles;
+mod responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,17 +23,17 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use crate::cluster::observed::{ClaimSeen, Observed, PodSeen, Slot, SlotSeen};
+use crate::cluster::observed::{Observed, ObservedPod, ObservedPvc, ObservedSlot, Slot};
 use crate::kubernetes::{CallError, failed};
-use crate::members::{Members, QUESTION, admin_token};
+use crate::members::{Members, STATUS_TIMEOUT, admin_token};
 
-pub(crate) use answers::{Probes, answer};
 pub(crate) use objects::job_state;
 pub(crate) use obstacles::of_job as job_obstacle;
+pub(crate) use responses::{MemberClients, query_status};
 
 /// One look.
 #[derive(Debug)]
-pub struct Look {
+pub struct Observation {
     /// What decisions rest on.
     pub observed: Observed,
     /// How the nodes are reached.
@@ -47,24 +47,29 @@ pub struct Look {
 ///
 /// # Errors
 /// [`CallError`] names what could not be read. Nodes that do not answer are no error.
-pub(crate) async fn look(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Look, CallError> {
-    let mut look = Box::pin(objects(kube, cluster)).await?;
-    let probes = Probes::new(&look, &cluster.name_any(), &cluster.namespace().unwrap_or_default(), QUESTION);
-    probes.ask(&mut look.observed).await;
-    Ok(look)
+pub(crate) async fn all(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Observation, CallError> {
+    let mut observation = Box::pin(objects(kube, cluster)).await?;
+    let clients = MemberClients::new(
+        &observation,
+        &cluster.name_any(),
+        &cluster.namespace().unwrap_or_default(),
+        STATUS_TIMEOUT,
+    );
+    clients.query_all(&mut observation.observed).await;
+    Ok(observation)
 }
 
 /// What the API server has of a cluster. Nobody was asked for an answer yet.
 ///
 /// # Errors
 /// [`CallError`] names what could not be read.
-pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Look, CallError> {
+pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Observation, CallError> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let sets: Api<StatefulSet> = Api::namespaced(kube.clone(), &namespace);
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &namespace);
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(kube.clone(), &namespace);
+    let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(kube.clone(), &namespace);
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &namespace);
-    let (set, pods, claims, keys, restore) = tokio::try_join!(
+    let (set, pods, pvcs, keys, restore) = tokio::try_join!(
         async { sets.get_opt(&names::stateful_set(&name)).await.map_err(failed("read the StatefulSet")) },
         async {
             let of_cluster = ListParams::default().labels(&format!("{}={name}", names::LABEL_CLUSTER));
@@ -72,9 +77,9 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<L
         },
         // By name and not by label: a StatefulSet takes any claim that has the right name, so no such claim may be
         // overlooked.
-        async { claims.list(&ListParams::default()).await.map_err(failed("list the PVCs")) },
+        async { pvcs.list(&ListParams::default()).await.map_err(failed("list the PVCs")) },
         async { secrets.get_opt(&names::keys_secret(&name)).await.map_err(failed("read the keys Secret")) },
-        restoring_job(kube, cluster, &name, &namespace),
+        restore_job(kube, cluster, &name, &namespace),
     )?;
     let mut restore_seen = restore.as_ref().map(objects::job);
     if let (Some(seen), Some(job)) = (&mut restore_seen, &restore) {
@@ -83,11 +88,10 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<L
     let in_slots = |pod: Pod| Some((Slot(names::slot_of_pod(&name, &pod.name_any())?), pod));
     let pods: BTreeMap<Slot, Pod> = pods.items.into_iter().filter_map(in_slots).collect();
     let in_slots =
-        |claim: PersistentVolumeClaim| Some((Slot(names::slot_of_claim(&name, &claim.name_any())?), claim));
-    let claims: BTreeMap<Slot, PersistentVolumeClaim> =
-        claims.items.into_iter().filter_map(in_slots).collect();
+        |pvc: PersistentVolumeClaim| Some((Slot(names::slot_of_claim(&name, &pvc.name_any())?), pvc));
+    let pvcs: BTreeMap<Slot, PersistentVolumeClaim> = pvcs.items.into_iter().filter_map(in_slots).collect();
     let (slots, can_grow_volumes) =
-        tokio::join!(slots(kube, &pods, &claims), machines::can_grow(kube, cluster, &claims));
+        tokio::join!(slots(kube, &pods, &pvcs), kube_nodes::can_grow(kube, cluster, &pvcs));
     let mut stateful_set = set.as_ref().map(objects::stateful_set);
     if let (Some(seen), Some(set)) = (&mut stateful_set, &set) {
         seen.obstacle = Box::pin(obstacles::of_stateful_set(kube, set, &pods)).await;
@@ -100,11 +104,11 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<L
         restore: restore_seen,
         can_grow_volumes,
     };
-    Ok(Look { observed, members: Members::new(keys.as_ref().and_then(admin_token)), pods })
+    Ok(Observation { observed, members: Members::new(keys.as_ref().and_then(admin_token)), pods })
 }
 
 /// Only a cluster that begins with a backup has one. Somebody else's Job may have that name, and is not ours to delete.
-async fn restoring_job(
+async fn restore_job(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
     name: &str,
@@ -121,24 +125,29 @@ async fn restoring_job(
 async fn slots(
     kube: &kube::Client,
     pods: &BTreeMap<Slot, Pod>,
-    claims: &BTreeMap<Slot, PersistentVolumeClaim>,
-) -> BTreeMap<Slot, SlotSeen> {
-    let machines: BTreeSet<&str> = pods.values().filter_map(objects::machine_of).collect();
-    let claims = claims.iter().map(|(slot, claim)| async move {
+    pvcs: &BTreeMap<Slot, PersistentVolumeClaim>,
+) -> BTreeMap<Slot, ObservedSlot> {
+    let kube_nodes: BTreeSet<&str> = pods.values().filter_map(objects::kube_node_of).collect();
+    let pvcs = pvcs.iter().map(|(slot, pvc)| async move {
         let is_in_use = pods.get(slot).is_some_and(objects::is_ready);
-        let volume = machines::volume(kube, claim, is_in_use).await;
-        let obstacle = obstacles::of_claim(kube, claim).await;
-        (*slot, ClaimSeen { obstacle, ..objects::claim(claim, volume) })
+        let volume = kube_nodes::volume(kube, pvc, is_in_use).await;
+        let obstacle = obstacles::of_pvc(kube, pvc).await;
+        (*slot, ObservedPvc { obstacle, ..objects::pvc(pvc, volume) })
     });
     let obstacles = pods.values().map(|pod| obstacles::of_pod(kube, pod));
-    let (machines, claims, obstacles) =
-        tokio::join!(machines::states(kube, machines), join_all(claims), join_all(obstacles));
-    let mut slots: BTreeMap<Slot, SlotSeen> = BTreeMap::new();
+    let (kube_nodes, pvcs, obstacles) =
+        tokio::join!(kube_nodes::states(kube, kube_nodes), join_all(pvcs), join_all(obstacles));
+    let mut slots: BTreeMap<Slot, ObservedSlot> = BTreeMap::new();
     for ((slot, pod), obstacle) in pods.iter().zip(obstacles) {
-        slots.entry(*slot).or_default().pod = Some(PodSeen { obstacle, ..objects::pod(pod, &machines) });
+        slots.entry(*slot).or_default().pod =
+            Some(ObservedPod { obstacle, ..objects::pod(pod, &kube_nodes) });
     }
-    for (slot, claim) in claims {
-        slots.entry(slot).or_default().claim = Some(claim);
+    for (slot, pvc) in pvcs {
+        slots.entry(slot).or_default().claim = Some(pvc);
     }
     slots
 }
+
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::Observation as Look;

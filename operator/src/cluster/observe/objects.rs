@@ -15,7 +15,8 @@ use serde::Deserialize;
 
 use crate::cluster::desired::SpecHash;
 use crate::cluster::observed::{
-    ClaimSeen, JobSeen, JobState, LastEnd, Machine, MachineState, PodSeen, StatefulSetSeen, VolumeState,
+    JobState, KubeNode, KubeNodeState, ObservedJob, ObservedPod, ObservedPvc, ObservedStatefulSet,
+    Termination, VolumeState,
 };
 
 /// The finalizer by which Kubernetes keeps a claim while a pod uses it.
@@ -35,17 +36,17 @@ fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
     owners.iter().find(|owner| owner.controller == Some(true))
 }
 
-pub(super) fn stateful_set(set: &StatefulSet) -> StatefulSetSeen {
+pub(super) fn stateful_set(set: &StatefulSet) -> ObservedStatefulSet {
     let template = set.spec.template.metadata.as_ref();
-    let claims = set.spec.volume_claim_templates.as_deref().unwrap_or_default();
+    let pvcs = set.spec.volume_claim_templates.as_deref().unwrap_or_default();
     let cluster = controller(&set.metadata).filter(|owner| owner.kind == HoldfastCluster::kind(&()));
-    StatefulSetSeen {
+    ObservedStatefulSet {
         uid: set.uid().unwrap_or_default(),
         is_deleting: set.metadata.deletion_timestamp.is_some(),
         // The API server fills in 1 where there is none.
         replicas: set.spec.replicas.map_or(1, |replicas| u32::try_from(replicas).unwrap_or(0)),
         spec_hash: template.and_then(spec_hash),
-        claim_size: claims.first().and_then(requested),
+        claim_size: pvcs.first().and_then(requested),
         cluster_uid: annotation(&set.metadata, names::ANNOTATION_CLUSTER_UID)
             .or_else(|| cluster.map(|cluster| cluster.uid.clone())),
         cluster_id: annotation(&set.metadata, names::ANNOTATION_CLUSTER_ID),
@@ -55,31 +56,31 @@ pub(super) fn stateful_set(set: &StatefulSet) -> StatefulSetSeen {
 }
 
 /// How large a claim is to be.
-pub(super) fn requested(claim: &PersistentVolumeClaim) -> Option<Quantity> {
-    claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage").cloned()
+pub(super) fn requested(pvc: &PersistentVolumeClaim) -> Option<Quantity> {
+    pvc.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage").cloned()
 }
 
 /// The current size of a PVC's volume.
-pub(super) fn capacity(claim: &PersistentVolumeClaim) -> Option<Quantity> {
-    claim.status.as_ref()?.capacity.as_ref()?.get("storage").cloned()
+pub(super) fn capacity(pvc: &PersistentVolumeClaim) -> Option<Quantity> {
+    pvc.status.as_ref()?.capacity.as_ref()?.get("storage").cloned()
 }
 
-pub(super) fn claim(claim: &PersistentVolumeClaim, volume: VolumeState) -> ClaimSeen {
-    let foreign = claim.finalizers().iter().filter(|finalizer| *finalizer != PVC_PROTECTION);
-    ClaimSeen {
-        uid: claim.uid().unwrap_or_default(),
-        is_deleting: claim.metadata.deletion_timestamp.is_some(),
+pub(super) fn pvc(pvc: &PersistentVolumeClaim, volume: VolumeState) -> ObservedPvc {
+    let foreign = pvc.finalizers().iter().filter(|finalizer| *finalizer != PVC_PROTECTION);
+    ObservedPvc {
+        uid: pvc.uid().unwrap_or_default(),
+        is_deleting: pvc.metadata.deletion_timestamp.is_some(),
         volume,
-        requested: requested(claim),
-        capacity: capacity(claim),
+        requested: requested(pvc),
+        capacity: capacity(pvc),
         obstacle: None,
-        cluster_id: annotation(&claim.metadata, names::ANNOTATION_CLUSTER_ID),
-        cluster_uid: annotation(&claim.metadata, names::ANNOTATION_CLUSTER_UID),
+        cluster_id: annotation(&pvc.metadata, names::ANNOTATION_CLUSTER_ID),
+        cluster_uid: annotation(&pvc.metadata, names::ANNOTATION_CLUSTER_UID),
         foreign_finalizers: foreign.cloned().collect(),
     }
 }
 
-pub(super) fn machine_of(pod: &Pod) -> Option<&str> {
+pub(super) fn kube_node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
 }
 
@@ -100,27 +101,27 @@ fn has_been_ready(pod: &Pod, container: &ContainerStatus) -> bool {
     started.zip(changed).is_some_and(|(started, changed)| started < changed)
 }
 
-pub(super) fn pod(pod: &Pod, machines: &BTreeMap<String, MachineState>) -> PodSeen {
+pub(super) fn pod(pod: &Pod, kube_nodes: &BTreeMap<String, KubeNodeState>) -> ObservedPod {
     let status = pod.status.as_ref();
     let containers = status.and_then(|status| status.container_statuses.as_deref()).unwrap_or_default();
     let node = containers.iter().find(|container| container.name == names::CONTAINER);
-    let machine = |name: &str| Machine {
+    let kube_node = |name: &str| KubeNode {
         name: name.to_owned(),
-        state: machines.get(name).copied().unwrap_or(MachineState::Unknown),
+        state: kube_nodes.get(name).copied().unwrap_or(KubeNodeState::Unknown),
     };
-    PodSeen {
+    ObservedPod {
         uid: pod.uid().unwrap_or_default(),
         ip: status.and_then(|status| status.pod_ip.clone()).filter(|ip| !ip.is_empty()),
         is_ready: is_ready(pod),
         is_deleting: pod.metadata.deletion_timestamp.is_some(),
-        is_pending: machine_of(pod).is_none(),
+        is_pending: kube_node_of(pod).is_none(),
         spec_hash: spec_hash(&pod.metadata),
         owner_uid: controller(&pod.metadata).map(|owner| owner.uid.clone()),
         waiting_reason: node.and_then(|container| container.state.as_ref()?.waiting.as_ref()?.reason.clone()),
-        last_end: node.and_then(last_end),
+        last_end: node.and_then(last_termination),
         has_been_ready: node.is_some_and(|container| has_been_ready(pod, container)),
         restarts: node.map_or(0, |container| u32::try_from(container.restart_count).unwrap_or(0)),
-        machine: machine_of(pod).map(machine),
+        machine: kube_node_of(pod).map(kube_node),
         created: pod.creation_timestamp().map(|time| time.0),
         obstacle: None,
     }
@@ -128,23 +129,23 @@ pub(super) fn pod(pod: &Pod, machines: &BTreeMap<String, MachineState>) -> PodSe
 
 /// The last words of a node, as it writes them for Kubernetes: a line of JSON.
 #[derive(Deserialize)]
-struct LastWords {
+struct TerminationMessage {
     ending: String,
     message: String,
 }
 
-fn last_end(container: &ContainerStatus) -> Option<LastEnd> {
+fn last_termination(container: &ContainerStatus) -> Option<Termination> {
     let terminated = |state: Option<&ContainerState>| state.and_then(|state| state.terminated.clone());
     let end = terminated(container.state.as_ref()).or_else(|| terminated(container.last_state.as_ref()))?;
     let text = end.message.unwrap_or_default();
-    let words = text.lines().rev().find_map(|line| serde_json::from_str::<LastWords>(line).ok());
-    let (ending, message) = match words {
-        Some(LastWords { ending, message }) => (Some(ending), message),
+    let parsed = text.lines().rev().find_map(|line| serde_json::from_str::<TerminationMessage>(line).ok());
+    let (ending, message) = match parsed {
+        Some(TerminationMessage { ending, message }) => (Some(ending), message),
         // Killed, or never begun: then Kubernetes says why.
         None if text.trim().is_empty() => (None, end.reason.unwrap_or_default()),
         None => (None, text),
     };
-    Some(LastEnd { exit_code: end.exit_code, ending, message, at: end.finished_at.map(|time| time.0) })
+    Some(Termination { exit_code: end.exit_code, ending, message, at: end.finished_at.map(|time| time.0) })
 }
 
 /// Whether all keys are there.
@@ -154,8 +155,8 @@ pub(super) fn has_keys(secret: &Secret) -> bool {
     [names::SECRET_PEER_KEY, names::SECRET_GOSSIP_KEY, names::SECRET_ADMIN_TOKEN].into_iter().all(has)
 }
 
-pub(super) fn job(job: &Job) -> JobSeen {
-    JobSeen { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None }
+pub(super) fn job(job: &Job) -> ObservedJob {
+    ObservedJob { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None }
 }
 
 /// How a Job stands, by its conditions.
@@ -179,7 +180,7 @@ mod tests {
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::{Value, from_value, json};
 
-    use super::{JobState, MachineState, VolumeState, claim, job_state, pod, stateful_set};
+    use super::{JobState, KubeNodeState, VolumeState, job_state, pod, pvc, stateful_set};
     use crate::cluster::desired::SpecHash;
 
     fn pod_with(container: &Value) -> Pod {
@@ -206,21 +207,21 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_told_with_its_machine_and_its_template() {
-        let machines = BTreeMap::from([("m1".to_owned(), MachineState::Ready)]);
-        let seen = pod(&pod_with(&container(&json!({}))), &machines);
+    fn a_pod_is_observed_with_its_kube_node_and_template_hash() {
+        let kube_nodes = BTreeMap::from([("m1".to_owned(), KubeNodeState::Ready)]);
+        let seen = pod(&pod_with(&container(&json!({}))), &kube_nodes);
         assert_eq!(seen.spec_hash, Some(SpecHash("5f".to_owned())));
         assert_eq!(seen.owner_uid.as_deref(), Some("s1"));
-        assert_eq!(seen.machine.map(|machine| machine.state), Some(MachineState::Ready));
+        assert_eq!(seen.machine.map(|kube_node| kube_node.state), Some(KubeNodeState::Ready));
         assert!(seen.is_ready && !seen.is_pending && !seen.is_deleting);
         assert_eq!((seen.restarts, seen.last_end), (3, None));
     }
 
     #[test]
-    fn the_last_words_of_a_node_are_its_last_line_of_json() {
+    fn the_termination_message_is_the_last_json_line() {
         let line = json!({"level": "FATAL", "ending": "data-damaged", "exit_code": 14, "message": "entry 7"});
-        let words = format!("something else\n{line}\n");
-        let state = json!({"terminated": {"exitCode": 14, "message": words, "reason": "Error"}});
+        let parsed = format!("something else\n{line}\n");
+        let state = json!({"terminated": {"exitCode": 14, "message": parsed, "reason": "Error"}});
         let end = pod(&pod_with(&container(&state)), &BTreeMap::new()).last_end.unwrap();
         assert_eq!(
             (end.exit_code, end.ending.as_deref(), end.message.as_str()),
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_killed_has_no_words_of_its_own() {
+    fn a_killed_container_is_reported_with_the_reason_from_kubernetes() {
         let state = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
         let end = pod(&pod_with(&container(&state)), &BTreeMap::new()).last_end.unwrap();
         assert_eq!((end.exit_code, end.ending, end.message.as_str()), (137, None, "OOMKilled"));
@@ -257,8 +258,8 @@ mod tests {
     }
 
     #[test]
-    fn only_finalizers_of_others_have_a_say_in_a_claim() {
-        let seen = claim(
+    fn the_pvc_protection_finalizer_is_not_foreign() {
+        let seen = pvc(
             &from_value(json!({
                 "metadata": {"uid": "c1", "finalizers": ["kubernetes.io/pvc-protection", "example.com/keep"]},
                 "spec": {"resources": {"requests": {"storage": "10Gi"}}},
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stateful_set_is_told_by_its_annotations() {
+    fn a_stateful_set_is_observed_with_its_annotations() {
         let seen = stateful_set(
             &from_value(json!({
                 "metadata": {"uid": "s1", "annotations": {
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stateful_set_is_a_clusters_only_if_a_cluster_made_it() {
+    fn only_an_owner_of_kind_holdfast_cluster_gives_the_cluster_uid() {
         let made_by = |kind: &str| {
             let owner =
                 json!({"apiVersion": "v1", "kind": kind, "name": "prod", "uid": "u", "controller": true});
@@ -307,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_ends_by_its_conditions() {
+    fn a_jobs_state_follows_its_conditions() {
         let state = |conditions: Value| {
             job_state(&from_value(json!({"metadata": {}, "status": {"conditions": conditions}})).unwrap())
         };

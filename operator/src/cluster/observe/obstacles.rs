@@ -16,7 +16,7 @@ use tracing::debug;
 use crate::amount::Amount;
 use crate::cluster::observe::objects::{capacity, job_state, requested};
 use crate::cluster::observed::{JobState, Obstacle, Slot};
-use crate::kubernetes::account;
+use crate::kubernetes::describe_error;
 
 /// The event by which a controller reports that a quota or admission rejected a pod or PVC.
 const FAILED_CREATE: &str = "FailedCreate";
@@ -71,13 +71,13 @@ pub(super) async fn of_pod(kube: &kube::Client, pod: &Pod) -> Option<Obstacle> {
 }
 
 /// Why a PVC is not bound, or why its volume is smaller than requested.
-pub(super) async fn of_claim(kube: &kube::Client, claim: &PersistentVolumeClaim) -> Option<Obstacle> {
-    let status = claim.status.as_ref()?;
+pub(super) async fn of_pvc(kube: &kube::Client, pvc: &PersistentVolumeClaim) -> Option<Obstacle> {
+    let status = pvc.status.as_ref()?;
     if status.phase.as_deref() == Some("Pending") {
-        let event = latest_event(kube, &claim.metadata, &["ProvisioningFailed", "FailedBinding"]).await?;
+        let event = latest_event(kube, &pvc.metadata, &["ProvisioningFailed", "FailedBinding"]).await?;
         return from_event(event, true);
     }
-    if Amount::of(&requested(claim)?) <= Amount::of(&capacity(claim)?) {
+    if Amount::of(&requested(pvc)?) <= Amount::of(&capacity(pvc)?) {
         return None;
     }
     let condition = |types: &[&str], may_clear| {
@@ -89,7 +89,7 @@ pub(super) async fn of_claim(kube: &kube::Client, claim: &PersistentVolumeClaim)
         return Some(error);
     }
     // Older versions of Kubernetes report a failed resize only as an event.
-    let event = latest_event(kube, &claim.metadata, &["VolumeResizeFailed"]).await;
+    let event = latest_event(kube, &pvc.metadata, &["VolumeResizeFailed"]).await;
     let failed = event.and_then(|event| from_event(event, true));
     condition(&["FileSystemResizePending"], true).or(failed).or_else(|| condition(&["Resizing"], true))
 }
@@ -107,7 +107,8 @@ async fn latest_event(kube: &kube::Client, object: &ObjectMeta, reasons: &[&str]
     let events: Api<Event> = Api::namespaced(kube.clone(), object.namespace.as_deref()?);
     let about = ListParams::default().fields(&format!("involvedObject.uid={}", object.uid.as_deref()?));
     let listed = events.list(&about).await;
-    let listed = listed.inspect_err(|error| debug!(error = account(error), "failed to list events")).ok()?;
+    let listed =
+        listed.inspect_err(|error| debug!(error = describe_error(error), "failed to list events")).ok()?;
     let has_reason = |event: &Event| event.reason.as_deref().is_some_and(|reason| reasons.contains(&reason));
     listed.items.into_iter().filter(has_reason).max_by_key(last_seen)
 }
@@ -126,7 +127,7 @@ mod tests {
     use serde::de::DeserializeOwned;
     use serde_json::{Value, from_value, json};
 
-    use super::{of_claim, of_job, of_pod, of_stateful_set};
+    use super::{of_job, of_pod, of_pvc, of_stateful_set};
     use crate::cluster::observed::{Obstacle, Slot};
     use crate::fixtures::api_server::ApiServer;
 
@@ -178,21 +179,21 @@ mod tests {
     #[tokio::test]
     async fn a_pvc_reports_provisioning_and_resizing() {
         let kube = with_event("ProvisioningFailed", "no such class");
-        let claim = |status: Value| object(&json!({"resources": {"requests": {"storage": "2Gi"}}}), &status);
+        let pvc = |status: Value| object(&json!({"resources": {"requests": {"storage": "2Gi"}}}), &status);
         check(
-            of_claim(&kube, &claim(json!({"phase": "Pending"}))).await,
+            of_pvc(&kube, &pvc(json!({"phase": "Pending"}))).await,
             "ProvisioningFailed: no such class",
             true,
         );
         let resizing = json!({"type": "Resizing", "status": "True"});
         let failed = json!({"type": "ControllerResizeError", "status": "True", "message": "pool is full"});
         let bound = |size: &str, conditions: Value| {
-            claim(json!({"phase": "Bound", "capacity": {"storage": size}, "conditions": conditions}))
+            pvc(json!({"phase": "Bound", "capacity": {"storage": size}, "conditions": conditions}))
         };
-        check(of_claim(&kube, &bound("1Gi", json!([resizing]))).await, "Resizing", true);
+        check(of_pvc(&kube, &bound("1Gi", json!([resizing]))).await, "Resizing", true);
         let both = bound("1Gi", json!([resizing, failed]));
-        check(of_claim(&kube, &both).await, "ControllerResizeError: pool is full", false);
-        assert_eq!(of_claim(&kube, &bound("2048Mi", json!([failed]))).await, None);
+        check(of_pvc(&kube, &both).await, "ControllerResizeError: pool is full", false);
+        assert_eq!(of_pvc(&kube, &bound("2048Mi", json!([failed]))).await, None);
     }
 
     #[tokio::test]

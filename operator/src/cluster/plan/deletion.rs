@@ -2,14 +2,14 @@
 
 use holdfast_crds::cluster::Deletion;
 
-use crate::cluster::observed::{PodSeen, StatefulSetSeen};
+use crate::cluster::observed::{ObservedPod, ObservedStatefulSet};
 use crate::cluster::plan::{
-    Activity, Decision, DeletionWay, Guard, PodReason, Proposal, Situation, Step, bring_back,
+    Activity, Decision, DeletionWay, Guard, PodReason, ProposedAction, Situation, Step, kube_node_remedy,
 };
 
 /// The pods end, then the claims go if that is wanted, then the resource. It never asks the members: there may be none left.
-pub(super) fn take_down(situation: &Situation<'_>) -> Option<Proposal> {
-    let step = |step| Some(Proposal::step(Activity::Deleting, step));
+pub(super) fn delete_cluster(situation: &Situation<'_>) -> Option<ProposedAction> {
+    let step = |step| Some(ProposedAction::step(Activity::Deleting, step));
     if !situation.desired.is_deleting {
         return None;
     }
@@ -18,7 +18,8 @@ pub(super) fn take_down(situation: &Situation<'_>) -> Option<Proposal> {
         return step(Step::Release);
     }
     let set = situation.observed.stateful_set.as_ref();
-    let is_own = |set: &StatefulSetSeen| set.cluster_uid.as_ref() == Some(&situation.desired.identity.uid);
+    let is_own =
+        |set: &ObservedStatefulSet| set.cluster_uid.as_ref() == Some(&situation.desired.identity.uid);
     if let Some(set) = set.filter(|set| is_own(set) && 0 < set.replicas && !set.is_deleting) {
         return step(Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 0 });
     }
@@ -26,25 +27,25 @@ pub(super) fn take_down(situation: &Situation<'_>) -> Option<Proposal> {
     let has_own_pods = set.is_none_or(is_own);
     if let Some((slot, pod)) = situation.pods().find(|(_, pod)| has_own_pods && !pod.is_deleting) {
         if pod.owner_uid.is_some() {
-            return Some(ending(situation, Activity::Deleting, "delete the PVCs"));
+            return Some(await_termination(situation, Activity::Deleting, "delete the PVCs"));
         }
         let (way, reason) = (DeletionWay::Delete, PodReason::Replaced);
         return step(Step::DeletePod { slot, pod_uid: pod.uid.clone(), way, reason });
     }
     // Kubernetes keeps each claim until its pod has ended.
-    let mut claims = situation.claims().filter(|(_, claim)| situation.is_own(claim) && !claim.is_deleting);
-    if let Some((slot, claim)) = claims.next() {
-        return step(Step::DeleteClaim { slot, claim_uid: claim.uid.clone(), keeps_volume: false });
+    let mut pvcs = situation.pvcs().filter(|(_, pvc)| situation.is_own(pvc) && !pvc.is_deleting);
+    if let Some((slot, pvc)) = pvcs.next() {
+        return step(Step::DeleteClaim { slot, claim_uid: pvc.uid.clone(), keeps_volume: false });
     }
     step(Step::Release)
 }
 
 /// All nodes stop at once, and their data stays. The membership does not change: it is the same cluster when they come back.
-pub(super) fn hibernate(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn hibernate(situation: &Situation<'_>) -> Option<ProposedAction> {
     if !situation.desired.is_hibernating {
         return None;
     }
-    let is_free = |pod: &PodSeen| pod.owner_uid.is_none() && !pod.is_deleting;
+    let is_free = |pod: &ObservedPod| pod.owner_uid.is_none() && !pod.is_deleting;
     let has_free_pods = situation.pods().any(|(_, pod)| is_free(pod));
     let step = match &situation.observed.stateful_set {
         // It takes over the pods that nobody owns, and ends them.
@@ -53,24 +54,24 @@ pub(super) fn hibernate(situation: &Situation<'_>) -> Option<Proposal> {
             Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 0 }
         }
         None | Some(_) if situation.pods().next().is_some() => {
-            return Some(ending(situation, Activity::Hibernating, "complete hibernation"));
+            return Some(await_termination(situation, Activity::Hibernating, "complete hibernation"));
         }
         None | Some(_) => {
-            return Some(Proposal { activity: Activity::Idle, decision: Decision::Done });
+            return Some(ProposedAction { activity: Activity::Idle, decision: Decision::Done });
         }
     };
-    Some(Proposal::step(Activity::Hibernating, step))
+    Some(ProposedAction::step(Activity::Hibernating, step))
 }
 
-fn ending(situation: &Situation<'_>, activity: Activity, next: &str) -> Proposal {
-    if let Some(machine) = situation.pods().find_map(|(_, pod)| Situation::silent_machine(pod)) {
+fn await_termination(situation: &Situation<'_>, activity: Activity, next: &str) -> ProposedAction {
+    if let Some(kube_node) = situation.pods().find_map(|(_, pod)| Situation::unreachable_kube_node(pod)) {
         let reason = format!(
             "a pod cannot terminate because its Kubernetes node is unreachable; {}",
-            bring_back(machine)
+            kube_node_remedy(kube_node)
         );
-        return Proposal::hold(activity, next, Guard::MachineUnreachable, reason);
+        return ProposedAction::hold(activity, next, Guard::MachineUnreachable, reason);
     }
-    Proposal::hold(
+    ProposedAction::hold(
         activity,
         next,
         Guard::InFlight,

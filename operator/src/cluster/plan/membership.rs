@@ -4,36 +4,39 @@
 use holdfast_api::cluster::MemberRole;
 use holdfast_crds::cluster::MemberState;
 
-use crate::cluster::evidence::{KubernetesSays, MemberEvidence, NodeSays, RaftSays};
+use crate::cluster::evidence::{MemberEvidence, PodEvidence, RaftEvidence, SelfReport};
 use crate::cluster::observed::Slot;
-use crate::cluster::plan::founding::all_lost;
-use crate::cluster::plan::{Activity, Guard, Proposal, Situation, Step};
+use crate::cluster::plan::bootstrap::all_data_lost;
+use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
 /// Without a leader nothing is changed, and nothing is mended that might not be broken.
-pub(super) fn await_leader(situation: &Situation<'_>) -> Option<Proposal> {
-    if situation.led.is_some() {
+pub(super) fn await_leader(situation: &Situation<'_>) -> Option<ProposedAction> {
+    if situation.leader_view.is_some() {
         return None;
     }
     // Also true if there is none.
-    if situation.claims().all(|(slot, _)| situation.waiting(slot).is_some()) {
-        return Some(all_lost(situation, "the cluster was bootstrapped earlier, but no PVC has its data"));
+    if situation.pvcs().all(|(slot, _)| situation.waiting(slot).is_some()) {
+        return Some(all_data_lost(
+            situation,
+            "the cluster was bootstrapped earlier, but no PVC has its data",
+        ));
     }
     let (guard, reason) = without_leader(situation);
-    Some(Proposal::hold(Activity::Idle, "reconcile the cluster once it has a leader", guard, reason))
+    Some(ProposedAction::hold(Activity::Idle, "reconcile the cluster once it has a leader", guard, reason))
 }
 
 /// Why nobody leads, and what helps.
 fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
     let voters: Vec<&MemberEvidence> = situation.voters().collect();
     let (answering, silent): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
-        voters.iter().copied().partition(|voter| voter.sources.node != NodeSays::Nothing);
+        voters.iter().copied().partition(|voter| voter.sources.node != SelfReport::Nothing);
     let (lost, away): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
         silent.into_iter().partition(|voter| voter.state == MemberState::DataLost);
     let (count, answering, needed) = (voters.len(), answering.len(), voters.len() / 2 + 1);
     let is_new = voters.is_empty() || voters.iter().any(|voter| situation.is_recent(voter));
     if needed <= answering {
         // Who was elected applies all of its log before it serves.
-        let mut views = situation.slots().filter_map(|(slot, _)| situation.answer(slot));
+        let mut views = situation.slots().filter_map(|(slot, _)| situation.response(slot));
         if is_new || views.any(|view| view.leader.is_some()) {
             return (Guard::InFlight, "the voters are electing a leader".to_owned());
         }
@@ -43,8 +46,8 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
         );
         return (Guard::QuorumLost, reason);
     }
-    let silent = each(&away, |voter| voter.sources.kubernetes.to_string());
-    if away.iter().any(|voter| voter.sources.kubernetes == KubernetesSays::Ready) {
+    let silent = describe_each(&away, |voter| voter.sources.kubernetes.to_string());
+    if away.iter().any(|voter| voter.sources.kubernetes == PodEvidence::Ready) {
         let reason = format!(
             "pods are ready but do not respond to the operator; check whether a NetworkPolicy blocks it; \
              {silent}"
@@ -54,75 +57,79 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
     if is_new {
         return (Guard::CatchingUp, format!("the members are starting; {silent}"));
     }
-    let answer = format!("{answering} of {count} voters respond; quorum is {needed}");
+    let response = format!("{answering} of {count} voters respond; quorum is {needed}");
     let reason = if count - lost.len() < needed {
-        let lost = each(&lost, |voter| voter.reason.clone());
+        let lost = describe_each(&lost, |voter| voter.reason.clone());
         format!(
-            "{answer}; too many voters have lost their data to regain quorum ({lost}). Create a new \
+            "{response}; too many voters have lost their data to regain quorum ({lost}). Create a new \
              HoldfastCluster from a backup (spec.bootstrap.fromBackup)"
         )
     } else {
-        format!("{answer}; recover at least {} of these members: {silent}", needed - answering)
+        format!("{response}; recover at least {} of these members: {silent}", needed - answering)
     };
     (Guard::QuorumLost, reason)
 }
 
 /// Says something of each member.
-fn each(members: &[&MemberEvidence], tell: fn(&MemberEvidence) -> String) -> String {
-    let told: Vec<String> =
-        members.iter().map(|member| format!("{}: {}", member.name, tell(member))).collect();
-    told.join("; ")
+fn describe_each(members: &[&MemberEvidence], describe: fn(&MemberEvidence) -> String) -> String {
+    let parts: Vec<String> =
+        members.iter().map(|member| format!("{}: {}", member.name, describe(member))).collect();
+    parts.join("; ")
 }
 
 /// A change that a crash left half done is finished by the nodes.
-pub(super) fn await_change(situation: &Situation<'_>) -> Option<Proposal> {
-    situation.led?.joint.as_ref()?;
+pub(super) fn await_joint_consensus(situation: &Situation<'_>) -> Option<ProposedAction> {
+    situation.leader_view?.joint.as_ref()?;
     let reason =
         "a membership change is in progress (joint consensus); the members complete it automatically";
-    Some(Proposal::hold(Activity::Idle, "continue after the membership change", Guard::InFlight, reason))
+    Some(ProposedAction::hold(
+        Activity::Idle,
+        "continue after the membership change",
+        Guard::InFlight,
+        reason,
+    ))
 }
 
 /// Members that never come back, and learners and dead voters that nobody wants.
-pub(super) fn drop_lost(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn remove_lost(situation: &Situation<'_>) -> Option<ProposedAction> {
     let is_out = |member: &MemberEvidence| matches!(member.state, MemberState::Down | MemberState::DataLost);
-    let is_lost = |voter: &&MemberEvidence| {
-        (situation.is_surplus(voter) && is_out(voter)) || situation.has_vanished(voter)
-    };
-    let is_useless = |learner: &&MemberEvidence| {
-        let is_doomed = learner.state == MemberState::Alive && situation.is_doomed(learner);
-        is_doomed || situation.is_surplus(learner) || learner.state == MemberState::DataLost
+    let is_lost =
+        |voter: &&MemberEvidence| (situation.is_surplus(voter) && is_out(voter)) || situation.is_gone(voter);
+    let is_disposable = |learner: &&MemberEvidence| {
+        let is_losing_pvc = learner.state == MemberState::Alive && situation.is_losing_pvc(learner);
+        is_losing_pvc || situation.is_surplus(learner) || learner.state == MemberState::DataLost
     };
     let voter = situation.voters().find(is_lost);
-    let member = voter.or_else(|| situation.of_role(MemberRole::Learner).find(is_useless))?;
+    let member = voter.or_else(|| situation.of_role(MemberRole::Learner).find(is_disposable))?;
     remove(situation, member)
 }
 
 /// Waiting nodes become learners, and learners that have caught up vote.
-pub(super) fn admit(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn add_or_promote(situation: &Situation<'_>) -> Option<ProposedAction> {
     let max = situation.joining_max();
     let learners: Vec<&MemberEvidence> = situation
         .of_role(MemberRole::Learner)
         .filter(|learner| !situation.is_surplus(learner) && learner.state == MemberState::Alive)
-        .filter(|learner| !situation.is_doomed(learner))
+        .filter(|learner| !situation.is_losing_pvc(learner))
         .collect();
-    let mut ready = learners.iter().filter(|learner| learner.sources.raft == RaftSays::Hears);
+    let mut ready = learners.iter().filter(|learner| learner.sources.raft == RaftEvidence::Hears);
     let membership_log_id = situation.membership_log_id()?;
     if max <= ready.clone().count()
         && let Some(node) = ready.next().and_then(|learner| learner.node)
     {
-        return Some(Proposal::step(joining(situation), Step::Promote { node, membership_log_id }));
+        return Some(ProposedAction::step(joining(situation), Step::Promote { node, membership_log_id }));
     }
     if max <= learners.len() {
         return None;
     }
     let mut waiting = (0..situation.wanted()).map(Slot).filter_map(|slot| {
         let stays = situation.pod(slot).is_some_and(|pod| !pod.is_deleting)
-            && situation.claim(slot).is_some_and(|claim| !claim.is_deleting);
+            && situation.pvc(slot).is_some_and(|pvc| !pvc.is_deleting);
         let node = situation.waiting(slot).filter(|_| stays && !situation.is_removed(slot))?;
         Some((slot, node))
     });
     let (slot, node) = waiting.next()?;
-    Some(Proposal::step(joining(situation), Step::AddMember { slot, node, membership_log_id }))
+    Some(ProposedAction::step(joining(situation), Step::AddMember { slot, node, membership_log_id }))
 }
 
 /// Whether those who join are more or others, as the last of the steps tells that lead to either.
@@ -135,29 +142,29 @@ pub(super) fn joining(situation: &Situation<'_>) -> Activity {
 }
 
 /// Removes a member. Its node stays where it is until the membership is changed.
-pub(super) fn remove(situation: &Situation<'_>, member: &MemberEvidence) -> Option<Proposal> {
+pub(super) fn remove(situation: &Situation<'_>, member: &MemberEvidence) -> Option<ProposedAction> {
     let is_displaced = member.slot.is_none();
     let activity =
         if situation.is_surplus(member) && !is_displaced { Activity::ScalingIn } else { Activity::Replacing };
     let step = Step::RemoveMember { node: member.node?, membership_log_id: situation.membership_log_id()? };
-    Some(Proposal::step(activity, step))
+    Some(ProposedAction::step(activity, step))
 }
 
 /// Hands the leadership to the best of the other voters that stay; one that has the present template need not hand it on
 /// soon.
-pub(super) fn hand_over(
+pub(super) fn transfer_leadership(
     situation: &Situation<'_>,
     leader: &MemberEvidence,
     activity: Activity,
-) -> Option<Proposal> {
+) -> Option<ProposedAction> {
     let others = situation.voters().filter(|voter| voter.node != leader.node);
     let rank = |voter: &&MemberEvidence| {
         let pod = voter.slot.and_then(|slot| situation.pod(slot));
         let is_outdated = pod.is_none_or(|pod| situation.is_outdated(pod));
-        let leaves = situation.is_surplus(voter) || situation.is_doomed(voter);
-        (leaves, situation.ailment(voter).is_some(), is_outdated, voter.slot)
+        let leaves = situation.is_surplus(voter) || situation.is_losing_pvc(voter);
+        (leaves, situation.health_problem(voter).is_some(), is_outdated, voter.slot)
     };
     let successor = others.min_by_key(rank)?;
     let step = Step::TransferLeader { from: leader.node?, to: successor.node? };
-    Some(Proposal::step(activity, step))
+    Some(ProposedAction::step(activity, step))
 }

@@ -15,13 +15,13 @@
 //! Nothing but `status` and the world is remembered between two looks, so whatever a crash leaves behind is where the next
 //! look begins.
 
+mod bootstrap;
 mod deletion;
-mod founding;
+pub(crate) mod history;
 mod intent;
 pub mod invariants;
-mod lineage;
 mod membership;
-pub(crate) mod past;
+mod ownership;
 mod repair;
 mod rollout;
 mod scaling;
@@ -34,18 +34,18 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-pub use intent::{Standing, standing};
-pub use past::remember;
-pub(crate) use situation::{Situation, bring_back};
+pub use history::remember;
+pub use intent::{IntentState, intent_state};
+pub(crate) use situation::{Situation, kube_node_remedy};
 pub use step::{DeletionWay, PodReason, Step};
 
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
 
 /// How soon to look again while something is awaited.
-const HOLD_LOOK: Duration = Duration::from_secs(3);
+const REQUEUE_BLOCKED: Duration = Duration::from_secs(3);
 /// How soon to look again when all is well. Watches tell of most changes; members have none.
-const DONE_LOOK: Duration = Duration::from_secs(30);
+const REQUEUE_IDLE: Duration = Duration::from_secs(30);
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq)]
@@ -62,13 +62,13 @@ pub struct Plan {
 impl Plan {
     /// The plan as the status reports it, with causes that the plan itself does not depend on. An invalid spec comes
     /// first, because conditions show the first cause.
-    pub(crate) fn blocked_by(self, causes: Vec<Blocked>, words: impl FnOnce(&Step) -> String) -> Self {
+    pub(crate) fn blocked_by(self, causes: Vec<Blocked>, describe: impl FnOnce(&Step) -> String) -> Self {
         if causes.is_empty() {
             return self;
         }
         let mut hold = match self.decision {
             Decision::Hold(hold) => hold,
-            Decision::Step(step) => Hold { next: words(&step), reasons: Vec::new() },
+            Decision::Step(step) => Hold { next: describe(&step), reasons: Vec::new() },
             Decision::Done => Hold { next: "finish reconciling".to_owned(), reasons: Vec::new() },
         };
         hold.reasons.extend(causes);
@@ -240,43 +240,43 @@ impl Guard {
 }
 
 /// A row of the table.
-type Row = fn(&Situation<'_>) -> Option<Proposal>;
+type PlanRule = fn(&Situation<'_>) -> Option<ProposedAction>;
 
 /// What should be done, from the most urgent to the least. What needs no leader comes before what does; what brings back a
 /// node comes before what stops one.
-const ROWS: [Row; 31] = [
+const RULES: [PlanRule; 31] = [
     // Nobody needs the cluster, or nobody is to run.
-    deletion::take_down,
+    deletion::delete_cluster,
     stateful_set::await_earlier,
     deletion::hibernate,
     stateful_set::await_keys,
     // Nothing stops by these, and they are what mends a broken template or a full disk.
     stateful_set::update_template,
     volumes::grow,
-    stateful_set::free_slots,
+    stateful_set::delete_pod_without_pvc,
     rollout::replace_failing,
     // Whose data is it?
-    lineage::take_up,
-    founding::begin,
-    lineage::refuse_foreign,
+    ownership::adopt,
+    bootstrap::begin,
+    ownership::reject_foreign_data,
     // Every member has a pod, and somebody leads.
     stateful_set::create,
-    stateful_set::cover_members,
+    stateful_set::scale_to_members,
     membership::await_leader,
-    lineage::latch,
-    founding::clear_away,
-    membership::await_change,
-    volumes::renew_template,
+    ownership::record_cluster_id,
+    bootstrap::delete_restore_job,
+    membership::await_joint_consensus,
+    volumes::update_pvc_template,
     // The members become whole, then as many as are wanted.
-    membership::drop_lost,
-    repair::restart_hanging,
-    membership::admit,
-    repair::finish_wipe,
-    repair::wipe,
-    scaling::drop_claims,
+    membership::remove_lost,
+    repair::restart_unresponsive,
+    membership::add_or_promote,
+    repair::delete_pod_of_deleted_pvc,
+    repair::delete_lost_pvc,
+    scaling::delete_unused_pvcs,
     scaling::grow,
-    repair::leave_doomed,
-    scaling::let_go,
+    repair::remove_voter_losing_pvc,
+    scaling::remove_surplus,
     scaling::shrink,
     // Only then does a healthy node stop for another template.
     rollout::replace_outdated,
@@ -286,14 +286,14 @@ const ROWS: [Row; 31] = [
 
 /// What a row proposes.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Proposal {
+pub(crate) struct ProposedAction {
     /// What it is part of.
     pub(crate) activity: Activity,
     /// The step, or what has to happen by itself first.
     pub(crate) decision: Decision,
 }
 
-impl Proposal {
+impl ProposedAction {
     const fn step(activity: Activity, step: Step) -> Self {
         Self { activity, decision: Decision::Step(step) }
     }
@@ -307,39 +307,43 @@ impl Proposal {
 /// What to do next.
 pub fn plan(desired: &Desired, observed: &Observed, now: Timestamp) -> Plan {
     let situation = Situation::new(desired, observed, now);
-    allowed(&situation, proposed(&situation))
+    enforce_invariants(&situation, proposed(&situation))
 }
 
 /// The first row that has something to say.
-pub(crate) fn proposed(situation: &Situation<'_>) -> Proposal {
-    let proposal = ROWS.iter().find_map(|row| row(situation));
-    proposal.unwrap_or(Proposal { activity: Activity::Idle, decision: Decision::Done })
+pub(crate) fn proposed(situation: &Situation<'_>) -> ProposedAction {
+    let proposal = RULES.iter().find_map(|rule| rule(situation));
+    proposal.unwrap_or(ProposedAction { activity: Activity::Idle, decision: Decision::Done })
 }
 
 /// A step that would break an invariant waits until it does not.
-fn allowed(situation: &Situation<'_>, proposal: Proposal) -> Plan {
-    let Proposal { activity, decision } = proposal;
+fn enforce_invariants(situation: &Situation<'_>, proposal: ProposedAction) -> Plan {
+    let ProposedAction { activity, decision } = proposal;
     let (decision, look_again) = match decision {
         Decision::Step(step) => {
-            let step = intent::keep_to(situation, step);
-            let broken = invariants::broken(&step, situation);
-            if broken.is_empty() {
+            let step = intent::prefer_pending(situation, step);
+            let violations = invariants::violations(&step, situation);
+            if violations.is_empty() {
                 (Decision::Step(step), Duration::ZERO)
             } else {
-                let blocked = |broken: &invariants::Broken| Blocked {
-                    guard: broken.guard(),
-                    reason: broken.to_string(),
+                let blocked = |violations: &invariants::InvariantViolation| Blocked {
+                    guard: violations.guard(),
+                    reason: violations.to_string(),
                 };
-                let reasons = broken.iter().map(blocked).collect();
+                let reasons = violations.iter().map(blocked).collect();
                 let next = step.in_words(situation.cluster(), situation.observed);
-                (Decision::Hold(Hold { next, reasons }), HOLD_LOOK)
+                (Decision::Hold(Hold { next, reasons }), REQUEUE_BLOCKED)
             }
         }
-        Decision::Hold(hold) => (Decision::Hold(hold), HOLD_LOOK),
-        Decision::Done => (Decision::Done, DONE_LOOK),
+        Decision::Hold(hold) => (Decision::Hold(hold), REQUEUE_BLOCKED),
+        Decision::Done => (Decision::Done, REQUEUE_IDLE),
     };
     Plan { decision, activity, look_again }
 }
+
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::{IntentState as Standing, intent_state as standing};
 
 #[cfg(test)]
 pub(crate) mod model;

@@ -4,25 +4,25 @@
 use holdfast_crds::names;
 
 use crate::cluster::observed::Slot;
-use crate::cluster::plan::{Activity, Guard, PodReason, Proposal, Situation, Step};
+use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation, Step};
 
 /// One that is being deleted, or that another resource of this name made, is waited out. One that no resource made is
 /// somebody else's, and is never touched.
-pub(super) fn await_earlier(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn await_earlier(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let next = "create the StatefulSet";
     let name = names::stateful_set(situation.cluster());
     if set.is_deleting {
         let reason =
             format!("StatefulSet {name} is being deleted; it is recreated when the deletion completes");
-        return Some(Proposal::hold(Activity::Restarting, next, Guard::EarlierResource, reason));
+        return Some(ProposedAction::hold(Activity::Restarting, next, Guard::EarlierResource, reason));
     }
     let Some(maker) = &set.cluster_uid else {
         let reason = format!(
             "StatefulSet {name} exists but was not created by a HoldfastCluster; use another name for this \
              resource, or delete the StatefulSet if it is not needed"
         );
-        return Some(Proposal::hold(Activity::Idle, next, Guard::ForeignData, reason));
+        return Some(ProposedAction::hold(Activity::Idle, next, Guard::ForeignData, reason));
     };
     if *maker == situation.desired.identity.uid {
         return None;
@@ -30,18 +30,18 @@ pub(super) fn await_earlier(situation: &Situation<'_>) -> Option<Proposal> {
     if situation.desired.storage.adopt_existing {
         // Its pods go on, and belong to the one that is made next.
         let step = Step::OrphanStatefulSet { stateful_set_uid: set.uid.clone() };
-        return Some(Proposal::step(Activity::Restarting, step));
+        return Some(ProposedAction::step(Activity::Restarting, step));
     }
     let reason = format!(
         "StatefulSet {name} was created by an earlier HoldfastCluster of this name; wait for Kubernetes to \
          delete it, delete the StatefulSet manually, or set spec.storage.adoptExisting to adopt it and its \
          data"
     );
-    Some(Proposal::hold(Activity::Idle, next, Guard::EarlierResource, reason))
+    Some(ProposedAction::hold(Activity::Idle, next, Guard::EarlierResource, reason))
 }
 
 /// Nodes that are started with other keys than the running ones would not be heard by them.
-pub(super) fn await_keys(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn await_keys(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.observed.has_keys || situation.pods().next().is_none() {
         return None;
     }
@@ -50,35 +50,35 @@ pub(super) fn await_keys(situation: &Situation<'_>) -> Option<Proposal> {
          spec.hibernate until all pods have terminated so that new keys are generated",
         names::keys_secret(situation.cluster())
     );
-    Some(Proposal::hold(Activity::Idle, "reconcile the cluster", Guard::KeysMissing, reason))
+    Some(ProposedAction::hold(Activity::Idle, "reconcile the cluster", Guard::KeysMissing, reason))
 }
 
 /// No pod restarts by another template, so it is written at once: a pod that fails with the present one never stands in its
 /// way.
-pub(super) fn update_template(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn update_template(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let spec_hash = &situation.desired.spec_hash;
     if set.spec_hash.as_ref() == Some(spec_hash) {
         return None;
     }
     let step = Step::UpdateTemplate { stateful_set_uid: set.uid.clone(), spec_hash: spec_hash.clone() };
-    Some(Proposal::step(Activity::RollingUpdate, step))
+    Some(ProposedAction::step(Activity::RollingUpdate, step))
 }
 
 /// A pod whose claim went away before it ran waits for ever. Its successor gets a new one.
-pub(super) fn free_slots(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn delete_pod_without_pvc(situation: &Situation<'_>) -> Option<ProposedAction> {
     let (slot, pod) = situation.pods().find(|(slot, pod)| {
-        let has_claim = situation.claim(*slot).is_some_and(|claim| !claim.is_deleting);
+        let has_pvc = situation.pvc(*slot).is_some_and(|pvc| !pvc.is_deleting);
         !pod.is_deleting
-            && !has_claim
-            && situation.keeps_nothing(*slot, pod)
+            && !has_pvc
+            && situation.protects_no_data(*slot, pod)
             && !Situation::is_unreachable(pod)
     })?;
-    Some(Proposal::step(Activity::Replacing, Step::delete_pod(slot, pod, PodReason::ClaimMissing)))
+    Some(ProposedAction::step(Activity::Replacing, Step::delete_pod(slot, pod, PodReason::ClaimMissing)))
 }
 
 /// One that is missing, be it deleted by hand or by a step of the operator that never came to its end.
-pub(super) fn create(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn create(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.observed.stateful_set.is_some() {
         return None;
     }
@@ -87,27 +87,32 @@ pub(super) fn create(situation: &Situation<'_>) -> Option<Proposal> {
         let reason = format!(
             "pod {pod} is still owned by a deleted StatefulSet; Kubernetes will orphan or delete it shortly"
         );
-        return Some(Proposal::hold(Activity::Restarting, "create the StatefulSet", Guard::InFlight, reason));
+        return Some(ProposedAction::hold(
+            Activity::Restarting,
+            "create the StatefulSet",
+            Guard::InFlight,
+            reason,
+        ));
     }
     let members = situation.members.iter().filter_map(|member| member.slot);
     let replicas = members.map(|slot| slot.0 + 1).max().unwrap_or(1);
-    Some(Proposal::step(Activity::Restarting, Step::CreateStatefulSet { replicas }))
+    Some(ProposedAction::step(Activity::Restarting, Step::CreateStatefulSet { replicas }))
 }
 
 /// Every member has a pod, also after somebody has scaled the StatefulSet by hand, and when the nodes come back from
 /// hibernation.
-pub(super) fn cover_members(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn scale_to_members(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
-    let held = situation.replicas_held();
+    let held = situation.replicas_required();
     if held <= set.replicas {
         return None;
     }
     let activity = if set.replicas == 0 { Activity::Waking } else { Activity::Restarting };
     let step = Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: held };
-    Some(Proposal::step(activity, step))
+    Some(ProposedAction::step(activity, step))
 }
 
 /// The highest slot with a claim, as a number of pods.
-pub(super) fn replicas_with_claims(situation: &Situation<'_>) -> u32 {
-    situation.claims().map(|(Slot(slot), _)| slot + 1).max().unwrap_or(1)
+pub(super) fn replicas_for_pvcs(situation: &Situation<'_>) -> u32 {
+    situation.pvcs().map(|(Slot(slot), _)| slot + 1).max().unwrap_or(1)
 }

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::desired::SpecHash;
-use crate::cluster::observed::{Observed, PodSeen, Slot};
+use crate::cluster::observed::{Observed, ObservedPod, Slot};
 
 /// One step: one change at the API server or in the cluster's membership.
 #[derive(Debug, Clone, PartialEq)]
@@ -96,7 +96,7 @@ impl PodReason {
 
 impl Step {
     /// Deletes a pod in the way that it takes: a ready one may be counted by a budget.
-    pub(super) fn delete_pod(slot: Slot, pod: &PodSeen, reason: PodReason) -> Self {
+    pub(super) fn delete_pod(slot: Slot, pod: &ObservedPod, reason: PodReason) -> Self {
         let way = if pod.is_ready { DeletionWay::Evict } else { DeletionWay::Delete };
         Self::DeletePod { slot, pod_uid: pod.uid.clone(), way, reason }
     }
@@ -141,10 +141,10 @@ impl Step {
             Self::Bootstrap { slot, .. } | Self::AddMember { slot, .. } | Self::DeletePod { slot, .. } => {
                 format!("pod {}", names::pod(cluster, slot.0))
             }
-            Self::GrowClaim { slot, .. } | Self::DeleteClaim { slot, .. } => about_claim(cluster, *slot),
+            Self::GrowClaim { slot, .. } | Self::DeleteClaim { slot, .. } => about_pvc(cluster, *slot),
             Self::Promote { node, .. }
             | Self::RemoveMember { node, .. }
-            | Self::TransferLeader { to: node, .. } => about_node(observed, *node),
+            | Self::TransferLeader { to: node, .. } => about_member(observed, *node),
         }
     }
 
@@ -158,7 +158,7 @@ impl Step {
             Self::DeleteRestoreJob { .. } => format!("clean up {about}"),
             Self::CreateStatefulSet { replicas } => format!("create {about} with {replicas} pods"),
             Self::BindGrant { node, .. } => {
-                format!("select {} to bootstrap {about}", about_node(observed, *node))
+                format!("select {} to bootstrap {about}", about_member(observed, *node))
             }
             Self::Bootstrap { .. } => format!("bootstrap the cluster on {about}"),
             Self::Latch { cluster_id } => {
@@ -259,11 +259,11 @@ impl Step {
 }
 
 /// How a step about a node names it: people know pods, and ids only where nobody knows a name.
-fn about_node(observed: &Observed, node: NodeId) -> String {
+fn about_member(observed: &Observed, node: NodeId) -> String {
     observed.name_of(node).map_or_else(|| format!("member {node}"), str::to_owned)
 }
 
 /// How a step about a claim names it.
-fn about_claim(cluster: &str, slot: Slot) -> String {
+fn about_pvc(cluster: &str, slot: Slot) -> String {
     format!("PVC {}", names::claim(cluster, slot.0))
 }

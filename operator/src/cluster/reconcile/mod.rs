@@ -19,36 +19,36 @@ use kube::core::DeserializeGuard;
 use kube::{Api, Resource, ResourceExt};
 use tracing::{debug, info};
 
-use crate::cluster::act::{self, ActError, FINALIZER, Scene, Taken};
 use crate::cluster::build::Headcount;
 use crate::cluster::children::ChildError;
-use crate::cluster::conditions::needs_somebody;
-use crate::cluster::context::Context;
+use crate::cluster::conditions::needs_user_action;
+use crate::cluster::context::ClusterContext;
 use crate::cluster::desired::{Desired, Identity};
-use crate::cluster::events::Told;
+use crate::cluster::events::ClusterEvent;
+use crate::cluster::execute::{self, FINALIZER, StepContext, StepError, StepOutcome};
 use crate::cluster::last_valid::{self, InEffect};
-use crate::cluster::observe::{self, Look};
+use crate::cluster::observe::{self, Observation};
 use crate::cluster::observed::{Observed, Slot};
 use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Step, invariants, plan};
-use crate::cluster::status::{self, Difference};
+use crate::cluster::status::{self, StatusChange};
 use crate::cluster::validate::inherited_image;
 use crate::cluster::{children, evidence, invalid, stalls};
 use crate::kubernetes::{CallError, failed, now};
-use crate::metrics::Ended;
+use crate::metrics::ReconcileResult;
 
 /// A resource that may not be one: one bad object holds only itself.
-pub(crate) type Guarded = DeserializeGuard<HoldfastCluster>;
+pub(crate) type GuardedCluster = DeserializeGuard<HoldfastCluster>;
 
 /// After a step: its effect is there, or on its way.
-const AT_ONCE: Duration = Duration::from_millis(50);
+const REQUEUE_NOW: Duration = Duration::from_millis(50);
 /// After a step that takes its time, or for which something has changed.
-const SOON: Duration = Duration::from_secs(1);
+const REQUEUE_SOON: Duration = Duration::from_secs(1);
 /// After somebody refused a step for the moment.
-const REFUSED: Duration = Duration::from_secs(3);
+const REQUEUE_REJECTED: Duration = Duration::from_secs(3);
 /// Between two writes of a status that differ in nothing but words.
-const WORDS: Duration = Duration::from_secs(10);
+const TEXT_WRITE_INTERVAL: Duration = Duration::from_secs(10);
 /// Between two looks at a cluster that is left alone: it is somebody else's, or its resource is not valid.
-const LEFT_ALONE: Duration = Duration::from_secs(300);
+const REQUEUE_UNMANAGED: Duration = Duration::from_secs(300);
 
 /// Why a look, or its step, came to nothing.
 #[derive(Debug, thiserror::Error)]
@@ -58,16 +58,16 @@ pub(crate) enum ReconcileError {
     Kubernetes(#[from] CallError),
     /// A step was not taken.
     #[error("{step}: {source}")]
-    Act {
+    Step {
         /// Its name.
         step: &'static str,
         /// Why.
         #[source]
-        source: ActError,
+        source: StepError,
     },
     /// It took so long that somebody does not answer.
     #[error("reconcile timed out after {0:?} waiting for the API server")]
-    Silent(Duration),
+    Timeout(Duration),
 }
 
 impl ReconcileError {
@@ -75,8 +75,8 @@ impl ReconcileError {
     pub(crate) fn is_stale(&self) -> bool {
         match self {
             Self::Kubernetes(error) => error.is_stale(),
-            Self::Act { source, .. } => source.is_stale(),
-            Self::Silent(_) => false,
+            Self::Step { source, .. } => source.is_stale(),
+            Self::Timeout(_) => false,
         }
     }
 }
@@ -87,7 +87,7 @@ impl ReconcileError {
 /// # Errors
 /// [`ReconcileError`] says what failed.
 pub(crate) async fn reconcile(
-    context: &Context,
+    context: &ClusterContext,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Duration>, ReconcileError> {
@@ -95,34 +95,38 @@ pub(crate) async fn reconcile(
     let cluster = match cluster.0 {
         Ok(cluster) => cluster,
         Err(broken) => {
-            invalid::tell_unreadable(context, &broken).await?;
-            return Ok(Some(LEFT_ALONE));
+            invalid::report_unreadable(context, &broken).await?;
+            return Ok(Some(REQUEUE_UNMANAGED));
         }
     };
-    let is_held = cluster.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
-    if cluster.metadata.deletion_timestamp.is_some() && !is_held {
+    let has_finalizer = cluster.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
+    if cluster.metadata.deletion_timestamp.is_some() && !has_finalizer {
         // All that is left to do is Kubernetes' own.
         return Ok(None);
     }
     let remembered = || context.memories.with(&cluster.object_ref(&()), |memory| memory.last_valid.clone());
     let last = last_valid::recorded(&cluster).or_else(remembered);
     match Box::pin(last_valid::in_effect(&context.kube, &cluster, last, &context.image)).await? {
-        Ok(in_effect) => Box::pin(Visit::new(context, cluster, in_effect).go()).await.map(Some),
+        Ok(in_effect) => Box::pin(ClusterReconciler::new(context, cluster, in_effect).run()).await.map(Some),
         Err(faults) => {
-            invalid::tell(context, &cluster, &faults).await?;
-            Ok(Some(LEFT_ALONE))
+            invalid::report(context, &cluster, &faults).await?;
+            Ok(Some(REQUEUE_UNMANAGED))
         }
     }
 }
 
-async fn read(context: &Context, namespace: &str, name: &str) -> Result<Option<Guarded>, CallError> {
-    let clusters: Api<Guarded> = Api::namespaced(context.kube.clone(), namespace);
+async fn read(
+    context: &ClusterContext,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<GuardedCluster>, CallError> {
+    let clusters: Api<GuardedCluster> = Api::namespaced(context.kube.clone(), namespace);
     clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))
 }
 
 /// One reconcile of a resource that has a valid spec in effect.
-struct Visit<'a> {
-    context: &'a Context,
+struct ClusterReconciler<'a> {
+    context: &'a ClusterContext,
     /// The resource, with the spec in effect in place of its own.
     cluster: HoldfastCluster,
     desired: Desired,
@@ -132,8 +136,8 @@ struct Visit<'a> {
     now: Timestamp,
 }
 
-impl<'a> Visit<'a> {
-    fn new(context: &'a Context, cluster: HoldfastCluster, in_effect: InEffect) -> Self {
+impl<'a> ClusterReconciler<'a> {
+    fn new(context: &'a ClusterContext, cluster: HoldfastCluster, in_effect: InEffect) -> Self {
         let InEffect { spec, desired, faults } = in_effect;
         let mut stalls = Vec::new();
         if !faults.is_empty() {
@@ -144,31 +148,31 @@ impl<'a> Visit<'a> {
         Self { reference: cluster.object_ref(&()), context, cluster, desired, stalls, now: now() }
     }
 
-    async fn go(mut self) -> Result<Duration, ReconcileError> {
+    async fn run(mut self) -> Result<Duration, ReconcileError> {
         let wants_finalizer = self.desired.storage.on_cluster_delete == Deletion::Delete;
         if !self.desired.is_deleting
-            && act::set_finalizer(&self.context.kube, &self.cluster, wants_finalizer).await?
+            && execute::set_finalizer(&self.context.kube, &self.cluster, wants_finalizer).await?
         {
-            return Ok(AT_ONCE);
+            return Ok(REQUEUE_NOW);
         }
-        let mut look = Box::pin(observe::look(&self.context.kube, &self.cluster)).await?;
-        if let Some(owner) = self.other_owner(&look.observed) {
-            self.tell_other_owner(&owner).await;
-            return Ok(LEFT_ALONE);
+        let mut observation = Box::pin(observe::all(&self.context.kube, &self.cluster)).await?;
+        if let Some(owner) = self.other_owner(&observation.observed) {
+            self.report_other_owner(&owner).await;
+            return Ok(REQUEUE_UNMANAGED);
         }
-        status::settle(&self.desired, &mut look.observed, self.now);
-        self.context.monitor.update(&self.desired, &look);
+        status::settle(&self.desired, &mut observation.observed, self.now);
+        self.context.monitor.update(&self.desired, &observation);
         if !self.desired.is_deleting {
             Box::pin(last_valid::record(&self.context.kube, &mut self.cluster)).await?;
             let spec = self.cluster.spec.clone();
             self.context.memories.with(&self.reference, |memory| memory.last_valid = Some(spec));
-            Box::pin(self.surround(&mut look)).await;
+            Box::pin(self.apply_children(&mut observation)).await;
         }
-        self.stalls.extend(stalls::pod(&self.desired, &look.observed, self.now));
-        let plan = plan(&self.desired, &look.observed, self.now);
-        Box::pin(self.write_status(&look.observed, &plan)).await?;
+        self.stalls.extend(stalls::pod(&self.desired, &observation.observed, self.now));
+        let plan = plan(&self.desired, &observation.observed, self.now);
+        Box::pin(self.write_status(&observation.observed, &plan)).await?;
         match plan.decision {
-            Decision::Step(step) => Box::pin(self.take(&step)).await,
+            Decision::Step(step) => Box::pin(self.execute_step(&step)).await,
             Decision::Hold(_) | Decision::Done => Ok(plan.look_again),
         }
     }
@@ -180,7 +184,7 @@ impl<'a> Visit<'a> {
     }
 
     /// Only an event and the metrics say so: the status is the owner's, and two that write it would never end.
-    async fn tell_other_owner(&self, owner: &str) {
+    async fn report_other_owner(&self, owner: &str) {
         let Identity { name, namespace, .. } = &self.desired.identity;
         let note = format!(
             "cluster {name} is owned by operator {owner}, not by this operator ({0}). To transfer \
@@ -189,39 +193,39 @@ impl<'a> Visit<'a> {
             holdfast_crds::names::ANNOTATION_OPERATOR,
         );
         let guard = Guard::OwnedByOtherOperator;
-        self.context.metrics.left_alone(namespace, name, guard);
+        self.context.metrics.record_unmanaged(namespace, name, guard);
         self.context.warn(&self.reference, guard.name(), note).await;
     }
 
     /// Keys, marks on pods, Services and the like. What fails is told, and holds back nothing.
-    async fn surround(&mut self, look: &mut Look) {
-        let Context { kube, abilities, .. } = self.context;
+    async fn apply_children(&mut self, observation: &mut Observation) {
+        let ClusterContext { kube, capabilities, .. } = self.context;
         let identity = &self.desired.identity;
-        children::mark(kube, look, &identity.name, &identity.namespace, self.now).await;
+        children::label_pods(kube, observation, &identity.name, &identity.namespace, self.now).await;
         if self.desired.is_paused {
             return;
         }
-        let mut troubles = Vec::new();
-        if children::may_make_keys(&look.observed) {
-            match children::make_keys(kube, &self.desired).await {
-                Ok(()) => look.observed.has_keys = true,
-                Err(error) => troubles.push(ChildError::from(error)),
+        let mut errors = Vec::new();
+        if children::may_create_keys(&observation.observed) {
+            match children::create_keys(kube, &self.desired).await {
+                Ok(()) => observation.observed.has_keys = true,
+                Err(error) => errors.push(ChildError::from(error)),
             }
         }
-        match abilities.get(kube).await {
-            Ok(abilities) => {
-                let headcount = Headcount::of(&identity.name, &look.observed);
-                let applied = Box::pin(children::apply(kube, &abilities, &self.desired, headcount));
-                troubles.extend(applied.await);
+        match capabilities.get(kube).await {
+            Ok(capabilities) => {
+                let headcount = Headcount::of(&identity.name, &observation.observed);
+                let applied = Box::pin(children::apply(kube, &capabilities, &self.desired, headcount));
+                errors.extend(applied.await);
             }
-            Err(error) => troubles.push(error.into()),
+            Err(error) => errors.push(error.into()),
         }
-        troubles.retain(|trouble| !trouble.is_stale());
-        for trouble in troubles {
-            debug!(cluster = identity.name, %trouble, "failed to apply a child resource");
-            self.context.warn(&self.reference, "ChildNotApplied", trouble.to_string()).await;
-            if trouble.needs_user() {
-                self.stalls.push(Blocked { guard: Guard::ApplyFailed, reason: trouble.to_string() });
+        errors.retain(|error| !error.is_stale());
+        for error in errors {
+            debug!(cluster = identity.name, %error, "failed to apply a child resource");
+            self.context.warn(&self.reference, "ChildNotApplied", error.to_string()).await;
+            if error.needs_user() {
+                self.stalls.push(Blocked { guard: Guard::ApplyFailed, reason: error.to_string() });
             }
         }
     }
@@ -229,44 +233,45 @@ impl<'a> Visit<'a> {
     /// Writes what is told and what has to be remembered, the step that is about to be taken among it.
     async fn write_status(&mut self, observed: &Observed, plan: &Plan) -> Result<(), ReconcileError> {
         let earlier = self.cluster.status.clone().unwrap_or_default();
-        let words = |step: &Step| step.in_words(&self.desired.identity.name, observed);
-        let told = self.with_refusal(observed, plan).blocked_by(self.stalls.clone(), words);
+        let describe = |step: &Step| step.in_words(&self.desired.identity.name, observed);
+        let reported = self.with_rejection(observed, plan).blocked_by(self.stalls.clone(), describe);
         let evidence = evidence::assess(&self.desired, observed, self.now);
-        let mut next = status::next(&self.desired, observed, &evidence, &told, self.now);
+        let mut next = status::next(&self.desired, observed, &evidence, &reported, self.now);
         next.image.get_or_insert_with(|| inherited_image(&self.cluster, &self.context.image));
         if let Decision::Step(step) = &plan.decision {
             let cluster = &self.desired.identity.name;
             status::begin(&mut next, step, cluster, plan.activity.name(), self.now);
         }
         let identity = &self.desired.identity;
-        self.context.metrics.told(&identity.namespace, &identity.name, next.clone());
+        self.context.metrics.record_status(&identity.namespace, &identity.name, next.clone());
         let is_due = match status::difference(&earlier, &next) {
-            Difference::None => false,
-            Difference::Facts => true,
+            StatusChange::None => false,
+            StatusChange::State => true,
             // Words may change with every look, and a write calls for another look.
-            Difference::Words => self.context.memories.with(&self.reference, |memory| {
-                let is_due = memory.words_written.is_none_or(|written| WORDS < written.elapsed());
+            StatusChange::Text => self.context.memories.with(&self.reference, |memory| {
+                let is_due =
+                    memory.text_written_at.is_none_or(|written| TEXT_WRITE_INTERVAL < written.elapsed());
                 if is_due {
-                    memory.words_written = Some(Instant::now());
+                    memory.text_written_at = Some(Instant::now());
                 }
                 is_due
             }),
         };
         if is_due {
-            let written = act::write_status(&self.context.kube, &self.cluster, next).await?;
+            let written = execute::write_status(&self.context.kube, &self.cluster, next).await?;
             (self.cluster.metadata, self.cluster.status) = (written.metadata, written.status);
         }
-        self.tell_holds(&earlier, &told).await;
+        self.report_new_guards(&earlier, &reported).await;
         Ok(())
     }
 
     /// The plan as it is told: a step that somebody refuses is held back by that.
-    fn with_refusal(&self, observed: &Observed, plan: &Plan) -> Plan {
-        let refused = self.context.memories.with(&self.reference, |memory| memory.refused.clone());
-        let (Decision::Step(step), Some((refused, blocked))) = (&plan.decision, refused) else {
+    fn with_rejection(&self, observed: &Observed, plan: &Plan) -> Plan {
+        let rejected = self.context.memories.with(&self.reference, |memory| memory.rejected.clone());
+        let (Decision::Step(step), Some((rejected, blocked))) = (&plan.decision, rejected) else {
             return plan.clone();
         };
-        if *step != refused {
+        if *step != rejected {
             return plan.clone();
         }
         let next = step.in_words(&self.desired.identity.name, observed);
@@ -274,7 +279,7 @@ impl<'a> Visit<'a> {
     }
 
     /// An event for each guard that did not hold anything back before.
-    async fn tell_holds(&self, earlier: &HoldfastClusterStatus, plan: &Plan) {
+    async fn report_new_guards(&self, earlier: &HoldfastClusterStatus, plan: &Plan) {
         let Decision::Hold(hold) = &plan.decision else { return };
         for Blocked { guard, reason } in &hold.reasons {
             let name = guard.name();
@@ -282,34 +287,34 @@ impl<'a> Visit<'a> {
                 continue;
             }
             let note = format!("waiting to {}: {reason}", hold.next);
-            let told = Told { is_warning: needs_somebody(*guard), reason: name, note };
-            self.context.events.tell(&self.reference, None, told).await;
+            let event = ClusterEvent { is_warning: needs_user_action(*guard), reason: name, note };
+            self.context.events.publish(&self.reference, None, event).await;
         }
     }
 
     /// Takes a step, if a fresh look still allows it.
-    async fn take(&self, step: &Step) -> Result<Duration, ReconcileError> {
+    async fn execute_step(&self, step: &Step) -> Result<Duration, ReconcileError> {
         let identity = &self.desired.identity;
         let fresh = read(self.context, &identity.namespace, &identity.name).await?;
         let Some(fresh) = fresh.and_then(|fresh| fresh.0.ok()).filter(|fresh| self.is_same(fresh)) else {
-            return Ok(AT_ONCE);
+            return Ok(REQUEUE_NOW);
         };
         let fresh = HoldfastCluster { spec: self.cluster.spec.clone(), ..fresh };
-        let look = Box::pin(observe::look(&self.context.kube, &fresh)).await?;
-        if let Err(broken) = invariants::check(step, &self.desired, &look.observed, self.now) {
+        let observation = Box::pin(observe::all(&self.context.kube, &fresh)).await?;
+        if let Err(broken) = invariants::check(step, &self.desired, &observation.observed, self.now) {
             debug!(cluster = identity.name, step = step.name(), %broken, "step skipped as unsafe or stale");
-            self.context.metrics.stepped(step.name(), Ended::Stale);
-            return Ok(SOON);
+            self.context.metrics.record_step(step.name(), ReconcileResult::Stale);
+            return Ok(REQUEUE_SOON);
         }
-        let scene = Scene {
+        let context = StepContext {
             kube: &self.context.kube,
             operator: &self.context.operator,
             desired: &self.desired,
             cluster: &fresh,
-            look: &look,
+            observation: &observation,
         };
-        let taken = Box::pin(act::take(scene, step)).await;
-        self.taken(step, &look.observed, taken).await
+        let outcome = Box::pin(execute::run(context, step)).await;
+        self.record_outcome(step, &observation.observed, outcome).await
     }
 
     /// Whether a resource is the one that the step was chosen for, with that step in its status.
@@ -323,63 +328,64 @@ impl<'a> Visit<'a> {
     }
 
     /// Tells how a step went that was taken after this look.
-    async fn taken(
+    async fn record_outcome(
         &self,
         step: &Step,
         observed: &Observed,
-        taken: Result<Taken, ActError>,
+        outcome: Result<StepOutcome, StepError>,
     ) -> Result<Duration, ReconcileError> {
-        let Context { metrics, memories, .. } = self.context;
-        let taken = match taken {
-            Err(ActError::Kubernetes(error)) if error.is_rejected() => {
-                Ok(Taken::Held(Blocked { guard: Guard::ApplyFailed, reason: error.to_string() }))
+        let ClusterContext { metrics, memories, .. } = self.context;
+        let outcome = match outcome {
+            Err(StepError::Kubernetes(error)) if error.is_rejected() => {
+                Ok(StepOutcome::Blocked(Blocked { guard: Guard::ApplyFailed, reason: error.to_string() }))
             }
             other => other,
         };
-        let refused = match &taken {
-            Ok(Taken::Held(blocked)) => Some((step.clone(), blocked.clone())),
-            Ok(Taken::Done | Taken::UnderWay) | Err(_) => None,
+        let rejected = match &outcome {
+            Ok(StepOutcome::Blocked(blocked)) => Some((step.clone(), blocked.clone())),
+            Ok(StepOutcome::Done | StepOutcome::InProgress) | Err(_) => None,
         };
-        memories.with(&self.reference, |memory| memory.refused = refused);
+        memories.with(&self.reference, |memory| memory.rejected = rejected);
         let (name, cluster) = (step.name(), &self.desired.identity.name);
-        match taken {
-            Ok(Taken::Done) => {
-                metrics.stepped(name, Ended::Ok);
-                let is_first = self.tell_step(step, observed).await;
-                Ok(if is_first { AT_ONCE } else { SOON })
+        match outcome {
+            Ok(StepOutcome::Done) => {
+                metrics.record_step(name, ReconcileResult::Ok);
+                let is_first = self.report_step(step, observed).await;
+                Ok(if is_first { REQUEUE_NOW } else { REQUEUE_SOON })
             }
-            Ok(Taken::UnderWay) => {
-                self.tell_step(step, observed).await;
-                Ok(SOON)
+            Ok(StepOutcome::InProgress) => {
+                self.report_step(step, observed).await;
+                Ok(REQUEUE_SOON)
             }
-            Ok(Taken::Held(_)) => {
-                metrics.stepped(name, Ended::Held);
-                Ok(REFUSED)
+            Ok(StepOutcome::Blocked(_)) => {
+                metrics.record_step(name, ReconcileResult::Blocked);
+                Ok(REQUEUE_REJECTED)
             }
             Err(error) if error.is_stale() => {
                 debug!(cluster, step = name, %error, "step is stale; planning again");
-                metrics.stepped(name, Ended::Stale);
-                Ok(SOON)
+                metrics.record_step(name, ReconcileResult::Stale);
+                Ok(REQUEUE_SOON)
             }
             Err(error) => {
-                metrics.stepped(name, Ended::Error);
-                Err(ReconcileError::Act { step: name, source: error })
+                metrics.record_step(name, ReconcileResult::Error);
+                Err(ReconcileError::Step { step: name, source: error })
             }
         }
     }
 
     /// Writes an event about a step, unless this process has just done so. Whoever was killed after a step may have
     /// told nobody, so the next one does. Returns whether there was something to tell.
-    async fn tell_step(&self, step: &Step, observed: &Observed) -> bool {
-        let before = self.context.memories.with(&self.reference, |memory| memory.told.replace(step.clone()));
+    async fn report_step(&self, step: &Step, observed: &Observed) -> bool {
+        let before =
+            self.context.memories.with(&self.reference, |memory| memory.last_reported.replace(step.clone()));
         if before.as_ref() == Some(step) {
             return false;
         }
         let cluster = &self.desired.identity.name;
         let note = step.in_words(cluster, observed);
         info!(cluster, namespace = self.desired.identity.namespace, step = step.name(), "{note}");
-        let told = Told { is_warning: false, reason: step.name(), note };
-        self.context.events.tell(&self.reference, slot(step), told).await;
+        let event = ClusterEvent { is_warning: false, reason: step.name(), note };
+        self.context.events.publish(&self.reference, slot(step), event).await;
         true
     }
 }

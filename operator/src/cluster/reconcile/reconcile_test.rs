@@ -7,14 +7,14 @@ use holdfast_crds::names::ANNOTATION_LAST_VALID_SPEC;
 use kube::core::Status;
 use serde_json::{Value, json};
 
-use super::{AT_ONCE, reconcile};
+use super::{REQUEUE_NOW, reconcile};
 use crate::cluster::children::Monitor;
-use crate::cluster::context::{Context, Memories};
-use crate::cluster::events::Events;
+use crate::cluster::context::{ClusterContext, ReconcileMemories};
+use crate::cluster::events::EventPublisher;
 use crate::fixtures::api_server::ApiServer;
 use crate::fixtures::{NAME, cluster, image};
-use crate::kubernetes::KnownAbilities;
-use crate::metrics::Metrics;
+use crate::kubernetes::CapabilityCache;
+use crate::metrics::OperatorMetrics;
 
 const CLUSTER: &str = "holdfastclusters/prod";
 
@@ -26,15 +26,15 @@ fn server(change: impl FnOnce(&mut HoldfastClusterSpec)) -> ApiServer {
     ApiServer::with([(CLUSTER, cluster), ("secrets/prod-keys", json!({"metadata": {}, "data": keys}))])
 }
 
-fn context(server: &ApiServer) -> Context {
+fn context(server: &ApiServer) -> ClusterContext {
     let kube = server.client();
-    Context {
+    ClusterContext {
         operator: "apps/holdfast".to_owned(),
         image: image(),
-        events: Events::new(kube.clone(), "operator-0"),
-        metrics: Arc::new(Metrics::new()),
-        abilities: KnownAbilities::default(),
-        memories: Memories::default(),
+        events: EventPublisher::new(kube.clone(), "operator-0"),
+        metrics: Arc::new(OperatorMetrics::new()),
+        capabilities: CapabilityCache::default(),
+        memories: ReconcileMemories::default(),
         monitor: Monitor::default(),
         kube,
     }
@@ -49,7 +49,7 @@ fn changes(server: &ApiServer) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_step_is_written_down_before_it_is_taken() {
+async fn a_step_is_recorded_before_it_is_executed() {
     let server = server(|_| {});
     let context = context(&server);
     for _ in 0..2 {
@@ -66,8 +66,8 @@ async fn a_step_is_written_down_before_it_is_taken() {
 }
 
 #[tokio::test]
-async fn nothing_is_done_when_somebody_else_was_faster() {
-    let server = server(|_| {}).meanwhile(|asked, objects| {
+async fn a_conflicting_status_write_executes_no_step() {
+    let server = server(|_| {}).on_request(|asked, objects| {
         if asked.starts_with("PUT") {
             objects.get_mut(CLUSTER).unwrap()["metadata"]["resourceVersion"] = json!("2");
         }
@@ -79,8 +79,8 @@ async fn nothing_is_done_when_somebody_else_was_faster() {
 }
 
 #[tokio::test]
-async fn a_step_is_not_taken_when_the_resource_was_edited_since_it_was_chosen() {
-    let server = server(|_| {}).meanwhile(|asked, objects| {
+async fn a_step_is_skipped_if_the_resource_was_edited_after_planning() {
+    let server = server(|_| {}).on_request(|asked, objects| {
         let cluster = objects.get_mut(CLUSTER).unwrap();
         if asked.starts_with("GET holdfastclusters") && cluster["status"]["intent"].is_object() {
             cluster["metadata"]["generation"] = json!(8);
@@ -88,15 +88,15 @@ async fn a_step_is_not_taken_when_the_resource_was_edited_since_it_was_chosen() 
         None
     });
     let next = Box::pin(reconcile(&context(&server), "apps", NAME)).await.unwrap();
-    assert_eq!(next, Some(AT_ONCE));
+    assert_eq!(next, Some(REQUEUE_NOW));
     assert_eq!(changes(&server), ["PUT holdfastclusters/prod/status: Grant"]);
 }
 
 #[tokio::test]
-async fn the_job_of_somebody_else_is_never_taken_for_the_restoring_one() {
+async fn a_foreign_job_is_not_mistaken_for_the_restore_job() {
     let from_backup = FromBackup { claim_name: "backups".to_owned(), file: "monday".to_owned() };
     let server = server(|spec| spec.bootstrap = Some(BootstrapSpec { from_backup }));
-    let server = server.meanwhile(|_, objects| {
+    let server = server.on_request(|_, objects| {
         let theirs = json!({"metadata": {"name": "prod-restore", "uid": "j1"}});
         objects.entry("jobs/prod-restore".to_owned()).or_insert(theirs);
         None
@@ -119,7 +119,7 @@ async fn the_job_of_somebody_else_is_never_taken_for_the_restoring_one() {
 }
 
 #[tokio::test]
-async fn what_lasts_is_not_warned_of_with_every_look() {
+async fn a_lasting_warning_is_not_repeated_by_every_reconcile() {
     // There are no ServiceMonitors.
     let server = server(|spec| spec.monitoring.service_monitor = true);
     let context = context(&server);
@@ -132,7 +132,7 @@ async fn what_lasts_is_not_warned_of_with_every_look() {
 }
 
 /// Reconciles so many times with one operator process.
-async fn run(context: &Context, times: usize) {
+async fn run(context: &ClusterContext, times: usize) {
     for _ in 0..times {
         Box::pin(reconcile(context, "apps", NAME)).await.unwrap();
     }
@@ -222,7 +222,7 @@ async fn an_invalid_spec_can_pause_the_operator_and_a_copied_record_does_not_cou
 /// An API server that rejects one request.
 fn rejecting(request: &'static str, code: u16, message: &'static str) -> ApiServer {
     server(|_| {})
-        .meanwhile(move |asked, _| (asked == request).then(|| Status::failure(message, "").with_code(code)))
+        .on_request(move |asked, _| (asked == request).then(|| Status::failure(message, "").with_code(code)))
 }
 
 #[tokio::test]

@@ -16,11 +16,11 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::build;
-use crate::cluster::conditions::{self, Facts};
+use crate::cluster::conditions::{self, ConditionInputs};
 use crate::cluster::desired::Desired;
 use crate::cluster::evidence::{MemberEvidence, role_to_text};
 use crate::cluster::observed::Observed;
-use crate::cluster::plan::{Activity, Decision, Guard, Plan, Standing, Step, remember, standing};
+use crate::cluster::plan::{Activity, Decision, Guard, IntentState, Plan, Step, intent_state, remember};
 
 /// How many slots are shown: the definition takes no more. Claims are known by their names, so there may be any number of
 /// somebody else's.
@@ -39,16 +39,16 @@ pub(crate) fn next(
     now: Timestamp,
 ) -> HoldfastClusterStatus {
     let earlier = &observed.status;
-    let led = observed.led();
-    let members = evidence.iter().filter_map(|member| told(member, observed));
+    let leader_view = observed.led();
+    let members = evidence.iter().filter_map(|member| member_status(member, observed));
     let members: Vec<MemberStatus> = members.take(MEMBERS_MAX).collect();
-    let membership = led.map(membership).or_else(|| earlier.membership.clone());
+    let membership = leader_view.map(membership).or_else(|| earlier.membership.clone());
     // Nobody misses the quorum of nodes that are to stop, and no alert should say so.
-    let is_at_rest = (desired.is_hibernating || desired.is_deleting) && led.is_none();
-    let voting = membership.as_ref().filter(|_| !is_at_rest);
+    let is_stopped = (desired.is_hibernating || desired.is_deleting) && leader_view.is_none();
+    let voting = membership.as_ref().filter(|_| !is_stopped);
     let quorum = voting.map(|membership| quorum(membership, observed));
-    let facts = Facts { desired, observed, members: &members, quorum: quorum.as_ref(), plan };
-    let conditions = conditions::of(facts, now);
+    let inputs = ConditionInputs { desired, observed, members: &members, quorum: quorum.as_ref(), plan };
+    let conditions = conditions::of(inputs, now);
     let pods = observed.slots.values().filter_map(|slot| slot.pod.as_ref());
     HoldfastClusterStatus {
         observed_generation: Some(desired.identity.generation),
@@ -59,7 +59,7 @@ pub(crate) fn next(
         ready_replicas: count(pods.filter(|pod| pod.is_ready).count()),
         image: earlier.image.clone(),
         version: versions(observed).or_else(|| earlier.version.clone()),
-        leader: led.map(leader),
+        leader: leader_view.map(leader),
         membership,
         quorum,
         members,
@@ -98,7 +98,7 @@ fn count(of: impl TryInto<i32>) -> i32 {
 }
 
 /// What is told of the node in a slot. A member whose place another node has taken is named by the membership alone.
-fn told(member: &MemberEvidence, observed: &Observed) -> Option<MemberStatus> {
+fn member_status(member: &MemberEvidence, observed: &Observed) -> Option<MemberStatus> {
     let slot = member.slot?;
     let pod = observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
     Some(MemberStatus {
@@ -113,38 +113,40 @@ fn told(member: &MemberEvidence, observed: &Observed) -> Option<MemberStatus> {
     })
 }
 
-fn leader(led: &ClusterView) -> LeaderStatus {
-    let term = i64::try_from(led.term).unwrap_or(i64::MAX);
-    LeaderStatus { member: led.name.clone(), node_id: led.node_id.to_string(), term }
+fn leader(leader_view: &ClusterView) -> LeaderStatus {
+    let term = i64::try_from(leader_view.term).unwrap_or(i64::MAX);
+    LeaderStatus { member: leader_view.name.clone(), node_id: leader_view.node_id.to_string(), term }
 }
 
-fn membership(led: &ClusterView) -> MembershipStatus {
+fn membership(leader_view: &ClusterView) -> MembershipStatus {
     let of = |votes: bool| {
-        let members = led.members.iter().filter(move |member| (member.role == MemberRole::Voter) == votes);
+        let members =
+            leader_view.members.iter().filter(move |member| (member.role == MemberRole::Voter) == votes);
         members.map(|member| member.id.to_string()).collect()
     };
-    let shown = led.removed.len().saturating_sub(REMOVED_MAX);
+    let shown = leader_view.removed.len().saturating_sub(REMOVED_MAX);
     MembershipStatus {
-        log_id: led.membership_log_id.clone().unwrap_or_default(),
-        joint: led.joint.is_some(),
+        log_id: leader_view.membership_log_id.clone().unwrap_or_default(),
+        joint: leader_view.joint.is_some(),
         voters: of(true),
         learners: of(false),
-        removed: led.removed.iter().skip(shown).map(ToString::to_string).collect(),
+        removed: leader_view.removed.iter().skip(shown).map(ToString::to_string).collect(),
     }
 }
 
 /// What the voters can still lose: by the leader's word, or, while nobody leads, by who answers.
 fn quorum(membership: &MembershipStatus, observed: &Observed) -> QuorumStatus {
     let healthy = match observed.led() {
-        Some(led) => {
+        Some(leader_view) => {
             let acknowledges =
                 |health: Option<Health>| health.is_some_and(|health| health != Health::Unreachable);
-            let voters = led.members.iter().filter(|member| member.role == MemberRole::Voter);
+            let voters = leader_view.members.iter().filter(|member| member.role == MemberRole::Voter);
             voters.filter(|voter| acknowledges(voter.health)).count()
         }
         None => {
-            let answers = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
-            let nodes: BTreeSet<String> = answers.map(|answer| answer.cluster.node_id.to_string()).collect();
+            let responses = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
+            let nodes: BTreeSet<String> =
+                responses.map(|response| response.cluster.node_id.to_string()).collect();
             membership.voters.iter().filter(|voter| nodes.contains(*voter)).count()
         }
     };
@@ -155,15 +157,16 @@ fn quorum(membership: &MembershipStatus, observed: &Observed) -> QuorumStatus {
 
 /// The oldest and the newest version that nodes run, as they say.
 fn versions(observed: &Observed) -> Option<VersionRange> {
-    let answers = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
-    let mut versions: Vec<&str> = answers.filter_map(|answer| answer.cluster.version.as_deref()).collect();
-    versions.sort_by_key(|&version| age(version));
+    let responses = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
+    let mut versions: Vec<&str> =
+        responses.filter_map(|response| response.cluster.version.as_deref()).collect();
+    versions.sort_by_key(|&version| version_order(version));
     let (lowest, highest) = (versions.first()?, versions.last()?);
     Some(VersionRange { lowest: (*lowest).to_owned(), highest: (*highest).to_owned() })
 }
 
 /// Sorts versions as people count them: 0.10 comes after 0.9, and 1.0 after 1.0-rc.1.
-fn age(version: &str) -> (Vec<u64>, bool, &str) {
+fn version_order(version: &str) -> (Vec<u64>, bool, &str) {
     let (numbers, rest) = version.split_once('-').unwrap_or((version, ""));
     let numbers = numbers.split('.').map(|number| number.parse().unwrap_or(0)).collect();
     (numbers, rest.is_empty(), rest)
@@ -175,7 +178,7 @@ fn phase(desired: &Desired, observed: &Observed, plan: &Plan) -> &'static str {
         return "Deleting";
     }
     if let Decision::Hold(hold) = &plan.decision {
-        let telling = [
+        let phase_guards = [
             Guard::InvalidSpec,
             Guard::Paused,
             Guard::AllDataLost,
@@ -184,7 +187,7 @@ fn phase(desired: &Desired, observed: &Observed, plan: &Plan) -> &'static str {
             Guard::Unreachable,
         ];
         let mut guards = hold.reasons.iter().map(|blocked| blocked.guard);
-        if let Some(guard) = guards.find(|guard| telling.contains(guard)) {
+        if let Some(guard) = guards.find(|guard| phase_guards.contains(guard)) {
             return guard.name();
         }
     }
@@ -222,10 +225,10 @@ fn plan_status(desired: &Desired, observed: &Observed, plan: &Plan, now: Timesta
 /// Takes the intent out of what was read if its step has ended, one way or the other.
 pub(crate) fn settle(desired: &Desired, observed: &mut Observed, now: Timestamp) {
     let Some(intent) = &observed.status.intent else { return };
-    let outcome = match standing(intent, desired, observed) {
-        Standing::Pending => return,
-        Standing::Done => Outcome::Done,
-        Standing::Void => Outcome::Void,
+    let outcome = match intent_state(intent, desired, observed) {
+        IntentState::Pending => return,
+        IntentState::Done => Outcome::Done,
+        IntentState::Void => Outcome::Void,
     };
     end(&mut observed.status, &desired.identity.name, outcome, now);
 }
@@ -267,24 +270,24 @@ fn end(status: &mut HoldfastClusterStatus, cluster: &str, outcome: Outcome, now:
 
 /// How a status differs from another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Difference {
+pub(crate) enum StatusChange {
     /// Not at all.
     None,
     /// Only in words for people, which may change with every look.
-    Words,
+    Text,
     /// In what is the case.
-    Facts,
+    State,
 }
 
 /// How the next status differs from the last.
-pub(crate) fn difference(earlier: &HoldfastClusterStatus, next: &HoldfastClusterStatus) -> Difference {
+pub(crate) fn difference(earlier: &HoldfastClusterStatus, next: &HoldfastClusterStatus) -> StatusChange {
     if earlier == next {
-        return Difference::None;
+        return StatusChange::None;
     }
-    if without_words(earlier) == without_words(next) { Difference::Words } else { Difference::Facts }
+    if without_text(earlier) == without_text(next) { StatusChange::Text } else { StatusChange::State }
 }
 
-fn without_words(status: &HoldfastClusterStatus) -> HoldfastClusterStatus {
+fn without_text(status: &HoldfastClusterStatus) -> HoldfastClusterStatus {
     let mut status = status.clone();
     status.members.iter_mut().for_each(|member| member.reason.clear());
     status.conditions.iter_mut().for_each(|condition| condition.message.clear());

@@ -5,9 +5,9 @@ use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::{MemberState, Outcome};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::{Difference, begin, difference, next, of_invalid, versions};
+use super::{StatusChange, begin, difference, next, of_invalid, versions};
 use crate::cluster::evidence::assess;
-use crate::cluster::observed::{Observed, Slot, SlotSeen};
+use crate::cluster::observed::{Observed, ObservedSlot, Slot};
 use crate::cluster::plan::{Activity, Blocked, Decision, Guard, Hold, Plan, Step};
 use crate::fixtures::{NAME, at, desired, node, observed, view};
 
@@ -19,7 +19,7 @@ fn done() -> Plan {
     plan(Decision::Done, Activity::Idle)
 }
 
-fn held(guard: Guard, activity: Activity) -> Plan {
+fn blocked(guard: Guard, activity: Activity) -> Plan {
     let reasons = vec![Blocked { guard, reason: "because".to_owned() }];
     plan(Decision::Hold(Hold { next: "go on".to_owned(), reasons }), activity)
 }
@@ -35,20 +35,20 @@ fn condition<'s>(status: &'s HoldfastClusterStatus, kind: &str) -> &'s Condition
     status.conditions.iter().find(|condition| condition.type_ == kind).unwrap()
 }
 
-fn said<'s>(status: &'s HoldfastClusterStatus, kind: &str) -> (&'s str, &'s str) {
+fn status_and_reason<'s>(status: &'s HoldfastClusterStatus, kind: &str) -> (&'s str, &'s str) {
     let condition = condition(status, kind);
     (condition.status.as_str(), condition.reason.as_str())
 }
 
 #[test]
-fn a_cluster_that_does_well_is_ready() {
+fn a_healthy_cluster_is_ready() {
     let status = status(&observed(&desired(|_| {}), 3), &done(), 10);
-    assert_eq!(said(&status, "Ready"), ("True", "AsDesired"));
-    assert_eq!(said(&status, "Available"), ("True", "QuorumHealthy"));
-    assert_eq!(said(&status, "Reconciling"), ("False", "Settled"));
-    assert_eq!(said(&status, "Stalled"), ("False", "NotStalled"));
-    assert_eq!(said(&status, "Degraded"), ("False", "AsExpected"));
-    assert_eq!(said(&status, "Secured"), ("False", "ClientsOpen"));
+    assert_eq!(status_and_reason(&status, "Ready"), ("True", "AsDesired"));
+    assert_eq!(status_and_reason(&status, "Available"), ("True", "QuorumHealthy"));
+    assert_eq!(status_and_reason(&status, "Reconciling"), ("False", "Settled"));
+    assert_eq!(status_and_reason(&status, "Stalled"), ("False", "NotStalled"));
+    assert_eq!(status_and_reason(&status, "Degraded"), ("False", "AsExpected"));
+    assert_eq!(status_and_reason(&status, "Secured"), ("False", "ClientsOpen"));
     assert_eq!((status.phase.as_deref(), status.replicas, status.ready_replicas), (Some("Running"), 3, 3));
     assert_eq!(status.leader.map(|leader| leader.member).as_deref(), Some("prod-0"));
     assert_eq!(status.quorum.map(|quorum| (quorum.voters, quorum.size, quorum.margin)), Some((3, 2, 1)));
@@ -57,65 +57,68 @@ fn a_cluster_that_does_well_is_ready() {
 }
 
 #[test]
-fn a_look_that_finds_nothing_else_writes_nothing() {
+fn an_unchanged_cluster_has_an_unchanged_status() {
     let mut observed = observed(&desired(|_| {}), 3);
     observed.status = status(&observed, &done(), 10);
     let next = status(&observed, &done(), 500);
-    assert_eq!(difference(&observed.status, &next), Difference::None);
+    assert_eq!(difference(&observed.status, &next), StatusChange::None);
 }
 
 #[test]
-fn a_status_has_no_more_members_than_the_api_server_takes() {
+fn the_member_list_fits_the_limit_of_the_crd() {
     let mut observed = observed(&desired(|_| {}), 3);
     let left = observed.slots[&Slot(2)].claim.clone();
-    observed
-        .slots
-        .extend((3..40).map(|slot| (Slot(slot), SlotSeen { claim: left.clone(), ..SlotSeen::default() })));
+    observed.slots.extend(
+        (3..40).map(|slot| (Slot(slot), ObservedSlot { claim: left.clone(), ..ObservedSlot::default() })),
+    );
     let members = status(&observed, &done(), 10).members;
     assert_eq!((members.len(), members[2].name.as_str(), members[2].role.as_str()), (16, "prod-2", "voter"));
 }
 
 #[test]
-fn words_alone_are_told_apart_from_what_is_the_case() {
+fn text_changes_are_distinguished_from_state_changes() {
     let mut observed = observed(&desired(|_| {}), 3);
-    observed.status = status(&observed, &held(Guard::CatchingUp, Activity::ScalingOut), 10);
-    let mut other = held(Guard::CatchingUp, Activity::ScalingOut);
+    observed.status = status(&observed, &blocked(Guard::CatchingUp, Activity::ScalingOut), 10);
+    let mut other = blocked(Guard::CatchingUp, Activity::ScalingOut);
     if let Decision::Hold(hold) = &mut other.decision {
         hold.reasons[0].reason = "100 entries are missing".to_owned();
     }
-    assert_eq!(difference(&observed.status, &status(&observed, &other, 20)), Difference::Words);
-    assert_eq!(difference(&observed.status, &status(&observed, &done(), 20)), Difference::Facts);
+    assert_eq!(difference(&observed.status, &status(&observed, &other, 20)), StatusChange::Text);
+    assert_eq!(difference(&observed.status, &status(&observed, &done(), 20)), StatusChange::State);
 }
 
 #[test]
-fn the_time_of_a_condition_moves_only_with_its_status() {
+fn a_conditions_transition_time_changes_only_with_its_status() {
     let mut observed = observed(&desired(|_| {}), 3);
-    observed.status = status(&observed, &held(Guard::InFlight, Activity::Replacing), 10);
-    observed.status = status(&observed, &held(Guard::CatchingUp, Activity::Replacing), 20);
+    observed.status = status(&observed, &blocked(Guard::InFlight, Activity::Replacing), 10);
+    observed.status = status(&observed, &blocked(Guard::CatchingUp, Activity::Replacing), 20);
     let ready = condition(&observed.status, "Ready");
     assert_eq!((ready.reason.as_str(), ready.last_transition_time.0), ("CatchingUp", at(10)));
     assert_eq!(condition(&status(&observed, &done(), 30), "Ready").last_transition_time.0, at(30));
 }
 
 #[test]
-fn a_reason_to_wait_keeps_its_time_while_it_lasts() {
+fn a_guard_keeps_its_start_time_while_it_blocks() {
     let mut observed = observed(&desired(|_| {}), 3);
-    observed.status = status(&observed, &held(Guard::CatchingUp, Activity::ScalingOut), 10);
-    let same = status(&observed, &held(Guard::CatchingUp, Activity::ScalingOut), 20);
-    let other = status(&observed, &held(Guard::InFlight, Activity::ScalingOut), 20);
+    observed.status = status(&observed, &blocked(Guard::CatchingUp, Activity::ScalingOut), 10);
+    let same = status(&observed, &blocked(Guard::CatchingUp, Activity::ScalingOut), 20);
+    let other = status(&observed, &blocked(Guard::InFlight, Activity::ScalingOut), 20);
     let since = |status: &HoldfastClusterStatus| status.plan.blocked_by[0].since.0;
     assert_eq!((since(&same), since(&other)), (at(10), at(20)));
 }
 
 #[test]
-fn only_what_waits_for_somebody_is_stalled() {
+fn only_a_guard_that_needs_user_action_stalls() {
     let observed = observed(&desired(|_| {}), 3);
-    let waits = status(&observed, &held(Guard::CatchingUp, Activity::ScalingOut), 10);
-    assert_eq!((said(&waits, "Stalled").0, said(&waits, "Reconciling").0), ("False", "True"));
-    let stands = status(&observed, &held(Guard::UpdateStalled, Activity::RollingUpdate), 10);
-    assert_eq!(said(&stands, "Stalled"), ("True", "UpdateStalled"));
+    let waits = status(&observed, &blocked(Guard::CatchingUp, Activity::ScalingOut), 10);
     assert_eq!(
-        (said(&stands, "Reconciling").0, said(&stands, "Progressing")),
+        (status_and_reason(&waits, "Stalled").0, status_and_reason(&waits, "Reconciling").0),
+        ("False", "True")
+    );
+    let stands = status(&observed, &blocked(Guard::UpdateStalled, Activity::RollingUpdate), 10);
+    assert_eq!(status_and_reason(&stands, "Stalled"), ("True", "UpdateStalled"));
+    assert_eq!(
+        (status_and_reason(&stands, "Reconciling").0, status_and_reason(&stands, "Progressing")),
         ("False", ("False", "Blocked"))
     );
 }
@@ -123,13 +126,16 @@ fn only_what_waits_for_somebody_is_stalled() {
 #[test]
 fn a_cluster_whose_volumes_cannot_be_expanded_is_stalled_and_available() {
     let observed = observed(&desired(|_| {}), 3);
-    let status = status(&observed, &held(Guard::VolumeExpansion, Activity::Idle), 10);
+    let status = status(&observed, &blocked(Guard::VolumeExpansion, Activity::Idle), 10);
     assert_eq!(
-        (said(&status, "Ready"), said(&status, "Available").0),
+        (status_and_reason(&status, "Ready"), status_and_reason(&status, "Available").0),
         (("False", "VolumeExpansion"), "True")
     );
-    assert_eq!((said(&status, "Stalled").0, said(&status, "Reconciling").0), ("True", "False"));
-    assert_eq!(said(&status, "StorageReady"), ("False", "ExpansionUnsupported"));
+    assert_eq!(
+        (status_and_reason(&status, "Stalled").0, status_and_reason(&status, "Reconciling").0),
+        ("True", "False")
+    );
+    assert_eq!(status_and_reason(&status, "StorageReady"), ("False", "ExpansionUnsupported"));
 }
 
 #[test]
@@ -138,7 +144,7 @@ fn a_voter_that_does_not_acknowledge_costs_the_margin() {
     let leader = observed.slots.get_mut(&Slot(0)).and_then(|slot| slot.answer.as_mut()).unwrap();
     leader.cluster.members[2].health = Some(Health::Unreachable);
     let status = status(&observed, &done(), 10);
-    assert_eq!(said(&status, "Available"), ("True", "QuorumDegraded"));
+    assert_eq!(status_and_reason(&status, "Available"), ("True", "QuorumDegraded"));
     assert_eq!(status.quorum.map(|quorum| (quorum.healthy_voters, quorum.margin)), Some((2, 0)));
 }
 
@@ -148,15 +154,15 @@ fn a_lost_quorum_names_the_newest_data_and_how_to_save_it() {
     observed.status = status(&observed, &done(), 10);
     for (slot, applied) in [(0, None), (1, Some(90)), (2, Some(95))] {
         let seen = observed.slots.get_mut(&Slot(slot)).unwrap();
-        seen.answer = seen.answer.take().filter(|_| applied.is_some()).map(|mut answer| {
-            answer.cluster.leader = None;
-            answer.cluster.phase = Phase::Electing;
-            answer.cluster.applied_index = applied.unwrap_or_default();
-            answer
+        seen.answer = seen.answer.take().filter(|_| applied.is_some()).map(|mut response| {
+            response.cluster.leader = None;
+            response.cluster.phase = Phase::Electing;
+            response.cluster.applied_index = applied.unwrap_or_default();
+            response
         });
     }
-    let status = status(&observed, &held(Guard::QuorumLost, Activity::Idle), 20);
-    assert_eq!(said(&status, "Available"), ("False", "QuorumLost"));
+    let status = status(&observed, &blocked(Guard::QuorumLost, Activity::Idle), 20);
+    assert_eq!(status_and_reason(&status, "Available"), ("False", "QuorumLost"));
     let message = &condition(&status, "Available").message;
     assert!(message.contains("prod-2 has the newest reachable data"), "{message}");
     assert!(message.contains("kubectl -n apps exec prod-2"), "{message}");
@@ -165,7 +171,7 @@ fn a_lost_quorum_names_the_newest_data_and_how_to_save_it() {
 }
 
 #[test]
-fn a_cluster_that_is_stopped_has_not_lost_its_quorum() {
+fn a_hibernated_cluster_reports_no_quorum_loss() {
     let desired = desired(|spec| spec.hibernate = true);
     let mut observed = observed(&desired, 3);
     observed.status = status(&observed, &done(), 10);
@@ -178,19 +184,22 @@ fn a_cluster_that_is_stopped_has_not_lost_its_quorum() {
 }
 
 #[test]
-fn one_machine_with_a_quorum_is_told() {
+fn a_quorum_on_one_kube_node_is_degraded() {
     let mut observed = observed(&desired(|_| {}), 3);
     let first = observed.slots[&Slot(0)].pod.as_ref().unwrap().machine.clone();
     observed.slots.get_mut(&Slot(1)).unwrap().pod.as_mut().unwrap().machine = first;
-    assert_eq!(said(&status(&observed, &done(), 10), "Degraded"), ("True", "QuorumOnOneNode"));
+    assert_eq!(status_and_reason(&status(&observed, &done(), 10), "Degraded"), ("True", "QuorumOnOneNode"));
 }
 
 #[test]
-fn nodes_of_two_clusters_are_told_apart() {
+fn members_of_different_clusters_are_a_mismatch() {
     let mut observed = observed(&desired(|_| {}), 3);
     observed.slots.get_mut(&Slot(1)).unwrap().answer.as_mut().unwrap().cluster.cluster_id =
         Some("c2".to_owned());
-    assert_eq!(said(&status(&observed, &done(), 10), "ClusterIdConsistent"), ("False", "Mismatch"));
+    assert_eq!(
+        status_and_reason(&status(&observed, &done(), 10), "ClusterIdConsistent"),
+        ("False", "Mismatch")
+    );
 }
 
 #[test]
@@ -198,17 +207,17 @@ fn an_outdated_pod_is_named() {
     let mut observed = observed(&desired(|_| {}), 3);
     observed.slots.get_mut(&Slot(1)).unwrap().pod.as_mut().unwrap().spec_hash = None;
     let status = status(&observed, &done(), 10);
-    assert_eq!(said(&status, "MembersUpToDate"), ("False", "UpdatePending"));
+    assert_eq!(status_and_reason(&status, "MembersUpToDate"), ("False", "UpdatePending"));
     assert!(condition(&status, "MembersUpToDate").message.ends_with("prod-1"));
-    assert_eq!(said(&status, "Ready"), ("False", "Updating"));
+    assert_eq!(status_and_reason(&status, "Ready"), ("False", "Updating"));
 }
 
 #[test]
 fn a_step_names_members_by_their_pods() {
     let mut observed = observed(&desired(|_| {}), 3);
-    let hand_over = |to| Step::TransferLeader { from: node(0), to };
+    let transfer = |to| Step::TransferLeader { from: node(0), to };
     let next = |observed: &Observed, to| {
-        let plan = plan(Decision::Step(hand_over(to)), Activity::RollingUpdate);
+        let plan = plan(Decision::Step(transfer(to)), Activity::RollingUpdate);
         status(observed, &plan, 10)
     };
     assert_eq!(next(&observed, node(1)).plan.next_step, "transfer leadership to prod-1");
@@ -216,13 +225,13 @@ fn a_step_names_members_by_their_pods() {
     assert_eq!(unknown, "transfer leadership to member 0000000000000063");
 
     observed.status = next(&observed, node(1));
-    begin(&mut observed.status, &hand_over(node(1)), NAME, "RollingUpdate", at(10));
+    begin(&mut observed.status, &transfer(node(1)), NAME, "RollingUpdate", at(10));
     begin(&mut observed.status, &Step::Release, NAME, "Deleting", at(20));
     assert_eq!(observed.status.past_steps[0].about, "prod-1");
 }
 
 #[test]
-fn an_intent_is_written_once_and_ends_when_another_takes_its_place() {
+fn an_intent_is_recorded_once_and_voided_by_a_different_step() {
     let mut status = HoldfastClusterStatus::default();
     let log_id = || "3-0000000000000001-90".to_owned();
     let promote = |slot| Step::Promote { node: node(slot), membership_log_id: log_id() };
@@ -236,7 +245,7 @@ fn an_intent_is_written_once_and_ends_when_another_takes_its_place() {
 }
 
 #[test]
-fn versions_are_sorted_as_people_count_them() {
+fn versions_sort_numerically_with_prereleases_first() {
     let mut observed = observed(&desired(|_| {}), 3);
     for (slot, version) in [(0, "0.10.0"), (1, "0.9.1"), (2, "0.10.0-rc.1")] {
         let mut cluster = view(slot, 3);
@@ -248,14 +257,14 @@ fn versions_are_sorted_as_people_count_them() {
 }
 
 #[test]
-fn what_is_known_of_a_cluster_stays_while_its_resource_is_not_valid() {
+fn an_invalid_resource_keeps_its_last_known_status() {
     let earlier = status(&observed(&desired(|_| {}), 3), &done(), 10);
     let invalid = of_invalid(&earlier, "spec.replicas: 4 is even", Some(8), at(20));
-    assert_eq!(said(&invalid, "Stalled"), ("True", "InvalidSpec"));
-    assert_eq!(said(&invalid, "Available"), ("True", "QuorumHealthy"));
+    assert_eq!(status_and_reason(&invalid, "Stalled"), ("True", "InvalidSpec"));
+    assert_eq!(status_and_reason(&invalid, "Available"), ("True", "QuorumHealthy"));
     assert_eq!((&invalid.members, &invalid.cluster_id), (&earlier.members, &earlier.cluster_id));
     assert_eq!(
         difference(&invalid, &of_invalid(&invalid, "spec.replicas: 4 is even", Some(8), at(30))),
-        Difference::None
+        StatusChange::None
     );
 }

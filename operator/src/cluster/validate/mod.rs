@@ -64,11 +64,11 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         monitoring,
         bootstrap,
     } = &cluster.spec;
-    let mut faults = Faults::default();
+    let mut faults = SpecErrors::default();
     let identity = identity(cluster, &mut faults);
     check_rules(cluster, &mut faults);
     let size = size(*replicas, &mut faults);
-    let image = whole_image(image, &inherited_image(cluster, defaults), &mut faults);
+    let image = resolve_image(image, &inherited_image(cluster, defaults), &mut faults);
     let resources = with_defaults_adjusted(resources);
     check_resources(&resources, &mut faults);
     check_labels("spec.podTemplate.labels", &own.labels, &mut faults);
@@ -121,7 +121,7 @@ pub fn inherited_image(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Image
     };
     match cluster.status.as_ref().and_then(|status| status.image.as_ref()) {
         Some(remembered) => {
-            ImageSpec { pull_secrets: remembered.pull_secrets.clone(), ..over(remembered, &own) }
+            ImageSpec { pull_secrets: remembered.pull_secrets.clone(), ..overlay(remembered, &own) }
         }
         None => own,
     }
@@ -129,7 +129,7 @@ pub fn inherited_image(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Image
 
 /// One image over another: what the upper one leaves out comes from the lower one. A tag and a digest are one thing: the digest
 /// of one image would beat the tag of another.
-fn over(upper: &ImageSpec, lower: &ImageSpec) -> ImageSpec {
+fn overlay(upper: &ImageSpec, lower: &ImageSpec) -> ImageSpec {
     let version = if upper.tag.is_none() && upper.digest.is_none() { lower } else { upper };
     let secrets = if upper.pull_secrets.is_empty() { lower } else { upper };
     ImageSpec {
@@ -143,15 +143,15 @@ fn over(upper: &ImageSpec, lower: &ImageSpec) -> ImageSpec {
 
 /// What was found to be wrong.
 #[derive(Default)]
-struct Faults(Vec<InvalidSpec>);
+struct SpecErrors(Vec<InvalidSpec>);
 
-impl Faults {
+impl SpecErrors {
     fn add(&mut self, field: impl Into<String>, reason: impl Into<String>) {
         self.0.push(InvalidSpec { field: field.into(), reason: reason.into() });
     }
 }
 
-fn identity(cluster: &HoldfastCluster, faults: &mut Faults) -> Identity {
+fn identity(cluster: &HoldfastCluster, faults: &mut SpecErrors) -> Identity {
     let metadata = &cluster.metadata;
     let mut given = |field: &str, value: &Option<String>| {
         value.clone().unwrap_or_else(|| {
@@ -168,9 +168,9 @@ fn identity(cluster: &HoldfastCluster, faults: &mut Faults) -> Identity {
 }
 
 /// The rules of the definition. Those on changes are left out: they need what was there before.
-fn check_rules(cluster: &HoldfastCluster, faults: &mut Faults) {
-    let judged = json!({"metadata": {"name": cluster.metadata.name}, "spec": cluster.spec});
-    let Err(broken) = validate_compiled(&RULES, &judged, None) else { return };
+fn check_rules(cluster: &HoldfastCluster, faults: &mut SpecErrors) {
+    let object = json!({"metadata": {"name": cluster.metadata.name}, "spec": cluster.spec});
+    let Err(broken) = validate_compiled(&RULES, &object, None) else { return };
     for error in broken {
         // Rules on the whole resource are all about its name.
         let is_of_whole = error.field_path.is_empty();
@@ -178,7 +178,7 @@ fn check_rules(cluster: &HoldfastCluster, faults: &mut Faults) {
     }
 }
 
-fn size(replicas: i32, faults: &mut Faults) -> ClusterSize {
+fn size(replicas: i32, faults: &mut SpecErrors) -> ClusterSize {
     ClusterSize::new(replicas).unwrap_or_else(|| {
         let reason = match replicas {
             0 => {
@@ -198,8 +198,8 @@ fn size(replicas: i32, faults: &mut Faults) -> ClusterSize {
 }
 
 /// The image of the nodes: the resource's own over what it inherits.
-fn whole_image(own: &ImageSpec, inherited: &ImageSpec, faults: &mut Faults) -> Image {
-    let image = over(own, inherited);
+fn resolve_image(own: &ImageSpec, inherited: &ImageSpec, faults: &mut SpecErrors) -> Image {
+    let image = overlay(own, inherited);
     let reference = image_reference(&image).unwrap_or_else(|| {
         faults.add("spec.image.repository", "required, because the operator has no default repository");
         String::new()
@@ -232,7 +232,7 @@ fn with_defaults_adjusted(resources: &ResourcesSpec) -> ResourcesSpec {
     adjusted
 }
 
-fn check_resources(resources: &ResourcesSpec, faults: &mut Faults) {
+fn check_resources(resources: &ResourcesSpec, faults: &mut SpecErrors) {
     let ResourcesSpec { requests, limits } = resources;
     for (part, amounts) in [("requests", requests), ("limits", limits)] {
         for (name, quantity) in amounts {
@@ -277,7 +277,7 @@ fn is_resource(name: &str) -> bool {
         || name.contains('/')
 }
 
-fn check_labels(field: &str, labels: &BTreeMap<String, String>, faults: &mut Faults) {
+fn check_labels(field: &str, labels: &BTreeMap<String, String>, faults: &mut SpecErrors) {
     check_keys(field, labels, faults);
     for (key, value) in labels.iter().filter(|(_, value)| !is_label(value)) {
         let reason = format!(
@@ -288,7 +288,7 @@ fn check_labels(field: &str, labels: &BTreeMap<String, String>, faults: &mut Fau
     }
 }
 
-fn check_keys(field: &str, map: &BTreeMap<String, String>, faults: &mut Faults) {
+fn check_keys(field: &str, map: &BTreeMap<String, String>, faults: &mut SpecErrors) {
     for key in map.keys().filter(|key| !is_key(key)) {
         faults.add(
             field,

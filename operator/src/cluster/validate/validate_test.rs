@@ -33,7 +33,7 @@ fn wanted(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Desired {
 }
 
 #[test]
-fn a_resource_that_says_nothing_is_a_cluster_of_three() {
+fn an_empty_spec_is_a_cluster_of_three() {
     let desired = wanted(&cluster(&json!({})), &operator("1.0"));
     assert_eq!(desired.size.voters(), 3);
     assert_eq!((desired.identity.uid.as_str(), desired.identity.generation), ("u-1", 3));
@@ -43,7 +43,7 @@ fn a_resource_that_says_nothing_is_a_cluster_of_three() {
 }
 
 #[test]
-fn each_fault_is_named_with_what_would_be_right() {
+fn each_error_names_its_field_and_remedy() {
     for (spec, told) in [
         (
             json!({"replicas": 0}),
@@ -112,7 +112,7 @@ fn a_quantity_may_be_a_number() {
 }
 
 #[test]
-fn all_faults_are_told_at_once() {
+fn all_errors_are_reported_at_once() {
     let mut cluster =
         cluster(&json!({"replicas": 2, "storage": {"size": "x"}, "raft": {"heartbeatMilliseconds": 300}}));
     cluster.metadata.name = Some("1".to_owned());
@@ -133,7 +133,7 @@ fn all_faults_are_told_at_once() {
 }
 
 #[test]
-fn nobody_has_to_mend_a_resource_that_is_being_deleted() {
+fn a_resource_that_is_being_deleted_is_always_valid() {
     let mut leaving = cluster(&json!({"replicas": 4, "storage": {"onClusterDelete": "Delete", "size": "x"}}));
     let at = "2025-01-01T00:00:00Z".parse::<jiff::Timestamp>().unwrap();
     leaving.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(at));
@@ -143,7 +143,7 @@ fn nobody_has_to_mend_a_resource_that_is_being_deleted() {
 }
 
 #[test]
-fn an_image_that_is_given_in_parts_is_filled_in_from_the_operator() {
+fn omitted_image_fields_default_to_the_operators_image() {
     let by_digest = ImageSpec { digest: Some(DIGEST.to_owned()), ..operator("1.0") };
     for (own, defaults, reference) in [
         (json!({}), &by_digest, format!("example/holdfast@{DIGEST}")),
@@ -158,7 +158,7 @@ fn an_image_that_is_given_in_parts_is_filled_in_from_the_operator() {
 }
 
 #[test]
-fn another_version_of_the_operator_restarts_nobody_until_the_image_is_edited() {
+fn an_operator_upgrade_keeps_the_image_until_the_spec_is_edited() {
     let mut cluster = cluster(&json!({}));
     let made = wanted(&cluster, &operator("1.0"));
     let image = inherited_image(&cluster, &operator("1.0"));

@@ -4,12 +4,12 @@ use holdfast_api::cluster::{MemberRole, NodeId};
 use holdfast_crds::cluster::MemberState;
 use holdfast_crds::names;
 
-use crate::cluster::evidence::{MemberEvidence, RaftSays};
-use crate::cluster::plan::invariants::Broken;
+use crate::cluster::evidence::{MemberEvidence, RaftEvidence};
+use crate::cluster::plan::invariants::InvariantViolation;
 use crate::cluster::plan::{Situation, Step};
 
 /// The voter that does its work and would stop doing it.
-fn victim<'s>(step: &Step, situation: &'s Situation<'_>) -> Option<&'s MemberEvidence> {
+fn disrupted_voter<'s>(step: &Step, situation: &'s Situation<'_>) -> Option<&'s MemberEvidence> {
     let member = match step {
         Step::DeletePod { slot, .. } => situation.in_slot(*slot),
         Step::RemoveMember { node, .. } | Step::TransferLeader { from: node, .. } => situation.member(*node),
@@ -33,7 +33,7 @@ fn victim<'s>(step: &Step, situation: &'s Situation<'_>) -> Option<&'s MemberEvi
 }
 
 /// Rule 3: Two changes that overlap could each have a majority of their own.
-pub(super) fn one_change_at_a_time(step: &Step, situation: &Situation<'_>) -> Result<(), Broken> {
+pub(super) fn one_change_at_a_time(step: &Step, situation: &Situation<'_>) -> Result<(), InvariantViolation> {
     let changes_members = matches!(
         step,
         Step::AddMember { .. }
@@ -41,18 +41,18 @@ pub(super) fn one_change_at_a_time(step: &Step, situation: &Situation<'_>) -> Re
             | Step::RemoveMember { .. }
             | Step::TransferLeader { .. }
     );
-    if !changes_members && victim(step, situation).is_none() {
+    if !changes_members && disrupted_voter(step, situation).is_none() {
         return Ok(());
     }
-    match situation.led {
-        None => Err(Broken::NoLeader),
-        Some(led) if led.joint.is_some() => Err(Broken::ChangeInFlight),
+    match situation.leader_view {
+        None => Err(InvariantViolation::NoLeader),
+        Some(leader_view) if leader_view.joint.is_some() => Err(InvariantViolation::ChangeInFlight),
         Some(_) => Ok(()),
     }
 }
 
 /// Rule 4: A change needs a majority of those who vote before it, and of those who do afterwards.
-pub(super) fn keeps_the_quorum(step: &Step, situation: &Situation<'_>) -> Result<(), Broken> {
+pub(super) fn keeps_the_quorum(step: &Step, situation: &Situation<'_>) -> Result<(), InvariantViolation> {
     let before: Vec<&MemberEvidence> = situation.voters().collect();
     let after: Vec<&MemberEvidence> = if let Step::Promote { node, .. } = step {
         before.iter().copied().chain(situation.member(*node)).collect()
@@ -62,104 +62,121 @@ pub(super) fn keeps_the_quorum(step: &Step, situation: &Situation<'_>) -> Result
         return Ok(());
     };
     if after.is_empty() {
-        return Err(Broken::LastVoter);
+        return Err(InvariantViolation::LastVoter);
     }
     // Nobody who may come back is given up for a voter that loses its data with its next restart.
     let may_return = |node: NodeId| {
         let voter = situation.voters().find(|voter| voter.node == Some(node));
-        voter.is_some_and(|voter| !situation.has_vanished(voter) && !situation.is_doomed(voter))
+        voter.is_some_and(|voter| !situation.is_gone(voter) && !situation.is_losing_pvc(voter))
     };
     let gives_up = matches!(step, Step::RemoveMember { node, .. } if may_return(*node));
     for (voters, has_to_last) in [(before, false), (after, gives_up)] {
         let counts = |voter: &&&MemberEvidence| {
-            voter.state == MemberState::Alive && !(has_to_last && situation.is_doomed(voter))
+            voter.state == MemberState::Alive && !(has_to_last && situation.is_losing_pvc(voter))
         };
         let live = voters.iter().filter(counts).count();
         let needed = voters.len() / 2 + 1;
         if live < needed {
-            return Err(Broken::QuorumAtRisk { live, voters: voters.len(), needed });
+            return Err(InvariantViolation::QuorumAtRisk { live, voters: voters.len(), needed });
         }
     }
     Ok(())
 }
 
 /// Rule 5: In Raft, in gossip and for the kubelet. A cluster grows only while it is well, too.
-pub(super) fn others_are_well(step: &Step, situation: &Situation<'_>) -> Result<(), Broken> {
+pub(super) fn other_voters_are_healthy(
+    step: &Step,
+    situation: &Situation<'_>,
+) -> Result<(), InvariantViolation> {
     let grows = matches!(
         step,
         Step::SetReplicas { from, to, .. }
-            if situation.led.is_some() && from < to && situation.replicas_held() < *to
+            if situation.leader_view.is_some() && from < to && situation.replicas_required() < *to
     );
-    let victim = victim(step, situation).map(|victim| victim.node);
-    if victim.is_none() && !grows {
+    let disrupted_voter = disrupted_voter(step, situation).map(|disrupted_voter| disrupted_voter.node);
+    if disrupted_voter.is_none() && !grows {
         return Ok(());
     }
     let others: Vec<&MemberEvidence> =
-        situation.voters().filter(|voter| Some(voter.node) != victim).collect();
-    let ailments: Vec<String> = others.iter().filter_map(|voter| situation.ailment(voter)).collect();
-    if !ailments.is_empty() {
-        return Err(Broken::NotWell(ailments.join("; ")));
+        situation.voters().filter(|voter| Some(voter.node) != disrupted_voter).collect();
+    let problems: Vec<String> = others.iter().filter_map(|voter| situation.health_problem(voter)).collect();
+    if !problems.is_empty() {
+        return Err(InvariantViolation::NotWell(problems.join("; ")));
     }
     // One of two is no majority. The only one stops when it must.
     let (live, voters) = (others.len(), others.len() + 1);
     let needed = voters / 2 + 1;
     if matches!(step, Step::DeletePod { .. }) && 0 < live && live < needed {
-        return Err(Broken::QuorumAtRisk { live, voters, needed });
+        return Err(InvariantViolation::QuorumAtRisk { live, voters, needed });
     }
     Ok(())
 }
 
 /// Rule 6: A voter that may come back is waited for. One that runs leaves only if nobody wants its place, or if its data goes
 /// anyway.
-pub(super) fn only_those_leave_that_must(step: &Step, situation: &Situation<'_>) -> Result<(), Broken> {
+pub(super) fn only_surplus_or_lost_members_are_removed(
+    step: &Step,
+    situation: &Situation<'_>,
+) -> Result<(), InvariantViolation> {
     let Step::RemoveMember { node, .. } = step else { return Ok(()) };
     let Some(member) = situation.member(*node) else { return Ok(()) };
     let may_leave = situation.is_surplus(member)
-        || situation.has_vanished(member)
-        || (situation.is_doomed(member) && member.state == MemberState::Alive)
+        || situation.is_gone(member)
+        || (situation.is_losing_pvc(member) && member.state == MemberState::Alive)
         || (member.role == Some(MemberRole::Learner) && member.state == MemberState::DataLost);
-    if may_leave { Ok(()) } else { Err(Broken::StillNeeded(member.name.clone())) }
+    if may_leave { Ok(()) } else { Err(InvariantViolation::StillNeeded(member.name.clone())) }
 }
 
 /// Rule 7: Else nobody could write until the others have noticed.
-pub(super) fn a_leader_hands_over_first(step: &Step, situation: &Situation<'_>) -> Result<(), Broken> {
+pub(super) fn the_leader_transfers_leadership_first(
+    step: &Step,
+    situation: &Situation<'_>,
+) -> Result<(), InvariantViolation> {
     if matches!(step, Step::TransferLeader { .. }) || situation.voters().count() < 2 {
         return Ok(());
     }
-    match victim(step, situation).filter(|victim| situation.is_leader(victim)) {
-        Some(leader) => Err(Broken::Leads(leader.name.clone())),
+    match disrupted_voter(step, situation).filter(|disrupted_voter| situation.is_leader(disrupted_voter)) {
+        Some(leader) => Err(InvariantViolation::Leads(leader.name.clone())),
         None => Ok(()),
     }
 }
 
 /// Rule 8: Writes would wait for whoever lacks a part of it.
-pub(super) fn only_those_vote_that_have_the_log(
+pub(super) fn only_caught_up_members_vote_or_lead(
     step: &Step,
     situation: &Situation<'_>,
-) -> Result<(), Broken> {
+) -> Result<(), InvariantViolation> {
     if let Step::TransferLeader { to, .. } = step {
         let Some(successor) = situation.member(*to) else { return Ok(()) };
-        let is_fit = successor.role == Some(MemberRole::Voter) && situation.ailment(successor).is_none();
-        return if is_fit { Ok(()) } else { Err(Broken::NotCaughtUp(successor.name.clone())) };
+        let is_fit =
+            successor.role == Some(MemberRole::Voter) && situation.health_problem(successor).is_none();
+        return if is_fit { Ok(()) } else { Err(InvariantViolation::NotCaughtUp(successor.name.clone())) };
     }
     let Step::Promote { node, .. } = step else { return Ok(()) };
     let Some(learner) = situation.member(*node) else { return Ok(()) };
     let has_log = |member: &&MemberEvidence| {
-        let stays = !situation.is_surplus(member) && !situation.is_doomed(member);
-        stays && member.sources.raft == RaftSays::Hears
+        let stays = !situation.is_surplus(member) && !situation.is_losing_pvc(member);
+        stays && member.sources.raft == RaftEvidence::Hears
     };
     if learner.role != Some(MemberRole::Learner) || !has_log(&learner) {
-        return Err(Broken::NotCaughtUp(learner.name.clone()));
+        return Err(InvariantViolation::NotCaughtUp(learner.name.clone()));
     }
     let ready = situation.of_role(MemberRole::Learner).filter(has_log).count();
-    if ready < situation.joining_max() { Err(Broken::OneOfTwo) } else { Ok(()) }
+    if ready < situation.joining_max() { Err(InvariantViolation::OneOfTwo) } else { Ok(()) }
 }
 
 /// Rule 9: An id that was removed is refused for ever, and two members of one name would be two lives of one slot.
-pub(super) fn only_known_nodes_are_added(step: &Step, situation: &Situation<'_>) -> Result<(), Broken> {
+pub(super) fn only_eligible_members_are_added(
+    step: &Step,
+    situation: &Situation<'_>,
+) -> Result<(), InvariantViolation> {
     let Step::AddMember { slot, node, .. } = step else { return Ok(()) };
     let name = names::pod(situation.cluster(), slot.0);
-    let is_removed = situation.led.is_some_and(|led| led.removed.contains(node));
+    let is_removed = situation.leader_view.is_some_and(|leader_view| leader_view.removed.contains(node));
     let is_taken = situation.members.iter().any(|member| member.role.is_some() && member.name == name);
-    if is_removed || is_taken || !situation.is_wanted(*slot) { Err(Broken::NotWelcome(name)) } else { Ok(()) }
+    if is_removed || is_taken || !situation.is_wanted(*slot) {
+        Err(InvariantViolation::NotWelcome(name))
+    } else {
+        Ok(())
+    }
 }

@@ -20,34 +20,34 @@ mod pods;
 
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
-use crate::cluster::plan::{Guard, Situation, Step, bring_back};
+use crate::cluster::plan::{Guard, Situation, Step, kube_node_remedy};
 use jiff::Timestamp;
 
 /// An invariant: whether a step keeps it.
-type Invariant = fn(&Step, &Situation<'_>) -> Result<(), Broken>;
+type StepInvariant = fn(&Step, &Situation<'_>) -> Result<(), InvariantViolation>;
 
-const ALL: [Invariant; 16] = [
+const ALL: [StepInvariant; 16] = [
     pods::is_current,
     is_not_paused,
     members::one_change_at_a_time,
     members::keeps_the_quorum,
-    members::others_are_well,
-    members::only_those_leave_that_must,
-    members::a_leader_hands_over_first,
-    members::only_those_vote_that_have_the_log,
-    members::only_known_nodes_are_added,
+    members::other_voters_are_healthy,
+    members::only_surplus_or_lost_members_are_removed,
+    members::the_leader_transfers_leadership_first,
+    members::only_caught_up_members_vote_or_lead,
+    members::only_eligible_members_are_added,
     data::only_lost_data_is_deleted,
-    data::there_is_room_for_it,
-    pods::no_machine_is_unreachable,
-    pods::the_reason_is_so,
+    data::replacement_is_permitted,
+    pods::the_kube_node_is_reachable,
+    pods::the_deletion_reason_holds,
     pods::a_member_keeps_its_pod,
-    data::no_pod_gets_left_data,
-    data::a_cluster_begins_once,
+    data::no_pod_reuses_a_leftover_pvc,
+    data::a_cluster_is_bootstrapped_once,
 ];
 
 /// What a step would break.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Broken {
+pub enum InvariantViolation {
     /// What the step is about is not there, or another one is.
     #[error("the step's target has changed since the step was planned")]
     Stale,
@@ -134,7 +134,7 @@ pub enum Broken {
         finalizer: String,
     },
     /// The machine of the pod does not answer.
-    #[error("the Kubernetes node of {pod} is unreachable; {}", bring_back(.machine))]
+    #[error("the Kubernetes node of {pod} is unreachable; {}", kube_node_remedy(.machine))]
     MachineUnreachable {
         /// The pod.
         pod: String,
@@ -167,7 +167,7 @@ pub enum Broken {
     NotGranted,
 }
 
-impl Broken {
+impl InvariantViolation {
     /// The guard that says no.
     #[must_use]
     pub const fn guard(&self) -> Guard {
@@ -192,20 +192,29 @@ impl Broken {
 /// Whether a step may be taken on what was just observed.
 ///
 /// The first invariant that it would break.
-pub fn check(step: &Step, desired: &Desired, observed: &Observed, now: Timestamp) -> Result<(), Broken> {
-    broken(step, &Situation::new(desired, observed, now)).into_iter().next().map_or(Ok(()), Err)
+pub fn check(
+    step: &Step,
+    desired: &Desired,
+    observed: &Observed,
+    now: Timestamp,
+) -> Result<(), InvariantViolation> {
+    violations(step, &Situation::new(desired, observed, now)).into_iter().next().map_or(Ok(()), Err)
 }
 
 /// Everything that a step would break.
-pub(crate) fn broken(step: &Step, situation: &Situation<'_>) -> Vec<Broken> {
+pub(crate) fn violations(step: &Step, situation: &Situation<'_>) -> Vec<InvariantViolation> {
     let invariants = if situation.desired.is_deleting { &ALL[..1] } else { &ALL[..] };
     invariants.iter().filter_map(|keeps| keeps(step, situation).err()).collect()
 }
 
 /// Rule 2: Whoever pauses it wants to do something by hand.
-fn is_not_paused(_: &Step, situation: &Situation<'_>) -> Result<(), Broken> {
-    if situation.desired.is_paused { Err(Broken::Paused) } else { Ok(()) }
+fn is_not_paused(_: &Step, situation: &Situation<'_>) -> Result<(), InvariantViolation> {
+    if situation.desired.is_paused { Err(InvariantViolation::Paused) } else { Ok(()) }
 }
+
+// Aliases for released names.
+#[doc(hidden)]
+pub use self::InvariantViolation as Broken;
 
 #[cfg(test)]
 mod tests;

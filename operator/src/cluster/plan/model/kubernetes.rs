@@ -4,10 +4,10 @@
 use holdfast_api::cluster::NodeId;
 use jiff::SignedDuration;
 
-use super::{BROKEN, Claim, Disk, Pod, TICK_SECONDS, World};
+use super::{BROKEN, ClusterModel, ModelDisk, ModelPod, ModelPvc, TICK_SECONDS};
 use crate::cluster::observed::JobState;
 
-impl World {
+impl ClusterModel {
     /// Lets some time pass. Each thing gets one stage further.
     pub(crate) fn tick(&mut self) {
         self.now += SignedDuration::from_secs(TICK_SECONDS);
@@ -22,8 +22,8 @@ impl World {
         self.write();
     }
 
-    pub(crate) fn is_up(&self, machine: Option<usize>) -> bool {
-        machine.is_none_or(|machine| self.machines[machine].is_none())
+    pub(crate) fn is_up(&self, kube_node: Option<usize>) -> bool {
+        kube_node.is_none_or(|kube_node| self.kube_nodes[kube_node].is_none())
     }
 
     /// Starts those that can start.
@@ -31,14 +31,13 @@ impl World {
         let slots: Vec<u32> = self.pods.keys().copied().collect();
         for slot in slots {
             let pod = &self.pods[&slot];
-            let can_start = pod.machine.is_some() && self.is_up(pod.machine) && pod.spec_hash.0 != BROKEN;
-            let has_disk =
-                self.claims.get(&slot).is_some_and(|claim| !claim.is_deleting && !claim.disk.is_damaged);
+            let can_start = pod.kube_node.is_some() && self.is_up(pod.kube_node) && pod.spec_hash.0 != BROKEN;
+            let has_disk = self.pvcs.get(&slot).is_some_and(|pvc| !pvc.is_deleting && !pvc.disk.is_damaged);
             if pod.is_started || pod.is_deleting || !can_start || !has_disk {
                 continue;
             }
             let fresh = self.number();
-            let disk = &mut self.claims.get_mut(&slot).unwrap().disk;
+            let disk = &mut self.pvcs.get_mut(&slot).unwrap().disk;
             disk.node = disk.node.or(Some(NodeId(fresh)));
             self.pods.get_mut(&slot).unwrap().is_started = true;
         }
@@ -46,16 +45,16 @@ impl World {
 
     fn place_pods(&mut self) {
         for (slot, pod) in &mut self.pods {
-            let Some(claim) = self.claims.get_mut(slot) else { continue };
-            if pod.machine.is_some() || pod.is_deleting || claim.is_deleting {
+            let Some(pvc) = self.pvcs.get_mut(slot) else { continue };
+            if pod.kube_node.is_some() || pod.is_deleting || pvc.is_deleting {
                 continue;
             }
             // A volume stays on the machine where it was made.
-            let own = usize::try_from(*slot).unwrap() % self.machines.len();
-            let machine = claim.machine.unwrap_or(own);
-            if self.machines[machine].is_none() {
-                claim.machine = Some(machine);
-                pod.machine = Some(machine);
+            let own = usize::try_from(*slot).unwrap() % self.kube_nodes.len();
+            let kube_node = pvc.kube_node.unwrap_or(own);
+            if self.kube_nodes[kube_node].is_none() {
+                pvc.kube_node = Some(kube_node);
+                pod.kube_node = Some(kube_node);
             }
         }
     }
@@ -68,22 +67,22 @@ impl World {
             pod.is_deleting |= replicas <= *slot;
         }
         for slot in (0..replicas).filter(|slot| !self.pods.contains_key(slot)).collect::<Vec<_>>() {
-            match self.claims.get(&slot) {
-                Some(claim) if claim.is_deleting => return,
+            match self.pvcs.get(&slot) {
+                Some(pvc) if pvc.is_deleting => return,
                 Some(_) => {}
                 None => {
-                    let (uid, size, disk) = (self.uid("claim"), size.clone(), Disk::default());
-                    let claim =
-                        Claim { uid, is_deleting: false, machine: None, size, cluster_id: None, disk };
-                    self.claims.insert(slot, claim);
+                    let (uid, size, disk) = (self.uid("claim"), size.clone(), ModelDisk::default());
+                    let pvc =
+                        ModelPvc { uid, is_deleting: false, kube_node: None, size, cluster_id: None, disk };
+                    self.pvcs.insert(slot, pvc);
                 }
             }
-            let pod = Pod {
+            let pod = ModelPod {
                 uid: self.uid("pod"),
                 spec_hash: spec_hash.clone(),
                 is_owned: true,
                 is_deleting: false,
-                machine: None,
+                kube_node: None,
                 is_started: false,
                 created: self.now,
             };
@@ -92,11 +91,11 @@ impl World {
     }
 
     fn end_pods(&mut self) {
-        let machines = self.machines;
-        let can_end = |pod: &Pod| pod.machine.is_none_or(|machine| machines[machine].is_none());
+        let kube_nodes = self.kube_nodes;
+        let can_end = |pod: &ModelPod| pod.kube_node.is_none_or(|kube_node| kube_nodes[kube_node].is_none());
         self.pods.retain(|_, pod| !pod.is_deleting || !can_end(pod));
         let pods = &self.pods;
-        let is_used = |slot: &u32| pods.get(slot).is_some_and(|pod| pod.machine.is_some());
-        self.claims.retain(|slot, claim| !claim.is_deleting || is_used(slot));
+        let is_used = |slot: &u32| pods.get(slot).is_some_and(|pod| pod.kube_node.is_some());
+        self.pvcs.retain(|slot, pvc| !pvc.is_deleting || is_used(slot));
     }
 }

@@ -7,12 +7,12 @@
 //! ```
 //!
 //! The world itself notices when something is lost that was promised, by its own knowledge and not by the operator's rules:
-//! see [`World::violations`].
+//! see [`ClusterModel::violations`].
 
 mod kubernetes;
-mod nodes;
+mod members;
+mod observe;
 mod operator;
-mod sight;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,30 +23,30 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::cluster::desired::{ClusterSize, Desired, SpecHash};
-use crate::cluster::observed::JobSeen;
+use crate::cluster::observed::ObservedJob;
 use crate::fixtures;
 
-pub(crate) use operator::Reach;
+pub(crate) use operator::ReconcileEnd;
 
 /// What passes between two looks.
 const TICK_SECONDS: i64 = 5;
 /// The machines. Each pod finds one of its own.
-const MACHINES: usize = 7;
+const KUBE_NODES: usize = 7;
 /// The template whose image does not exist.
 pub(crate) const BROKEN: &str = "broken";
 
 /// Everything there is.
 #[derive(Clone)]
-pub(crate) struct World {
+pub(crate) struct ClusterModel {
     pub(crate) now: Timestamp,
     pub(crate) desired: Desired,
     pub(crate) status: HoldfastClusterStatus,
-    pub(crate) set: Option<Set>,
-    pub(crate) pods: BTreeMap<u32, Pod>,
-    pub(crate) claims: BTreeMap<u32, Claim>,
-    pub(crate) restore: Option<JobSeen>,
+    pub(crate) set: Option<ModelStatefulSet>,
+    pub(crate) pods: BTreeMap<u32, ModelPod>,
+    pub(crate) pvcs: BTreeMap<u32, ModelPvc>,
+    pub(crate) restore: Option<ObservedJob>,
     /// Since when each machine does not answer, if it does not.
-    pub(crate) machines: [Option<Timestamp>; MACHINES],
+    pub(crate) kube_nodes: [Option<Timestamp>; KUBE_NODES],
     pub(crate) can_grow_volumes: bool,
     /// What was promised and not kept.
     pub(crate) violations: Vec<String>,
@@ -60,12 +60,12 @@ pub(crate) struct World {
     /// Entries that clients were told to be safe.
     acknowledged: Vec<u64>,
     /// Clusters that were begun.
-    begun: BTreeSet<String>,
+    cluster_ids: BTreeSet<String>,
 }
 
 /// The StatefulSet.
 #[derive(Clone)]
-pub(crate) struct Set {
+pub(crate) struct ModelStatefulSet {
     pub(crate) uid: String,
     pub(crate) replicas: u32,
     pub(crate) spec_hash: SpecHash,
@@ -75,40 +75,40 @@ pub(crate) struct Set {
 
 /// A pod.
 #[derive(Clone)]
-pub(crate) struct Pod {
+pub(crate) struct ModelPod {
     pub(crate) uid: String,
     pub(crate) spec_hash: SpecHash,
     pub(crate) is_owned: bool,
     pub(crate) is_deleting: bool,
-    pub(crate) machine: Option<usize>,
+    pub(crate) kube_node: Option<usize>,
     pub(crate) is_started: bool,
     pub(crate) created: Timestamp,
 }
 
 /// A claim, with the disk behind it.
 #[derive(Clone)]
-pub(crate) struct Claim {
+pub(crate) struct ModelPvc {
     pub(crate) uid: String,
     pub(crate) is_deleting: bool,
-    pub(crate) machine: Option<usize>,
+    pub(crate) kube_node: Option<usize>,
     pub(crate) size: Quantity,
     pub(crate) cluster_id: Option<String>,
-    pub(crate) disk: Disk,
+    pub(crate) disk: ModelDisk,
 }
 
 /// What a node has on its disk.
 #[derive(Clone, Default)]
-pub(crate) struct Disk {
+pub(crate) struct ModelDisk {
     pub(crate) node: Option<NodeId>,
     pub(crate) cluster_id: Option<String>,
     pub(crate) log: Vec<u64>,
-    pub(crate) membership: Option<Membership>,
+    pub(crate) membership: Option<ModelMembership>,
     pub(crate) is_damaged: bool,
 }
 
 /// A membership, as the last entry about it in a log says.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Membership {
+pub(crate) struct ModelMembership {
     pub(crate) log_id: String,
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) learners: BTreeSet<NodeId>,
@@ -116,7 +116,7 @@ pub(crate) struct Membership {
     pub(crate) removed: BTreeSet<NodeId>,
 }
 
-impl World {
+impl ClusterModel {
     /// Nothing but a resource that wants so many voters.
     pub(crate) fn new(voters: i32) -> Self {
         Self {
@@ -125,9 +125,9 @@ impl World {
             status: HoldfastClusterStatus::default(),
             set: None,
             pods: BTreeMap::new(),
-            claims: BTreeMap::new(),
+            pvcs: BTreeMap::new(),
             restore: None,
-            machines: [None; MACHINES],
+            kube_nodes: [None; KUBE_NODES],
             can_grow_volumes: true,
             violations: Vec::new(),
             steps: Vec::new(),
@@ -135,16 +135,16 @@ impl World {
             last_number: 0,
             leader: None,
             acknowledged: Vec::new(),
-            begun: BTreeSet::new(),
+            cluster_ids: BTreeSet::new(),
         }
     }
 
     /// A cluster of so many voters that has come to rest.
-    pub(crate) fn founded(voters: i32) -> Self {
-        let mut world = Self::new(voters);
-        world.settle();
-        world.steps.clear();
-        world
+    pub(crate) fn bootstrapped(voters: i32) -> Self {
+        let mut model = Self::new(voters);
+        model.settle();
+        model.steps.clear();
+        model
     }
 
     pub(crate) fn resize(&mut self, voters: i32) {
@@ -157,16 +157,16 @@ impl World {
 
     /// The disk in a slot loses everything, and its node starts anew.
     pub(crate) fn empty_disk(&mut self, slot: u32) {
-        if let (Some(claim), Some(pod)) = (self.claims.get_mut(&slot), self.pods.get_mut(&slot)) {
-            claim.disk = Disk::default();
+        if let (Some(pvc), Some(pod)) = (self.pvcs.get_mut(&slot), self.pods.get_mut(&slot)) {
+            pvc.disk = ModelDisk::default();
             pod.is_started = false;
         }
     }
 
     /// The disk in a slot returns what was never written to it.
     pub(crate) fn damage_disk(&mut self, slot: u32) {
-        if let (Some(claim), Some(pod)) = (self.claims.get_mut(&slot), self.pods.get_mut(&slot)) {
-            claim.disk.is_damaged = true;
+        if let (Some(pvc), Some(pod)) = (self.pvcs.get_mut(&slot), self.pods.get_mut(&slot)) {
+            pvc.disk.is_damaged = true;
             pod.is_started = false;
         }
     }
@@ -181,7 +181,7 @@ impl World {
     }
 
     /// For messages of failed tests.
-    pub(crate) fn account(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let newest = self.steps.iter().rev().take(30).rev();
         format!("{:?}\nthe last steps: {:#?}", self.violations, newest.collect::<Vec<_>>())
     }

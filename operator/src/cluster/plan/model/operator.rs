@@ -6,27 +6,27 @@ use holdfast_crds::cluster::{Grant, MemberStatus, Outcome, PastStep};
 use holdfast_crds::names;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::{Claim, Disk, Set, World};
+use super::{ClusterModel, ModelDisk, ModelPvc, ModelStatefulSet};
 use crate::cluster::evidence::{MemberEvidence, assess, role_to_text};
-use crate::cluster::observed::{JobSeen, JobState, Slot};
+use crate::cluster::observed::{JobState, ObservedJob, Slot};
 use crate::cluster::plan::invariants::check;
-use crate::cluster::plan::{Decision, Plan, Standing, Step, plan, remember, standing};
+use crate::cluster::plan::{Decision, IntentState, Plan, Step, intent_state, plan, remember};
 
 /// How far an operator gets with the step of a look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum ReconcileEnd {
     /// It takes it.
-    Acts,
+    ExecutesStep,
     /// It writes it down and dies.
-    WritesDown,
+    CrashesAfterIntent,
 }
 
 /// So many looks are enough for anything.
-const LOOKS_MAX: usize = 600;
+const RECONCILES_MAX: usize = 600;
 
-impl World {
+impl ClusterModel {
     /// One look, and what it leads to.
-    pub(crate) fn look(&mut self, reach: Reach) -> Decision {
+    pub(crate) fn reconcile(&mut self, end: ReconcileEnd) -> Decision {
         self.close_intent();
         let observed = self.observe();
         self.remember_members();
@@ -34,7 +34,7 @@ impl World {
         match &decision {
             Decision::Step(step) => {
                 self.status.intent = Some(step.intent(self.now, activity.name()));
-                if reach == Reach::Acts {
+                if end == ReconcileEnd::ExecutesStep {
                     self.take(step);
                 }
             }
@@ -50,22 +50,22 @@ impl World {
     pub(crate) fn settle(&mut self) -> Vec<String> {
         let before = self.steps.len();
         let (mut last, mut calm) = (Decision::Done, 0);
-        for _ in 0..LOOKS_MAX {
-            last = self.look(Reach::Acts);
+        for _ in 0..RECONCILES_MAX {
+            last = self.reconcile(ReconcileEnd::ExecutesStep);
             self.tick();
             calm = if last == Decision::Done { calm + 1 } else { 0 };
             if calm == 2 {
                 return self.steps[before..].to_vec();
             }
         }
-        panic!("it never comes to rest: {last:?}\n{}", self.account());
+        panic!("it never comes to rest: {last:?}\n{}", self.summary());
     }
 
     /// Looks for so long, whatever there is to do.
-    pub(crate) fn pass(&mut self, looks: usize) -> Decision {
+    pub(crate) fn run_for(&mut self, reconciles: usize) -> Decision {
         let mut last = Decision::Done;
-        for _ in 0..looks {
-            last = self.look(Reach::Acts);
+        for _ in 0..reconciles {
+            last = self.reconcile(ReconcileEnd::ExecutesStep);
             self.tick();
         }
         last
@@ -86,13 +86,13 @@ impl World {
 
     fn close_intent(&mut self) {
         let Some(intent) = self.status.intent.take() else { return };
-        let outcome = match standing(&intent, &self.desired, &self.observe()) {
-            Standing::Pending => {
+        let outcome = match intent_state(&intent, &self.desired, &self.observe()) {
+            IntentState::Pending => {
                 self.status.intent = Some(intent);
                 return;
             }
-            Standing::Done => Outcome::Done,
-            Standing::Void => Outcome::Void,
+            IntentState::Done => Outcome::Done,
+            IntentState::Void => Outcome::Void,
         };
         let slot =
             intent.slot.map(|slot| names::pod(&self.desired.identity.name, u32::try_from(slot).unwrap()));
@@ -125,8 +125,13 @@ impl World {
                 let claim_size = self.desired.storage.size.clone();
                 let spec_hash = self.desired.spec_hash.clone();
                 let cluster_id = self.status.cluster_id.clone();
-                let set =
-                    Set { uid: self.uid("set"), replicas: *replicas, spec_hash, claim_size, cluster_id };
+                let set = ModelStatefulSet {
+                    uid: self.uid("set"),
+                    replicas: *replicas,
+                    spec_hash,
+                    claim_size,
+                    cluster_id,
+                };
                 self.set = Some(set);
             }
             Step::BindGrant { claim_uid, node } => {
@@ -135,14 +140,14 @@ impl World {
                     grant.node_id = Some(node.to_string());
                 }
             }
-            Step::Bootstrap { slot, cluster_id, .. } => self.begin_cluster(slot.0, cluster_id),
+            Step::Bootstrap { slot, cluster_id, .. } => self.bootstrap_cluster(slot.0, cluster_id),
             Step::Latch { cluster_id } => {
                 self.status.cluster_id = Some(cluster_id.clone());
                 if let Some(set) = &mut self.set {
                     set.cluster_id = Some(cluster_id.clone());
                 }
-                for claim in self.claims.values_mut().filter(|claim| claim.disk.membership.is_some()) {
-                    claim.cluster_id = Some(cluster_id.clone());
+                for pvc in self.pvcs.values_mut().filter(|pvc| pvc.disk.membership.is_some()) {
+                    pvc.cluster_id = Some(cluster_id.clone());
                 }
             }
             Step::SetReplicas { to, .. } => {
@@ -160,8 +165,8 @@ impl World {
             }
             Step::OrphanStatefulSet { .. } => self.orphan(),
             Step::GrowClaim { slot, size, .. } => {
-                if let Some(claim) = self.claims.get_mut(&slot.0) {
-                    claim.size = size.clone();
+                if let Some(pvc) = self.pvcs.get_mut(&slot.0) {
+                    pvc.size = size.clone();
                 }
             }
             Step::AddMember { slot, node, membership_log_id } => {
@@ -183,15 +188,15 @@ impl World {
                     members.removed.insert(*node);
                 })
             }
-            Step::TransferLeader { to, .. } => self.hand_over(*to),
+            Step::TransferLeader { to, .. } => self.transfer_leadership(*to),
             Step::DeletePod { slot, pod_uid, .. } => {
                 if let Some(pod) = self.pods.get_mut(&slot.0).filter(|pod| pod.uid == *pod_uid) {
                     pod.is_deleting = true;
                 }
             }
             Step::DeleteClaim { slot, claim_uid, .. } => {
-                if let Some(claim) = self.claims.get_mut(&slot.0).filter(|claim| claim.uid == *claim_uid) {
-                    claim.is_deleting = true;
+                if let Some(pvc) = self.pvcs.get_mut(&slot.0).filter(|pvc| pvc.uid == *claim_uid) {
+                    pvc.is_deleting = true;
                 }
             }
             Step::Release => self.is_released = true,
@@ -209,11 +214,11 @@ impl World {
     fn restore_backup(&mut self) {
         let (node, uid) = (NodeId(self.number()), self.uid("claim"));
         let size = self.desired.storage.size.clone();
-        let disk = Disk { node: Some(node), ..Disk::default() };
-        let claim = Claim { uid, is_deleting: false, machine: None, size, cluster_id: None, disk };
-        self.claims.insert(0, claim);
-        self.begin_cluster(0, "restored");
-        self.restore = Some(JobSeen { uid: self.uid("job"), state: JobState::Running, obstacle: None });
+        let disk = ModelDisk { node: Some(node), ..ModelDisk::default() };
+        let pvc = ModelPvc { uid, is_deleting: false, kube_node: None, size, cluster_id: None, disk };
+        self.pvcs.insert(0, pvc);
+        self.bootstrap_cluster(0, "restored");
+        self.restore = Some(ObservedJob { uid: self.uid("job"), state: JobState::Running, obstacle: None });
     }
 }
 

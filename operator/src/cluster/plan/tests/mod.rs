@@ -1,11 +1,11 @@
-//! The plan in a [`World`] of its own: walk-throughs with every step, what holds say, all small cases, and random lives.
+//! The plan in a [`ClusterModel`] of its own: walk-throughs with every step, what holds say, all small cases, and random lives.
 
-mod holds;
-mod lives;
+mod blocked;
+mod random;
+mod scenarios;
 mod small_cases;
-mod walks;
 
-use crate::cluster::plan::model::World;
+use crate::cluster::plan::model::ClusterModel;
 use crate::cluster::plan::{Decision, Guard, Hold, Situation, plan, proposed};
 
 /// The guards that hold something back.
@@ -18,50 +18,50 @@ fn guards(decision: &Decision) -> Vec<Guard> {
 }
 
 #[test]
-fn a_stateful_set_that_no_cluster_made_is_never_touched() {
-    let mut world = World::founded(3);
-    world.change_template("b");
+fn a_foreign_stateful_set_is_never_modified() {
+    let mut model = ClusterModel::bootstrapped(3);
+    model.change_template("b");
     for adopts in [false, true] {
-        world.desired.storage.adopt_existing = adopts;
-        let mut observed = world.observe();
+        model.desired.storage.adopt_existing = adopts;
+        let mut observed = model.observe();
         observed.stateful_set.as_mut().unwrap().cluster_uid = None;
-        assert_eq!(guards(&plan(&world.desired, &observed, world.now).decision), [Guard::ForeignData]);
+        assert_eq!(guards(&plan(&model.desired, &observed, model.now).decision), [Guard::ForeignData]);
     }
 }
 
 #[test]
-fn a_plan_that_asks_no_invariant_costs_the_quorum_and_the_world_notices() {
-    let mut world = World::founded(3);
-    world.change_template("b");
+fn the_model_detects_the_quorum_loss_of_a_plan_without_invariants() {
+    let mut model = ClusterModel::bootstrapped(3);
+    model.change_template("b");
     for _ in 0..10 {
-        let observed = world.observe();
-        let proposal = proposed(&Situation::new(&world.desired, &observed, world.now));
+        let observed = model.observe();
+        let proposal = proposed(&Situation::new(&model.desired, &observed, model.now));
         if let Decision::Step(step) = proposal.decision {
-            world.act(&step);
+            model.act(&step);
         }
-        world.tick();
+        model.tick();
     }
     assert!(
-        world.violations.iter().any(|violation| violation == "DeletePod cost the quorum"),
+        model.violations.iter().any(|violation| violation == "DeletePod cost the quorum"),
         "{}",
-        world.account()
+        model.summary()
     );
 }
 
 #[test]
-fn a_cluster_that_is_begun_anew_loses_what_was_acknowledged_and_the_world_notices() {
-    let mut world = World::founded(3);
+fn the_model_detects_a_second_bootstrap_and_its_lost_writes() {
+    let mut model = ClusterModel::bootstrapped(3);
     for slot in 0..3 {
-        world.empty_disk(slot);
+        model.empty_disk(slot);
     }
-    world.tick();
-    world.begin_cluster(0, "another");
-    world.tick();
+    model.tick();
+    model.bootstrap_cluster(0, "another");
+    model.tick();
     for expected in ["a second cluster was begun", "the acknowledged write"] {
         assert!(
-            world.violations.iter().any(|violation| violation.starts_with(expected)),
+            model.violations.iter().any(|violation| violation.starts_with(expected)),
             "{}",
-            world.account()
+            model.summary()
         );
     }
 }

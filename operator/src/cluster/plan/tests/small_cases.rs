@@ -6,72 +6,72 @@ use jiff::{SignedDuration, Timestamp};
 use crate::cluster::desired::{ClusterSize, Desired, SpecHash};
 use crate::cluster::observed::Observed;
 use crate::cluster::plan::invariants::check;
-use crate::cluster::plan::model::{BROKEN, Reach, World};
-use crate::cluster::plan::{Decision, Plan, Standing, plan, standing};
+use crate::cluster::plan::model::{BROKEN, ClusterModel, ReconcileEnd};
+use crate::cluster::plan::{Decision, IntentState, Plan, intent_state, plan};
 
 /// What can be the matter with a slot.
 #[derive(Debug, Clone, Copy)]
-enum Matter {
+enum SlotFault {
     Nothing,
-    MachineStopped,
+    KubeNodeStopped,
     ImageMissing,
     DataDamaged,
     DiskEmptied,
     PodMissing,
     AllMissing,
-    ClaimGoing,
-    PodEnding,
+    PvcTerminating,
+    PodTerminating,
     Outdated,
 }
 
-const MATTERS: [Matter; 10] = [
-    Matter::Nothing,
-    Matter::MachineStopped,
-    Matter::ImageMissing,
-    Matter::DataDamaged,
-    Matter::DiskEmptied,
-    Matter::PodMissing,
-    Matter::AllMissing,
-    Matter::ClaimGoing,
-    Matter::PodEnding,
-    Matter::Outdated,
+const FAULTS: [SlotFault; 10] = [
+    SlotFault::Nothing,
+    SlotFault::KubeNodeStopped,
+    SlotFault::ImageMissing,
+    SlotFault::DataDamaged,
+    SlotFault::DiskEmptied,
+    SlotFault::PodMissing,
+    SlotFault::AllMissing,
+    SlotFault::PvcTerminating,
+    SlotFault::PodTerminating,
+    SlotFault::Outdated,
 ];
 
-fn afflict(world: &mut World, slot: u32, matter: Matter) {
-    match matter {
-        Matter::Nothing => {}
-        Matter::MachineStopped => {
-            let machine = usize::try_from(slot).unwrap();
-            world.machines[machine] = Some(world.now);
+fn inject(model: &mut ClusterModel, slot: u32, fault: SlotFault) {
+    match fault {
+        SlotFault::Nothing => {}
+        SlotFault::KubeNodeStopped => {
+            let kube_node = usize::try_from(slot).unwrap();
+            model.kube_nodes[kube_node] = Some(model.now);
         }
-        Matter::DataDamaged => world.damage_disk(slot),
-        Matter::DiskEmptied => {
-            world.empty_disk(slot);
-            world.start_pods();
+        SlotFault::DataDamaged => model.damage_disk(slot),
+        SlotFault::DiskEmptied => {
+            model.empty_disk(slot);
+            model.start_pods();
         }
-        Matter::PodMissing => drop(world.pods.remove(&slot)),
-        Matter::AllMissing => {
-            world.pods.remove(&slot);
-            world.claims.remove(&slot);
+        SlotFault::PodMissing => drop(model.pods.remove(&slot)),
+        SlotFault::AllMissing => {
+            model.pods.remove(&slot);
+            model.pvcs.remove(&slot);
         }
-        Matter::ClaimGoing => {
-            if let Some(claim) = world.claims.get_mut(&slot) {
-                claim.is_deleting = true;
+        SlotFault::PvcTerminating => {
+            if let Some(pvc) = model.pvcs.get_mut(&slot) {
+                pvc.is_deleting = true;
             }
         }
-        Matter::ImageMissing => {
-            if let Some(pod) = world.pods.get_mut(&slot) {
+        SlotFault::ImageMissing => {
+            if let Some(pod) = model.pods.get_mut(&slot) {
                 pod.spec_hash = SpecHash(BROKEN.to_owned());
                 pod.is_started = false;
             }
         }
-        Matter::PodEnding => {
-            if let Some(pod) = world.pods.get_mut(&slot) {
+        SlotFault::PodTerminating => {
+            if let Some(pod) = model.pods.get_mut(&slot) {
                 pod.is_deleting = true;
             }
         }
-        Matter::Outdated => {
-            if let Some(pod) = world.pods.get_mut(&slot) {
+        SlotFault::Outdated => {
+            if let Some(pod) = model.pods.get_mut(&slot) {
                 pod.spec_hash = SpecHash("old".to_owned());
             }
         }
@@ -79,22 +79,22 @@ fn afflict(world: &mut World, slot: u32, matter: Matter) {
 }
 
 /// Three voters; two, and one that was removed; one, and two that join.
-fn beginnings() -> [World; 3] {
-    let whole = World::founded(3);
+fn initial_states() -> [ClusterModel; 3] {
+    let whole = ClusterModel::bootstrapped(3);
     let mut leaving = whole.clone();
     leaving.resize(1);
-    leaving.look(Reach::Acts);
+    leaving.reconcile(ReconcileEnd::ExecutesStep);
     assert_eq!(leaving.steps, ["RemoveMember prod-2"]);
-    let mut joining = World::founded(1);
+    let mut joining = ClusterModel::bootstrapped(1);
     joining.resize(3);
     while !joining.steps.iter().any(|step| step == "AddMember pod prod-2") {
-        joining.pass(1);
+        joining.run_for(1);
     }
     [whole, leaving, joining]
 }
 
 /// Whoever wants something else than the last time.
-fn wishes(desired: &Desired) -> Vec<Desired> {
+fn spec_changes(desired: &Desired) -> Vec<Desired> {
     let sizes = ClusterSize::ALL.into_iter().map(|size| Desired { size, ..desired.clone() });
     let others = [
         Desired { is_paused: true, ..desired.clone() },
@@ -105,21 +105,26 @@ fn wishes(desired: &Desired) -> Vec<Desired> {
 }
 
 /// The step, if there is one.
-fn judge(desired: &Desired, observed: &Observed, now: Timestamp, matters: [Matter; 3]) -> Option<Intent> {
+fn check_plan(
+    desired: &Desired,
+    observed: &Observed,
+    now: Timestamp,
+    faults: [SlotFault; 3],
+) -> Option<Intent> {
     let Plan { decision, .. } = plan(desired, observed, now);
     match decision {
         Decision::Step(step) => {
-            assert_eq!(check(&step, desired, observed, now), Ok(()), "{step:?}, {matters:?}, {desired:?}");
-            assert!(!desired.is_paused, "{step:?}, {matters:?}");
+            assert_eq!(check(&step, desired, observed, now), Ok(()), "{step:?}, {faults:?}, {desired:?}");
+            assert!(!desired.is_paused, "{step:?}, {faults:?}");
             let intent = step.intent(now, "");
             // Else it would be taken for ever.
-            let standing = standing(&intent, desired, observed);
-            assert_eq!(standing, Standing::Pending, "{step:?}, {matters:?}, {desired:?}");
+            let intent_state = intent_state(&intent, desired, observed);
+            assert_eq!(intent_state, IntentState::Pending, "{step:?}, {faults:?}, {desired:?}");
             Some(intent)
         }
         Decision::Hold(hold) => {
-            assert!(!hold.next.is_empty() && !hold.reasons.is_empty(), "{hold:?}, {matters:?}");
-            assert!(hold.reasons.iter().all(|blocked| !blocked.reason.is_empty()), "{hold:?}, {matters:?}");
+            assert!(!hold.next.is_empty() && !hold.reasons.is_empty(), "{hold:?}, {faults:?}");
+            assert!(hold.reasons.iter().all(|blocked| !blocked.reason.is_empty()), "{hold:?}, {faults:?}");
             None
         }
         Decision::Done => None,
@@ -127,23 +132,23 @@ fn judge(desired: &Desired, observed: &Observed, now: Timestamp, matters: [Matte
 }
 
 #[test]
-fn every_small_case_has_one_answer_and_no_step_breaks_an_invariant() {
+fn every_small_case_has_a_plan_that_violates_no_invariant() {
     let (mut steps, mut holds) = (0, 0);
     let mut begun = None;
-    for beginning in beginnings() {
-        for number in 0..MATTERS.len().pow(3) {
-            let matters = [1, 10, 100].map(|place| MATTERS[number / place % MATTERS.len()]);
-            let mut world = beginning.clone();
-            for (slot, matter) in (0..).zip(matters) {
-                afflict(&mut world, slot, matter);
+    for initial in initial_states() {
+        for number in 0..FAULTS.len().pow(3) {
+            let faults = [1, 10, 100].map(|place| FAULTS[number / place % FAULTS.len()]);
+            let mut model = initial.clone();
+            for (slot, fault) in (0..).zip(faults) {
+                inject(&mut model, slot, fault);
             }
-            world.elect();
-            world.remember_members();
-            world.now += SignedDuration::from_secs(1_000);
-            let mut observed = world.observe();
-            for desired in wishes(&world.desired) {
+            model.elect();
+            model.remember_members();
+            model.now += SignedDuration::from_secs(1_000);
+            let mut observed = model.observe();
+            for desired in spec_changes(&model.desired) {
                 observed.status.intent = None;
-                let intent = judge(&desired, &observed, world.now, matters);
+                let intent = check_plan(&desired, &observed, model.now, faults);
                 if intent.is_some() {
                     steps += 1;
                 } else {
@@ -151,7 +156,7 @@ fn every_small_case_has_one_answer_and_no_step_breaks_an_invariant() {
                 }
                 // With a step that was begun in another world.
                 observed.status.intent = begun;
-                judge(&desired, &observed, world.now, matters);
+                check_plan(&desired, &observed, model.now, faults);
                 begun = intent.or(observed.status.intent.take());
             }
         }

@@ -5,7 +5,7 @@ use kube::api::Patch;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use crate::kubernetes::{CallError, changing, failed};
+use crate::kubernetes::{CallError, failed, patch_params};
 
 /// Keeps a resource until the volumes of its nodes are deleted.
 pub(crate) const FINALIZER: &str = "holdfast.dev/data";
@@ -24,18 +24,18 @@ pub(crate) async fn set_finalizer(
         Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
     let patch =
         json!({"metadata": {"resourceVersion": cluster.resource_version(), "finalizers": finalizers}});
-    let patched = clusters.patch_metadata(&cluster.name_any(), &changing(), &Patch::Merge(patch)).await;
+    let patched = clusters.patch_metadata(&cluster.name_any(), &patch_params(), &Patch::Merge(patch)).await;
     patched.map_err(failed("update the finalizer"))?;
     Ok(true)
 }
 
 /// The finalizers that are to be, if they are not.
-fn with_finalizer(present: &[String], is_wanted: bool) -> Option<Vec<String>> {
-    let is_there = present.iter().any(|finalizer| finalizer == FINALIZER);
-    if is_there == is_wanted {
+fn with_finalizer(current: &[String], is_wanted: bool) -> Option<Vec<String>> {
+    let is_present = current.iter().any(|finalizer| finalizer == FINALIZER);
+    if is_present == is_wanted {
         return None;
     }
-    let others = present.iter().filter(|finalizer| *finalizer != FINALIZER).cloned();
+    let others = current.iter().filter(|finalizer| *finalizer != FINALIZER).cloned();
     Some(others.chain(is_wanted.then(|| FINALIZER.to_owned())).collect())
 }
 
@@ -44,7 +44,7 @@ mod tests {
     use super::{FINALIZER, with_finalizer};
 
     #[test]
-    fn the_finalizers_of_others_stay() {
+    fn foreign_finalizers_are_kept() {
         let other = || "example.com/other".to_owned();
         let both = vec![other(), FINALIZER.to_owned()];
         assert_eq!(with_finalizer(&[other()], true), Some(both.clone()));

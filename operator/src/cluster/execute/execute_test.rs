@@ -7,9 +7,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::core::Status;
 use serde_json::{Value, json};
 
-use super::{ActError, Scene, Taken, take};
+use super::{StepContext, StepError, StepOutcome, run};
 use crate::cluster::desired::{Desired, SpecHash};
-use crate::cluster::observe::Look;
+use crate::cluster::observe::Observation;
 use crate::cluster::observed::Slot;
 use crate::cluster::plan::{DeletionWay, Guard, PodReason, Step};
 use crate::fixtures::api_server::ApiServer;
@@ -17,33 +17,34 @@ use crate::fixtures::{cluster, desired, observed};
 use crate::members::Members;
 
 /// A look at three nodes that do well, whatever the API server has by now.
-struct Stage {
+struct StepFixture {
     kube: kube::Client,
     desired: Desired,
     cluster: HoldfastCluster,
-    look: Look,
+    observation: Observation,
 }
 
-impl Stage {
+impl StepFixture {
     fn before(server: &ApiServer) -> Self {
         let desired = desired(|_| {});
         let observed = observed(&desired, 3);
-        let look = Look { observed, members: Members::new(None), pods: BTreeMap::new() };
-        Self { kube: server.client(), desired, cluster: cluster(|_| {}), look }
+        let observation = Observation { observed, members: Members::new(None), pods: BTreeMap::new() };
+        Self { kube: server.client(), desired, cluster: cluster(|_| {}), observation }
     }
 
-    async fn take(&self, step: &Step) -> Result<Taken, ActError> {
-        let Self { kube, desired, cluster, look } = self;
-        Box::pin(take(Scene { kube, operator: "apps/holdfast", desired, cluster, look }, step)).await
+    async fn run(&self, step: &Step) -> Result<StepOutcome, StepError> {
+        let Self { kube, desired, cluster, observation } = self;
+        Box::pin(run(StepContext { kube, operator: "apps/holdfast", desired, cluster, observation }, step))
+            .await
     }
 }
 
 /// The pod of the second node and its claim, with these uids.
-fn second(pod: &str, claim: &str) -> [(&'static str, Value); 2] {
+fn second(pod: &str, pvc: &str) -> [(&'static str, Value); 2] {
     let object = |name: &str, uid: &str| json!({"metadata": {"name": name, "uid": uid}});
     [
         ("pods/prod-1", object("prod-1", pod)),
-        ("persistentvolumeclaims/data-prod-1", object("data-prod-1", claim)),
+        ("persistentvolumeclaims/data-prod-1", object("data-prod-1", pvc)),
     ]
 }
 
@@ -52,31 +53,31 @@ fn delete_pod(way: DeletionWay) -> Step {
 }
 
 /// The guard that holds a step back which the API server refuses like this.
-async fn held_by(step: &Step, code: u16, reason: &'static str) -> Guard {
-    let server = ApiServer::with(second("p1", "c1")).meanwhile(move |asked, _| {
+async fn blocking_guard(step: &Step, code: u16, reason: &'static str) -> Guard {
+    let server = ApiServer::with(second("p1", "c1")).on_request(move |asked, _| {
         let refused = Status::failure("it may not be", reason).with_code(code);
         (!asked.starts_with("GET")).then_some(refused)
     });
-    let taken = Stage::before(&server).take(step).await.unwrap();
-    let Taken::Held(blocked) = taken else { panic!("{} is not held back", step.name()) };
+    let outcome = StepFixture::before(&server).run(step).await.unwrap();
+    let StepOutcome::Blocked(blocked) = outcome else { panic!("{} is not held back", step.name()) };
     assert!(blocked.reason.contains("it may not be"), "{}", blocked.reason);
     blocked.guard
 }
 
 #[tokio::test]
-async fn what_the_api_server_refuses_for_the_moment_is_held_back() {
+async fn a_temporary_rejection_by_the_api_server_blocks_the_step() {
     let evict = delete_pod(DeletionWay::Evict);
-    assert_eq!(held_by(&evict, 429, "TooManyRequests").await, Guard::QuorumMargin);
+    assert_eq!(blocking_guard(&evict, 429, "TooManyRequests").await, Guard::QuorumMargin);
     let size = Quantity("20Gi".to_owned());
     let grow = Step::GrowClaim { slot: Slot(1), claim_uid: "c1".to_owned(), size };
-    assert_eq!(held_by(&grow, 403, "Forbidden").await, Guard::VolumeExpansion);
+    assert_eq!(blocking_guard(&grow, 403, "Forbidden").await, Guard::VolumeExpansion);
 }
 
 #[tokio::test]
-async fn only_the_pod_that_is_meant_goes() {
+async fn the_pod_with_the_planned_uid_is_deleted() {
     for way in [DeletionWay::Evict, DeletionWay::Delete] {
         let server = ApiServer::with(second("p1", "c1"));
-        assert_eq!(Stage::before(&server).take(&delete_pod(way)).await.unwrap(), Taken::Done);
+        assert_eq!(StepFixture::before(&server).run(&delete_pod(way)).await.unwrap(), StepOutcome::Done);
         assert_eq!(server.object("pods/prod-1"), None, "{way:?}");
     }
 }
@@ -89,7 +90,7 @@ async fn a_stale_step_changes_nothing() {
     });
     let others = second("another", "another");
     let server = ApiServer::with(others.into_iter().chain([("statefulsets/prod", set)]));
-    let stage = Stage::before(&server);
+    let stage = StepFixture::before(&server);
     let set_replicas = |uid: &str, from, to| Step::SetReplicas { stateful_set_uid: uid.to_owned(), from, to };
     for step in [
         Step::CreateStatefulSet { replicas: 3 },
@@ -101,7 +102,7 @@ async fn a_stale_step_changes_nothing() {
         delete_pod(DeletionWay::Delete),
         Step::DeleteClaim { slot: Slot(1), claim_uid: "c1".to_owned(), keeps_volume: false },
     ] {
-        let error = stage.take(&step).await.unwrap_err();
+        let error = stage.run(&step).await.unwrap_err();
         assert!(error.is_stale(), "{}: {error}", step.name());
     }
     assert_eq!(server.changes(), Vec::<String>::new());

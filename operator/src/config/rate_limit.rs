@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The time between two writes to a cluster, on average.
-const WRITE_EVERY: Duration = Duration::from_millis(100);
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// How many writes may come at once after a quiet time: a person's `kubectl apply` of a folder should not wait.
 const BURST: u32 = 50;
 /// Writes of one value that need not wait for each other.
@@ -15,11 +15,11 @@ const REWRITE_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest such pause.
 const REWRITE_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// A value that was left alone for so long after its pause is like one that was never written.
-const REWRITES_FORGOTTEN: Duration = Duration::from_secs(60);
+const REWRITES_TTL: Duration = Duration::from_secs(60);
 
 /// What was written lately.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct WriteLimiter {
     /// When each cluster has had all its writes if they came evenly. One in the past says nothing.
     clusters: BTreeMap<String, Instant>,
     values: BTreeMap<String, Rewrites>,
@@ -42,14 +42,14 @@ impl Rewrites {
     }
 }
 
-impl Pace {
+impl WriteLimiter {
     /// Takes note of a write that is about to be sent. `value` names what is written and where.
     ///
     /// # Errors
     /// How long it has to wait instead.
-    pub(super) fn take(&mut self, cluster: &str, value: &str, now: Instant) -> Result<(), Duration> {
+    pub(super) fn try_acquire(&mut self, cluster: &str, value: &str, now: Instant) -> Result<(), Duration> {
         self.clusters.retain(|_, due| now < *due);
-        self.values.retain(|_, rewrites| now < rewrites.last + rewrites.pause() + REWRITES_FORGOTTEN);
+        self.values.retain(|_, rewrites| now < rewrites.last + rewrites.pause() + REWRITES_TTL);
         if let Some(rewrites) = self.values.get(value) {
             let next = rewrites.last + rewrites.pause();
             if now < next {
@@ -57,11 +57,11 @@ impl Pace {
             }
         }
         let due = self.clusters.get(cluster).copied().unwrap_or(now);
-        let room = WRITE_EVERY * (BURST - 1);
-        if now + room < due {
-            return Err(due - now - room);
+        let burst = WRITE_INTERVAL * (BURST - 1);
+        if now + burst < due {
+            return Err(due - now - burst);
         }
-        self.clusters.insert(cluster.to_owned(), due + WRITE_EVERY);
+        self.clusters.insert(cluster.to_owned(), due + WRITE_INTERVAL);
         let rewrites = self.values.entry(value.to_owned()).or_insert(Rewrites { count: 0, last: now });
         *rewrites = Rewrites { count: rewrites.count.saturating_add(1), last: now };
         Ok(())
@@ -70,43 +70,43 @@ impl Pace {
 
 #[cfg(test)]
 mod tests {
-    use super::{BURST, Pace, REWRITE_PAUSE_MAX, REWRITES_FORGOTTEN, WRITE_EVERY};
+    use super::{BURST, REWRITE_PAUSE_MAX, REWRITES_TTL, WRITE_INTERVAL, WriteLimiter};
     use std::time::{Duration, Instant};
 
     #[test]
-    fn a_cluster_takes_a_burst_and_then_one_write_after_the_other() {
-        let (mut pace, mut now) = (Pace::default(), Instant::now());
-        let mut write = |value: u32, now| pace.take("prod", &value.to_string(), now);
+    fn a_cluster_gets_a_burst_and_then_a_steady_rate() {
+        let (mut limiter, mut now) = (WriteLimiter::default(), Instant::now());
+        let mut write = |value: u32, now| limiter.try_acquire("prod", &value.to_string(), now);
         for value in 0..BURST {
             assert_eq!(write(value, now), Ok(()), "{value}");
         }
-        assert_eq!(write(100, now), Err(WRITE_EVERY));
-        now += WRITE_EVERY;
+        assert_eq!(write(100, now), Err(WRITE_INTERVAL));
+        now += WRITE_INTERVAL;
         assert_eq!(write(100, now), Ok(()));
-        assert_eq!(write(101, now), Err(WRITE_EVERY));
-        assert_eq!(pace.take("other", "102", now), Ok(()), "clusters do not wait for each other");
+        assert_eq!(write(101, now), Err(WRITE_INTERVAL));
+        assert_eq!(limiter.try_acquire("other", "102", now), Ok(()), "clusters do not wait for each other");
     }
 
     #[test]
-    fn who_is_corrected_again_and_again_is_corrected_ever_more_slowly() {
-        let (mut pace, mut now) = (Pace::default(), Instant::now());
+    fn repeated_corrections_back_off_exponentially() {
+        let (mut limiter, mut now) = (WriteLimiter::default(), Instant::now());
         let mut pauses = Vec::new();
         for _ in 0..14 {
-            let pause = pace.take("prod", "color", now).err().unwrap_or_default();
+            let pause = limiter.try_acquire("prod", "color", now).err().unwrap_or_default();
             now += pause;
             pauses.push(pause.as_secs());
             if !pause.is_zero() {
-                assert_eq!(pace.take("prod", "color", now), Ok(()));
+                assert_eq!(limiter.try_acquire("prod", "color", now), Ok(()));
             }
         }
         assert_eq!(pauses, [0, 0, 0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert_eq!(pace.take("prod", "shape", now), Ok(()), "other values do not wait");
+        assert_eq!(limiter.try_acquire("prod", "shape", now), Ok(()), "other values do not wait");
 
-        now += REWRITE_PAUSE_MAX + REWRITES_FORGOTTEN;
+        now += REWRITE_PAUSE_MAX + REWRITES_TTL;
         for _ in 0..3 {
-            assert_eq!(pace.take("prod", "color", now), Ok(()));
+            assert_eq!(limiter.try_acquire("prod", "color", now), Ok(()));
         }
-        assert_eq!(pace.take("prod", "color", now), Err(Duration::from_secs(1)));
-        assert_eq!(pace.values.len(), 1, "what was forgotten takes no room");
+        assert_eq!(limiter.try_acquire("prod", "color", now), Err(Duration::from_secs(1)));
+        assert_eq!(limiter.values.len(), 1, "what was forgotten takes no room");
     }
 }

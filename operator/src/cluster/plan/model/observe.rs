@@ -8,21 +8,21 @@ use holdfast_api::cluster::{
 use holdfast_api::gossip::{GossipNode, GossipView, NodeRecord, NodeStatus, RaftRole};
 use holdfast_crds::names;
 
-use super::{BROKEN, Claim, Disk, Membership, Pod, World};
+use super::{BROKEN, ClusterModel, ModelDisk, ModelMembership, ModelPod, ModelPvc};
 use crate::cluster::observed::{
-    ClaimSeen, LastEnd, Machine, MachineState, NodeAnswer, Observed, PodSeen, Slot, SlotSeen,
-    StatefulSetSeen, VolumeState,
+    KubeNode, KubeNodeState, MemberResponse, Observed, ObservedPod, ObservedPvc, ObservedSlot,
+    ObservedStatefulSet, Slot, Termination, VolumeState,
 };
 
-impl World {
+impl ClusterModel {
     pub(crate) fn observe(&self) -> Observed {
-        let slots: BTreeSet<u32> = self.pods.keys().chain(self.claims.keys()).copied().collect();
-        let seen = |slot: u32| SlotSeen {
-            pod: self.pods.get(&slot).map(|pod| self.pod_seen(slot, pod)),
-            claim: self.claims.get(&slot).map(|claim| self.claim_seen(claim)),
-            answer: self.runs(slot).then(|| self.answer(slot)),
+        let slots: BTreeSet<u32> = self.pods.keys().chain(self.pvcs.keys()).copied().collect();
+        let seen = |slot: u32| ObservedSlot {
+            pod: self.pods.get(&slot).map(|pod| self.observed_pod(slot, pod)),
+            claim: self.pvcs.get(&slot).map(|pvc| self.observed_pvc(pvc)),
+            answer: self.runs(slot).then(|| self.response(slot)),
         };
-        let set = self.set.as_ref().map(|set| StatefulSetSeen {
+        let set = self.set.as_ref().map(|set| ObservedStatefulSet {
             uid: set.uid.clone(),
             is_deleting: false,
             replicas: set.replicas,
@@ -43,59 +43,59 @@ impl World {
         }
     }
 
-    fn pod_seen(&self, slot: u32, pod: &Pod) -> PodSeen {
-        let is_damaged = self.claims.get(&slot).is_some_and(|claim| claim.disk.is_damaged);
-        let waiting_reason = match pod.machine {
+    fn observed_pod(&self, slot: u32, pod: &ModelPod) -> ObservedPod {
+        let is_damaged = self.pvcs.get(&slot).is_some_and(|pvc| pvc.disk.is_damaged);
+        let waiting_reason = match pod.kube_node {
             Some(_) if pod.is_started => None,
             Some(_) if pod.spec_hash.0 == BROKEN => Some("ImagePullBackOff"),
             Some(_) if is_damaged => Some("CrashLoopBackOff"),
             Some(_) => Some("ContainerCreating"),
             None => None,
         };
-        let last_end = is_damaged.then(|| LastEnd {
+        let last_end = is_damaged.then(|| Termination {
             exit_code: 14,
             ending: Some("data-damaged".to_owned()),
             message: "entry 7 is damaged".to_owned(),
             at: Some(self.now),
         });
-        let machine = |machine: usize| Machine {
-            name: format!("machine-{machine}"),
-            state: self.machines[machine].map_or(MachineState::Ready, MachineState::NotReady),
+        let kube_node = |kube_node: usize| KubeNode {
+            name: format!("machine-{kube_node}"),
+            state: self.kube_nodes[kube_node].map_or(KubeNodeState::Ready, KubeNodeState::NotReady),
         };
-        PodSeen {
+        ObservedPod {
             uid: pod.uid.clone(),
             ip: Some("10.0.0.1".to_owned()),
             is_ready: self.runs(slot) && self.phase(slot) == Phase::Serving,
             is_deleting: pod.is_deleting,
-            is_pending: pod.machine.is_none(),
+            is_pending: pod.kube_node.is_none(),
             spec_hash: Some(pod.spec_hash.clone()),
             owner_uid: self.set.as_ref().filter(|_| pod.is_owned).map(|set| set.uid.clone()),
             waiting_reason: waiting_reason.map(str::to_owned),
             restarts: if last_end.is_some() { 5 } else { 0 },
             last_end,
             has_been_ready: pod.is_started,
-            machine: pod.machine.map(machine),
+            machine: pod.kube_node.map(kube_node),
             created: Some(pod.created),
             obstacle: None,
         }
     }
 
-    fn claim_seen(&self, claim: &Claim) -> ClaimSeen {
-        ClaimSeen {
-            uid: claim.uid.clone(),
-            is_deleting: claim.is_deleting,
-            volume: if claim.machine.is_some() { VolumeState::Bound } else { VolumeState::Pending },
-            requested: Some(claim.size.clone()),
-            capacity: Some(claim.size.clone()),
+    fn observed_pvc(&self, pvc: &ModelPvc) -> ObservedPvc {
+        ObservedPvc {
+            uid: pvc.uid.clone(),
+            is_deleting: pvc.is_deleting,
+            volume: if pvc.kube_node.is_some() { VolumeState::Bound } else { VolumeState::Pending },
+            requested: Some(pvc.size.clone()),
+            capacity: Some(pvc.size.clone()),
             obstacle: None,
-            cluster_id: claim.cluster_id.clone(),
+            cluster_id: pvc.cluster_id.clone(),
             cluster_uid: Some(self.desired.identity.uid.clone()),
             foreign_finalizers: Vec::new(),
         }
     }
 
     fn phase(&self, slot: u32) -> Phase {
-        let disk = &self.claims[&slot].disk;
+        let disk = &self.pvcs[&slot].disk;
         let removed = self.membership().map(|now| &now.removed);
         let is_removed = disk.node.is_some_and(|node| removed.is_some_and(|removed| removed.contains(&node)));
         match disk.membership {
@@ -106,8 +106,8 @@ impl World {
         }
     }
 
-    fn answer(&self, slot: u32) -> NodeAnswer {
-        let disk = &self.claims[&slot].disk;
+    fn response(&self, slot: u32) -> MemberResponse {
+        let disk = &self.pvcs[&slot].disk;
         let node = disk.node.unwrap();
         let name = names::pod(&self.desired.identity.name, slot);
         let leader = self.leader_slot().filter(|_| disk.membership.is_some());
@@ -125,7 +125,7 @@ impl World {
             cluster_id: disk.cluster_id.clone(),
             node_id: node,
             name,
-            leader: leader.and_then(|leader| self.claims[&leader].disk.node),
+            leader: leader.and_then(|leader| self.pvcs[&leader].disk.node),
             term: 1,
             phase: self.phase(slot),
             revision: 1,
@@ -141,10 +141,10 @@ impl World {
             snapshot_progress: None,
             version: None,
         };
-        NodeAnswer { cluster, gossip: Some(self.gossip(disk)) }
+        MemberResponse { cluster, gossip: Some(self.gossip(disk)) }
     }
 
-    fn members(&self, now: &Membership, leads: bool) -> Vec<MemberView> {
+    fn members(&self, now: &ModelMembership, leads: bool) -> Vec<MemberView> {
         let view = |(node, name): (&NodeId, &String)| {
             let runs = self.running().any(|(_, disk)| disk.node == Some(*node));
             MemberView {
@@ -166,7 +166,7 @@ impl World {
     }
 
     /// Everybody hears those who run, and remembers the other members of its cluster.
-    fn gossip(&self, own: &Disk) -> GossipView {
+    fn gossip(&self, own: &ModelDisk) -> GossipView {
         let running: BTreeSet<NodeId> = self.running().filter_map(|(_, disk)| disk.node).collect();
         let known = own.membership.iter().flat_map(|now| now.names.keys().copied());
         let nodes: BTreeSet<NodeId> = running.iter().copied().chain(known).collect();

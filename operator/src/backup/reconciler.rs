@@ -15,25 +15,27 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::{EventType, Recorder};
 use kube::{Api, Resource, ResourceExt};
 
-use crate::backup::decide::{ClusterSeen, Deed, JobFound, Stage, Start, decide};
+use crate::backup::decide::{
+    BackupAction, BackupJob, BackupPrerequisites, BackupStage, ClusterAvailability, decide,
+};
 use crate::backup::job::{self, LABEL_BACKUP};
-use crate::backup::{Guarded, standing};
+use crate::backup::{GuardedBackup, status};
 use crate::cluster::build::image_reference;
 use crate::cluster::last_valid;
 use crate::cluster::observe::{job_obstacle, job_state};
 use crate::cluster::observed::Obstacle;
-use crate::entries::{EntriesContext, tell};
-use crate::kubernetes::{CallError, failed, is_not_found, making};
+use crate::controller::{ControllerContext, publish_event};
+use crate::kubernetes::{CallError, failed, is_not_found, post_params};
 
 /// How often a backup that waits looks whether it still has to.
-const WAITING: Duration = Duration::from_secs(10);
+const PENDING_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a Job is polled. Its watch does not report a pod that is rejected or fails to start.
-const RUNNING: Duration = Duration::from_secs(5);
+const JOB_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How much longer than its Job a backup may take: the Job may have to be made again for what it said.
-const OVERTIME: SignedDuration = SignedDuration::from_secs(600);
+const DEADLINE_SLACK: SignedDuration = SignedDuration::from_secs(600);
 
 /// What all backups share.
-pub(super) struct Keeper {
+pub(super) struct BackupReconciler {
     kube: kube::Client,
     recorder: Recorder,
     image: ImageSpec,
@@ -43,24 +45,34 @@ pub(super) struct Keeper {
 ///
 /// # Errors
 /// [`CallError`] when the API server did not do what it was asked.
-pub(super) async fn look_after(object: Arc<Guarded>, keeper: Arc<Keeper>) -> Result<Action, CallError> {
-    let backups: Api<Guarded> = keeper.beside(&*object);
+pub(super) async fn reconcile(
+    object: Arc<GuardedBackup>,
+    reconciler: Arc<BackupReconciler>,
+) -> Result<Action, CallError> {
+    let backups: Api<GuardedBackup> = reconciler.api_for(&*object);
     let object = backups.get_opt(&object.name_any()).await.map_err(failed("read the HoldfastBackup"))?;
     let Some(object) = object else { return Ok(Action::await_change()) };
     let about = object.object_ref(&());
     match object.0 {
         // Its Job goes with it.
         Ok(backup) if backup.metadata.deletion_timestamp.is_some() => Ok(Action::await_change()),
-        Ok(backup) => keeper.step(&backup).await,
+        Ok(backup) => reconciler.step(&backup).await,
         Err(invalid) => {
-            tell(&keeper.recorder, &about, EventType::Warning, "InvalidSpec", &invalid.to_string()).await;
+            publish_event(
+                &reconciler.recorder,
+                &about,
+                EventType::Warning,
+                "InvalidSpec",
+                &invalid.to_string(),
+            )
+            .await;
             Ok(Action::await_change())
         }
     }
 }
 
-impl Keeper {
-    pub(super) fn new(context: &EntriesContext) -> Self {
+impl BackupReconciler {
+    pub(super) fn new(context: &ControllerContext) -> Self {
         Self { kube: context.kube.clone(), recorder: context.recorder(), image: context.image.clone() }
     }
 
@@ -69,118 +81,118 @@ impl Keeper {
         let (stage, job) = (self.stage(backup).await?, self.job(backup).await?);
         let now = Timestamp::now();
         match decide(&stage, job.as_ref()) {
-            Deed::Rest => return Ok(Action::await_change()),
-            Deed::LetRun => return Ok(Action::requeue(RUNNING)),
-            Deed::Follow(obstacle) => {
+            BackupAction::None => return Ok(Action::await_change()),
+            BackupAction::WaitForJob => return Ok(Action::requeue(JOB_POLL_INTERVAL)),
+            BackupAction::Follow(obstacle) => {
                 let status = match obstacle {
-                    Some(obstacle) => standing::blocked(backup, obstacle, now),
-                    None => standing::begun(backup, now),
+                    Some(obstacle) => status::blocked(backup, obstacle, now),
+                    None => status::running(backup, now),
                 };
                 self.write(backup, status).await?;
-                return Ok(Action::requeue(RUNNING));
+                return Ok(Action::requeue(JOB_POLL_INTERVAL));
             }
-            Deed::Wait(told) => {
-                self.write(backup, standing::waiting(backup, told, now)).await?;
-                return Ok(Action::requeue(WAITING));
+            BackupAction::Wait(why) => {
+                self.write(backup, status::waiting(backup, why, now)).await?;
+                return Ok(Action::requeue(PENDING_POLL_INTERVAL));
             }
-            Deed::Begin => self.write(backup, standing::begun(backup, now)).await?,
-            Deed::MakeJob => self.make_job(backup).await?,
-            Deed::Complete(report) => {
+            BackupAction::Begin => self.write(backup, status::running(backup, now)).await?,
+            BackupAction::CreateJob => self.create_job(backup).await?,
+            BackupAction::Complete(report) => {
                 let note = format!(
                     "wrote backup {} at revision {}, {} bytes",
                     report.file, report.revision, report.bytes
                 );
-                self.write(backup, standing::completed(backup, report, now)).await?;
-                self.tell(backup, EventType::Normal, "Completed", &note).await;
+                self.write(backup, status::completed(backup, report, now)).await?;
+                self.publish_event(backup, EventType::Normal, "Completed", &note).await;
             }
-            Deed::Fail(told) => {
-                self.write(backup, standing::given_up(backup, told.clone(), now)).await?;
-                self.tell(backup, EventType::Warning, told.reason, &told.message).await;
+            BackupAction::Fail(why) => {
+                self.write(backup, status::failed(backup, why.clone(), now)).await?;
+                self.publish_event(backup, EventType::Warning, why.reason, &why.message).await;
             }
-            Deed::DeleteJob { uid } => self.delete_job(backup, uid).await?,
+            BackupAction::DeleteJob { uid } => self.delete_job(backup, uid).await?,
         }
         Ok(Action::requeue(Duration::ZERO))
     }
 
     /// How far a backup is.
-    async fn stage(&self, backup: &HoldfastBackup) -> Result<Stage, CallError> {
+    async fn stage(&self, backup: &HoldfastBackup) -> Result<BackupStage, CallError> {
         let status = backup.status.clone().unwrap_or_default();
         match status.phase {
-            BackupPhase::Pending if !standing::is_active(&status) => {
-                Ok(Stage::Pending(self.start(backup).await?))
+            BackupPhase::Pending if !status::is_active(&status) => {
+                Ok(BackupStage::Pending(self.prerequisites(backup).await?))
             }
             BackupPhase::Pending | BackupPhase::Running => {
-                let allowed = SignedDuration::from_secs(backup.spec.deadline_seconds.into()) + OVERTIME;
+                let allowed = SignedDuration::from_secs(backup.spec.deadline_seconds.into()) + DEADLINE_SLACK;
                 let is_overdue = status
                     .started
                     .is_some_and(|started| allowed < Timestamp::now().duration_since(started.0));
-                Ok(Stage::Running { is_overdue })
+                Ok(BackupStage::Running { is_overdue })
             }
-            BackupPhase::Completed | BackupPhase::Failed => Ok(Stage::Over),
+            BackupPhase::Completed | BackupPhase::Failed => Ok(BackupStage::Finished),
         }
     }
 
     /// What a backup needs to begin.
-    async fn start(&self, backup: &HoldfastBackup) -> Result<Start, CallError> {
+    async fn prerequisites(&self, backup: &HoldfastBackup) -> Result<BackupPrerequisites, CallError> {
         let HoldfastBackupSpec { cluster_ref, claim_name, deadline_seconds: _ } = &backup.spec;
-        let clusters: Api<HoldfastCluster> = self.beside(backup);
+        let clusters: Api<HoldfastCluster> = self.api_for(backup);
         let cluster = match clusters.get_opt(cluster_ref).await.map_err(failed("read the HoldfastCluster"))? {
-            Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => ClusterSeen::Missing,
+            Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => ClusterAvailability::Missing,
             Some(cluster)
                 if last_valid::recorded(&cluster).map_or(cluster.spec.hibernate, |spec| spec.hibernate) =>
             {
-                ClusterSeen::Hibernating
+                ClusterAvailability::Hibernating
             }
-            Some(_) => ClusterSeen::There,
-            None => ClusterSeen::Missing,
+            Some(_) => ClusterAvailability::Available,
+            None => ClusterAvailability::Missing,
         };
-        let claims: Api<PersistentVolumeClaim> = self.beside(backup);
-        let claim = claims.get_opt(claim_name).await.map_err(failed("read the backup PVC"))?;
-        let backups: Api<Guarded> = self.beside(backup);
+        let pvcs: Api<PersistentVolumeClaim> = self.api_for(backup);
+        let claim = pvcs.get_opt(claim_name).await.map_err(failed("read the backup PVC"))?;
+        let backups: Api<GuardedBackup> = self.api_for(backup);
         let others =
             backups.list(&ListParams::default()).await.map_err(failed("list the HoldfastBackups"))?;
         let is_written = |other: &&HoldfastBackup| {
-            other.spec.claim_name == *claim_name && other.status.as_ref().is_some_and(standing::is_active)
+            other.spec.claim_name == *claim_name && other.status.as_ref().is_some_and(status::is_active)
         };
         let busy = others.items.iter().filter_map(|other| other.0.as_ref().ok()).find(is_written);
-        Ok(Start {
+        Ok(BackupPrerequisites {
             cluster,
             has_image: image_reference(&self.image).is_some(),
-            has_claim: claim.is_some(),
+            has_pvc: claim.is_some(),
             busy: busy.map(ResourceExt::name_any),
         })
     }
 
     /// The Job of a backup, with what its pods said.
-    async fn job(&self, backup: &HoldfastBackup) -> Result<Option<JobFound>, CallError> {
+    async fn job(&self, backup: &HoldfastBackup) -> Result<Option<BackupJob>, CallError> {
         let uid = backup.uid().unwrap_or_default();
-        let jobs: Api<Job> = self.beside(backup);
+        let jobs: Api<Job> = self.api_for(backup);
         let job = jobs.get_opt(&job::name(&uid)).await.map_err(failed("read the backup Job"))?;
         let Some(job) = job else { return Ok(None) };
-        let pods: Api<Pod> = self.beside(backup);
+        let pods: Api<Pod> = self.api_for(backup);
         let own = ListParams::default().labels(&format!("{LABEL_BACKUP}={uid}"));
         let pods = pods.list(&own).await.map_err(failed("list the pods of the backup Job"))?;
-        Ok(Some(JobFound {
+        Ok(Some(BackupJob {
             uid: job.uid().unwrap_or_default(),
             is_deleting: job.metadata.deletion_timestamp.is_some(),
             state: job_state(&job),
-            last_words: last_words(&pods.items),
+            termination_message: termination_message(&pods.items),
             obstacle: Box::pin(job_obstacle(&self.kube, &job, &pods.items)).await,
         }))
     }
 
-    async fn make_job(&self, backup: &HoldfastBackup) -> Result<(), CallError> {
-        let jobs: Api<Job> = self.beside(backup);
-        match jobs.create(&making(), &job::job(backup, &self.image)).await {
+    async fn create_job(&self, backup: &HoldfastBackup) -> Result<(), CallError> {
+        let jobs: Api<Job> = self.api_for(backup);
+        match jobs.create(&post_params(), &job::job(backup, &self.image)).await {
             Ok(_) => Ok(()),
             // Another look was quicker.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             Err(error) => {
                 let error = failed("create the backup Job")(error);
                 let (reason, message) = ("JobRefused".to_owned(), error.to_string());
-                self.tell(backup, EventType::Warning, &reason, &message).await;
+                self.publish_event(backup, EventType::Warning, &reason, &message).await;
                 let obstacle = Obstacle { reason, message, may_clear: !error.is_rejected() };
-                self.write(backup, standing::blocked(backup, obstacle, Timestamp::now())).await?;
+                self.write(backup, status::blocked(backup, obstacle, Timestamp::now())).await?;
                 Err(error)
             }
         }
@@ -190,7 +202,7 @@ impl Keeper {
         let name = job::name(&backup.uid().unwrap_or_default());
         let preconditions = Some(Preconditions { uid: Some(uid), resource_version: None });
         let params = DeleteParams { preconditions, ..DeleteParams::background() };
-        let jobs: Api<Job> = self.beside(backup);
+        let jobs: Api<Job> = self.api_for(backup);
         match jobs.delete(&name, &params).await {
             Ok(_) => Ok(()),
             Err(error) if is_not_found(&error) => Ok(()),
@@ -203,18 +215,18 @@ impl Keeper {
         if backup.status.as_ref() == Some(&status) {
             return Ok(());
         }
-        let told = HoldfastBackup { status: Some(status), ..backup.clone() };
-        let backups: Api<HoldfastBackup> = self.beside(backup);
-        let written = backups.replace_status(&backup.name_any(), &making(), &told).await;
+        let updated = HoldfastBackup { status: Some(status), ..backup.clone() };
+        let backups: Api<HoldfastBackup> = self.api_for(backup);
+        let written = backups.replace_status(&backup.name_any(), &post_params(), &updated).await;
         written.map(|_| ()).map_err(failed("update the status"))
     }
 
-    async fn tell(&self, backup: &HoldfastBackup, type_: EventType, reason: &str, note: &str) {
-        tell(&self.recorder, &backup.object_ref(&()), type_, reason, note).await;
+    async fn publish_event(&self, backup: &HoldfastBackup, type_: EventType, reason: &str, note: &str) {
+        publish_event(&self.recorder, &backup.object_ref(&()), type_, reason, note).await;
     }
 
     /// Objects of a kind in the namespace of a resource.
-    fn beside<K>(&self, object: &impl Resource) -> Api<K>
+    fn api_for<K>(&self, object: &impl Resource) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope>,
         K::DynamicType: Default,
@@ -224,7 +236,7 @@ impl Keeper {
 }
 
 /// The termination message of the pod that succeeded, or else of the last one.
-fn last_words(pods: &[Pod]) -> Option<String> {
+fn termination_message(pods: &[Pod]) -> Option<String> {
     let containers =
         pods.iter().filter_map(|pod| pod.status.as_ref()?.container_statuses.as_deref()).flatten();
     let ended = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref());
@@ -238,7 +250,7 @@ mod tests {
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::{from_value, json};
 
-    use super::{EntriesContext, Keeper, last_words};
+    use super::{BackupReconciler, ControllerContext, termination_message};
     use crate::fixtures::api_server::ApiServer;
     use crate::fixtures::image;
 
@@ -246,10 +258,13 @@ mod tests {
 
     /// Reconciles once, and returns the phase and each condition.
     async fn step(server: &ApiServer) -> Vec<String> {
-        let keeper =
-            Keeper::new(&EntriesContext { kube: server.client(), namespaces: Vec::new(), image: image() });
+        let reconciler = BackupReconciler::new(&ControllerContext {
+            kube: server.client(),
+            namespaces: Vec::new(),
+            image: image(),
+        });
         let read = || from_value::<HoldfastBackup>(server.object(BACKUP).unwrap()).unwrap();
-        let _ = Box::pin(keeper.step(&read())).await.unwrap();
+        let _ = Box::pin(reconciler.step(&read())).await.unwrap();
         let status = read().status.unwrap();
         let conditions =
             status.conditions.iter().map(|one| format!("{}={} {}", one.type_, one.status, one.message));
@@ -297,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_that_succeeded_has_the_last_word() {
+    fn the_termination_message_of_a_successful_pod_wins() {
         let pod = |exit_code: i32, finished_at: &str, message: &str| {
             let terminated = json!({ "exitCode": exit_code, "finishedAt": finished_at, "message": message });
             let container = json!({
@@ -310,8 +325,8 @@ mod tests {
         let first = pod(1, "2025-01-01T00:00:00Z", "no leader");
         let second = pod(0, "2025-01-01T00:01:00Z", "done");
         let late = pod(1, "2025-01-01T00:02:00Z", "the volume is full");
-        assert_eq!(last_words(&[first.clone(), second, late.clone()]).as_deref(), Some("done"));
-        assert_eq!(last_words(&[late, first]).as_deref(), Some("the volume is full"));
-        assert_eq!(last_words(&[Pod::default()]), None);
+        assert_eq!(termination_message(&[first.clone(), second, late.clone()]).as_deref(), Some("done"));
+        assert_eq!(termination_message(&[late, first]).as_deref(), Some("the volume is full"));
+        assert_eq!(termination_message(&[Pod::default()]), None);
     }
 }

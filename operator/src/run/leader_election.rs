@@ -20,17 +20,17 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::kubernetes::{CallError, failed, making};
-use crate::metrics::Metrics;
+use crate::kubernetes::{CallError, failed, post_params};
+use crate::metrics::OperatorMetrics;
 
 /// For how long a Lease that is not renewed belongs to its holder.
 const LEASE_SECONDS: i32 = 15;
 /// How long its holder acts without having renewed it.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// Between two tries to take or renew it.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_PERIOD: Duration = Duration::from_secs(2);
 /// How long one try may take while somebody else may hold it.
-const TRY: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One copy of the operator that would act.
 pub(crate) struct Candidate {
@@ -39,18 +39,18 @@ pub(crate) struct Candidate {
     pub(crate) lease: String,
     /// The name of this copy.
     pub(crate) identity: String,
-    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<OperatorMetrics>,
     /// Whether the API server has ever answered.
     pub(crate) is_ready: Arc<AtomicBool>,
 }
 
 /// What somebody else's Lease looked like, and when it last changed.
 #[derive(Debug, Default)]
-struct Sighting(Option<(LeaseSpec, Instant)>);
+struct ObservedLease(Option<(LeaseSpec, Instant)>);
 
-impl Sighting {
+impl ObservedLease {
     /// Whether the Lease may be taken.
-    fn may_take(&mut self, lease: &LeaseSpec, identity: &str, now: Instant) -> bool {
+    fn may_acquire(&mut self, lease: &LeaseSpec, identity: &str, now: Instant) -> bool {
         let holder = lease.holder_identity.as_deref().unwrap_or_default();
         if holder.is_empty() || holder == identity {
             return true;
@@ -61,8 +61,8 @@ impl Sighting {
         };
         self.0 = Some((lease.clone(), since));
         let seconds = lease.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
-        let lasts = Duration::from_secs(seconds.unwrap_or(0));
-        lasts <= now.duration_since(since)
+        let duration = Duration::from_secs(seconds.unwrap_or(0));
+        duration <= now.duration_since(since)
     }
 }
 
@@ -71,33 +71,33 @@ impl Sighting {
 ///
 /// # Errors
 /// The work ended by itself, which it never should.
-pub(crate) async fn lead<Work, Working>(
+pub(crate) async fn run_while_leader<Work, Working>(
     candidate: &Candidate,
     stop: &CancellationToken,
     work: Work,
-) -> Result<(), WorkEnded>
+) -> Result<(), ControllersStopped>
 where
     Work: Fn(CancellationToken) -> Working,
     Working: Future<Output = ()> + Send + 'static,
 {
     loop {
-        let Some(renewed) = stop.run_until_cancelled(candidate.wait()).await else { return Ok(()) };
+        let Some(renewed) = stop.run_until_cancelled(candidate.acquire()).await else { return Ok(()) };
         info!(identity = candidate.identity, "acquired the Lease; this replica is now the active operator");
-        candidate.metrics.leads(true);
+        candidate.metrics.set_leading(true);
         let term = stop.child_token();
         let mut working = tokio::spawn(work(term.clone()));
         let ended = tokio::select! {
             // First: when all is to stop, the work ends as well, and that is no trouble.
             biased;
             () = stop.cancelled() => None,
-            () = candidate.hold(renewed) => None,
+            () = candidate.keep_renewing(renewed) => None,
             ended = &mut working => Some(ended),
         };
         term.cancel();
-        candidate.metrics.leads(false);
+        candidate.metrics.set_leading(false);
         if let Some(ended) = ended {
             candidate.release().await;
-            return Err(WorkEnded(
+            return Err(ControllersStopped(
                 ended.map_or_else(|error| error.to_string(), |()| "no error reported".to_owned()),
             ));
         }
@@ -115,36 +115,41 @@ where
 /// The work of a leader ended by itself.
 #[derive(Debug, thiserror::Error)]
 #[error("the controllers stopped unexpectedly: {0}")]
-pub(crate) struct WorkEnded(String);
+pub(crate) struct ControllersStopped(String);
 
 impl Candidate {
     /// Waits until this copy holds the Lease. Returns since when it counts.
-    async fn wait(&self) -> Instant {
-        let (mut sighting, mut was_told) = (Sighting::default(), false);
+    async fn acquire(&self) -> Instant {
+        let (mut observed, mut was_logged) = (ObservedLease::default(), false);
         loop {
             let began = Instant::now();
-            let error = match timeout(TRY, self.attempt(&mut sighting)).await {
+            let error = match timeout(ATTEMPT_TIMEOUT, self.try_acquire_or_renew(&mut observed)).await {
                 Ok(Ok(true)) => return began,
                 Ok(Ok(false)) => None,
                 Ok(Err(error)) => Some(error.to_string()),
                 Err(_) => Some("request timed out".to_owned()),
             };
             if let Some(error) = &error
-                && !was_told
+                && !was_logged
             {
                 warn!(error, "cannot acquire the Lease: API server request failed; retrying");
             }
-            was_told = error.is_some();
-            sleep(RETRY).await;
+            was_logged = error.is_some();
+            sleep(RETRY_PERIOD).await;
         }
     }
 
     /// Renews the Lease, and returns when it is somebody else's or may be soon.
-    async fn hold(&self, mut renewed: Instant) {
+    async fn keep_renewing(&self, mut renewed: Instant) {
         loop {
-            sleep(RETRY).await;
+            sleep(RETRY_PERIOD).await;
             let began = Instant::now();
-            match timeout_at(renewed + RENEW_DEADLINE, self.attempt(&mut Sighting::default())).await {
+            match timeout_at(
+                renewed + RENEW_DEADLINE,
+                self.try_acquire_or_renew(&mut ObservedLease::default()),
+            )
+            .await
+            {
                 Ok(Ok(true)) => renewed = began,
                 Ok(Ok(false)) | Err(_) => return,
                 Ok(Err(error)) => debug!(%error, "failed to renew the Lease; retrying"),
@@ -153,7 +158,7 @@ impl Candidate {
     }
 
     /// Tries once to take or renew the Lease.
-    async fn attempt(&self, sighting: &mut Sighting) -> Result<bool, CallError> {
+    async fn try_acquire_or_renew(&self, observed: &mut ObservedLease) -> Result<bool, CallError> {
         let found = self.leases.get_opt(&self.lease).await.map_err(failed("read the Lease"))?;
         self.is_ready.store(true, Ordering::Relaxed);
         let mut lease = found.unwrap_or_else(|| Lease {
@@ -161,7 +166,7 @@ impl Candidate {
             spec: None,
         });
         let spec = lease.spec.take().unwrap_or_default();
-        if !sighting.may_take(&spec, &self.identity, Instant::now()) {
+        if !observed.may_acquire(&spec, &self.identity, Instant::now()) {
             return Ok(false);
         }
         lease.spec = Some(renewed(spec, &self.identity, Timestamp::now()));
@@ -175,9 +180,9 @@ impl Candidate {
 
     async fn write(&self, lease: &Lease) -> Result<(), CallError> {
         let written = if lease.metadata.resource_version.is_some() {
-            self.leases.replace(&self.lease, &making(), lease).await
+            self.leases.replace(&self.lease, &post_params(), lease).await
         } else {
-            self.leases.create(&making(), lease).await
+            self.leases.create(&post_params(), lease).await
         };
         written.map_err(failed("write the Lease"))?;
         Ok(())
@@ -185,14 +190,14 @@ impl Candidate {
 
     /// Gives the Lease back, so that another copy need not wait until it expires.
     async fn release(&self) {
-        match timeout(TRY, self.give_back()).await {
+        match timeout(ATTEMPT_TIMEOUT, self.clear_holder()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => debug!(%error, "failed to release the Lease; it will expire"),
             Err(_) => debug!("failed to release the Lease; it will expire"),
         }
     }
 
-    async fn give_back(&self) -> Result<(), CallError> {
+    async fn clear_holder(&self) -> Result<(), CallError> {
         let found = self.leases.get_opt(&self.lease).await.map_err(failed("read the Lease"))?;
         let Some(mut lease) = found else { return Ok(()) };
         let holder = lease.spec.as_mut().and_then(|spec| spec.holder_identity.as_mut());
@@ -223,37 +228,37 @@ mod tests {
     use jiff::Timestamp;
     use tokio::time::Instant;
 
-    use super::{LeaseSpec, Sighting, renewed};
+    use super::{LeaseSpec, ObservedLease, renewed};
     use crate::fixtures::at;
 
     #[test]
-    fn a_lease_is_taken_when_it_was_not_renewed_for_its_time() {
-        let (began, mut sighting) = (Instant::now(), Sighting::default());
+    fn a_lease_is_acquired_once_it_has_expired() {
+        let (began, mut observed) = (Instant::now(), ObservedLease::default());
         let after = |seconds| began + Duration::from_secs(seconds);
         // Its own clock is far off, and does not matter.
         let theirs = renewed(LeaseSpec::default(), "other", Timestamp::UNIX_EPOCH);
-        assert!(!sighting.may_take(&theirs, "me", after(0)), "it was never seen before");
-        assert!(!sighting.may_take(&theirs, "me", after(14)));
+        assert!(!observed.may_acquire(&theirs, "me", after(0)), "it was never seen before");
+        assert!(!observed.may_acquire(&theirs, "me", after(14)));
         let again = renewed(theirs, "other", at(1));
-        assert!(!sighting.may_take(&again, "me", after(16)), "it was renewed");
-        assert!(!sighting.may_take(&again, "me", after(30)));
-        assert!(sighting.may_take(&again, "me", after(31)));
+        assert!(!observed.may_acquire(&again, "me", after(16)), "it was renewed");
+        assert!(!observed.may_acquire(&again, "me", after(30)));
+        assert!(observed.may_acquire(&again, "me", after(31)));
     }
 
     #[test]
-    fn a_free_lease_and_ones_own_are_taken_at_once() {
-        let mut sighting = Sighting::default();
-        assert!(sighting.may_take(&LeaseSpec::default(), "me", Instant::now()));
-        assert!(sighting.may_take(&renewed(LeaseSpec::default(), "me", at(1)), "me", Instant::now()));
+    fn a_free_or_own_lease_is_acquired_at_once() {
+        let mut observed = ObservedLease::default();
+        assert!(observed.may_acquire(&LeaseSpec::default(), "me", Instant::now()));
+        assert!(observed.may_acquire(&renewed(LeaseSpec::default(), "me", at(1)), "me", Instant::now()));
         let released = LeaseSpec {
             holder_identity: Some(String::new()),
             ..renewed(LeaseSpec::default(), "other", at(1))
         };
-        assert!(sighting.may_take(&released, "me", Instant::now()));
+        assert!(observed.may_acquire(&released, "me", Instant::now()));
     }
 
     #[test]
-    fn a_change_of_hands_is_counted_and_a_renewal_is_not() {
+    fn a_new_holder_counts_as_a_transition_and_a_renewal_does_not() {
         let first = renewed(LeaseSpec::default(), "one", at(1));
         let again = renewed(first.clone(), "one", at(2));
         assert_eq!((again.lease_transitions, &again.acquire_time), (Some(1), &first.acquire_time));

@@ -11,13 +11,13 @@ const STEPS_MAX: usize = 10;
 /// The time over which replacements are counted.
 const HOUR_SECONDS: i64 = 3_600;
 /// The step that destroys data, and is counted.
-const DELETE_CLAIM: &str = "DeleteClaim";
+const DELETE_PVC: &str = "DeleteClaim";
 
 /// How many slots lost their data to a replacement within the last hour. The claims of slots that are not wanted do not
 /// count, nor do those that went because they were not wanted then.
 pub(crate) fn replacements(situation: &Situation<'_>) -> usize {
     let is_replacement = |past: &&PastStep| {
-        past.step == DELETE_CLAIM
+        past.step == DELETE_PVC
             && past.outcome == Outcome::Done
             && past.reason != Activity::ScalingIn.name()
             && names::slot_of_pod(situation.cluster(), &past.about)
@@ -37,7 +37,7 @@ pub(crate) fn has_bootstrapped(status: &HoldfastClusterStatus) -> bool {
 pub fn remember(past: &mut Vec<PastStep>, step: PastStep) {
     past.insert(0, step);
     while STEPS_MAX < past.len() {
-        let spare = past.iter().rposition(|past| past.step != DELETE_CLAIM);
+        let spare = past.iter().rposition(|past| past.step != DELETE_PVC);
         past.remove(spare.unwrap_or(STEPS_MAX));
     }
 }
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_claims_are_remembered_longest() {
+    fn pvc_deletions_stay_longest_in_the_history() {
         let mut past = Vec::new();
         remember(&mut past, step("DeleteClaim", 0));
         for number in 1..=20 {

@@ -15,34 +15,34 @@ use tracing::{debug, info};
 
 use crate::cluster::observe::affinity;
 use crate::cluster::observe::objects::requested;
-use crate::cluster::observed::{MachineState, Slot, VolumeState};
-use crate::kubernetes::{account, is_forbidden, is_not_found};
+use crate::cluster::observed::{KubeNodeState, Slot, VolumeState};
+use crate::kubernetes::{describe_error, is_forbidden, is_not_found};
 
 /// Says once what the operator does without.
-fn note(what: &'static str, error: &kube::Error) {
-    static SAID: Once = Once::new();
+fn log_unreadable(what: &'static str, error: &kube::Error) {
+    static LOGGED: Once = Once::new();
     if is_forbidden(error) {
-        SAID.call_once(|| {
+        LOGGED.call_once(|| {
             info!(
                 "no permission to read {what}; members on lost Kubernetes nodes are reported but not \
                  replaced"
             );
         });
     } else {
-        debug!(error = account(error), "cannot read {what}");
+        debug!(error = describe_error(error), "cannot read {what}");
     }
 }
 
 /// How machines do.
-pub(super) async fn states(kube: &kube::Client, names: BTreeSet<&str>) -> BTreeMap<String, MachineState> {
+pub(super) async fn states(kube: &kube::Client, names: BTreeSet<&str>) -> BTreeMap<String, KubeNodeState> {
     let nodes: &Api<Node> = &Api::all(kube.clone());
     let states = names.into_iter().map(|name| async move {
         let state = match nodes.get_opt(name).await {
             Ok(Some(node)) => state(&node),
-            Ok(None) => MachineState::Gone,
+            Ok(None) => KubeNodeState::Gone,
             Err(error) => {
-                note("Nodes", &error);
-                MachineState::Unknown
+                log_unreadable("Nodes", &error);
+                KubeNodeState::Unknown
             }
         };
         (name.to_owned(), state)
@@ -50,46 +50,42 @@ pub(super) async fn states(kube: &kube::Client, names: BTreeSet<&str>) -> BTreeM
     join_all(states).await.into_iter().collect()
 }
 
-fn state(node: &Node) -> MachineState {
+fn state(node: &Node) -> KubeNodeState {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     let ready = conditions.and_then(|all| all.iter().find(|condition| condition.type_ == "Ready"));
     match ready {
-        Some(ready) if ready.status == "True" => MachineState::Ready,
+        Some(ready) if ready.status == "True" => KubeNodeState::Ready,
         Some(ready) => {
             let since = ready.last_transition_time.as_ref().map(|time| time.0);
-            MachineState::NotReady(since.unwrap_or(Timestamp::UNIX_EPOCH))
+            KubeNodeState::NotReady(since.unwrap_or(Timestamp::UNIX_EPOCH))
         }
-        None => MachineState::Unknown,
+        None => KubeNodeState::Unknown,
     }
 }
 
 /// How the volume of a claim does. One that a ready pod uses is there.
-pub(super) async fn volume(
-    kube: &kube::Client,
-    claim: &PersistentVolumeClaim,
-    is_in_use: bool,
-) -> VolumeState {
-    let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
-    let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
+pub(super) async fn volume(kube: &kube::Client, pvc: &PersistentVolumeClaim, is_in_use: bool) -> VolumeState {
+    let phase = pvc.status.as_ref().and_then(|status| status.phase.as_deref());
+    let name = pvc.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
     match (phase, name) {
         (Some("Lost"), _) => VolumeState::Lost,
         (Some("Bound"), Some(_)) if is_in_use => VolumeState::Bound,
-        (Some("Bound"), Some(name)) => bound(kube, claim, name).await,
+        (Some("Bound"), Some(name)) => bound(kube, pvc, name).await,
         _ => VolumeState::Pending,
     }
 }
 
-async fn bound(kube: &kube::Client, claim: &PersistentVolumeClaim, name: &str) -> VolumeState {
+async fn bound(kube: &kube::Client, pvc: &PersistentVolumeClaim, name: &str) -> VolumeState {
     let volumes: Api<PersistentVolume> = Api::all(kube.clone());
     let volume = match volumes.get(name).await {
         Ok(volume) => volume,
         Err(error) if is_not_found(&error) => return VolumeState::Lost,
         Err(error) => {
-            note("PersistentVolumes", &error);
+            log_unreadable("PersistentVolumes", &error);
             return VolumeState::Unknown;
         }
     };
-    let Some(home) = affinity::home(&volume, claim) else { return VolumeState::Bound };
+    let Some(local_node) = affinity::local_node(&volume, pvc) else { return VolumeState::Bound };
     let nodes: Api<Node> = Api::all(kube.clone());
     for term in affinity::terms(&volume) {
         match nodes.list_metadata(&ListParams::default().labels_from(&affinity::candidates(term))).await {
@@ -98,28 +94,28 @@ async fn bound(kube: &kube::Client, claim: &PersistentVolumeClaim, name: &str) -
             }
             Ok(_) => {}
             Err(error) => {
-                note("Nodes", &error);
+                log_unreadable("Nodes", &error);
                 return VolumeState::Unknown;
             }
         }
     }
-    VolumeState::OnGoneMachine(home)
+    VolumeState::OnGoneMachine(local_node)
 }
 
 /// Whether volumes of the claims' class can grow. Asked only when one has another size than is wanted.
 pub(super) async fn can_grow(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
-    claims: &BTreeMap<Slot, PersistentVolumeClaim>,
+    pvcs: &BTreeMap<Slot, PersistentVolumeClaim>,
 ) -> Option<bool> {
     let wanted = &cluster.spec.storage.size;
-    let claim = claims.values().find(|claim| requested(claim).as_ref() != Some(wanted))?;
-    let class = claim.spec.as_ref()?.storage_class_name.clone()?;
+    let pvc = pvcs.values().find(|pvc| requested(pvc).as_ref() != Some(wanted))?;
+    let class = pvc.spec.as_ref()?.storage_class_name.clone()?;
     let classes: Api<StorageClass> = Api::all(kube.clone());
     match classes.get(&class).await {
         Ok(class) => Some(class.allow_volume_expansion.unwrap_or(false)),
         Err(error) => {
-            note("StorageClasses", &error);
+            log_unreadable("StorageClasses", &error);
             None
         }
     }
@@ -129,21 +125,21 @@ pub(super) async fn can_grow(
 mod tests {
     use serde_json::{Value, from_value, json};
 
-    use super::{MachineState, Node, VolumeState, state, volume};
+    use super::{KubeNodeState, Node, VolumeState, state, volume};
     use crate::fixtures::api_server::ApiServer;
 
     #[test]
-    fn a_machine_is_ready_only_when_its_kubelet_says_so() {
+    fn a_kube_node_is_ready_only_if_its_ready_condition_is_true() {
         let node = |ready: &str| -> Node {
             let condition =
                 json!({"type": "Ready", "status": ready, "lastTransitionTime": "2026-01-02T03:04:05Z"});
             from_value(json!({"metadata": {"name": "m1"}, "status": {"conditions": [condition]}})).unwrap()
         };
-        assert_eq!(state(&node("True")), MachineState::Ready);
+        assert_eq!(state(&node("True")), KubeNodeState::Ready);
         let since = "2026-01-02T03:04:05Z".parse().unwrap();
-        assert_eq!(state(&node("False")), MachineState::NotReady(since));
-        assert_eq!(state(&node("Unknown")), MachineState::NotReady(since));
-        assert_eq!(state(&from_value(json!({"metadata": {}})).unwrap()), MachineState::Unknown);
+        assert_eq!(state(&node("False")), KubeNodeState::NotReady(since));
+        assert_eq!(state(&node("Unknown")), KubeNodeState::NotReady(since));
+        assert_eq!(state(&from_value(json!({"metadata": {}})).unwrap()), KubeNodeState::Unknown);
     }
 
     /// The state of a volume that was provisioned for the deleted Node m2, while only the Node m1 exists.
@@ -155,8 +151,8 @@ mod tests {
             ("persistentvolumes/v1", json!({"metadata": {}, "spec": spec})),
         ]);
         let metadata = json!({"annotations": {"volume.kubernetes.io/selected-node": "m2"}});
-        let claim = json!({"metadata": metadata, "spec": {"volumeName": "v1"}, "status": {"phase": "Bound"}});
-        Box::pin(volume(&server.client(), &from_value(claim).unwrap(), false)).await
+        let pvc = json!({"metadata": metadata, "spec": {"volumeName": "v1"}, "status": {"phase": "Bound"}});
+        Box::pin(volume(&server.client(), &from_value(pvc).unwrap(), false)).await
     }
 
     fn requirement(key: &str, operator: &str, value: &str) -> Value {
@@ -169,7 +165,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_local_volume_is_gone_with_its_node_whatever_the_topology_key() {
-        for (source, term, home) in [
+        for (source, term, local_node) in [
             ("csi", on("kubernetes.io/hostname", "m3"), "m3"),
             ("csi", on("topology.topolvm.io/node", "m3"), "m3"),
             ("csi", on("example.com/server", "m2"), "m2"),
@@ -178,7 +174,7 @@ mod tests {
         ] {
             assert_eq!(
                 state_of(source, json!([term])).await,
-                VolumeState::OnGoneMachine(home.to_owned()),
+                VolumeState::OnGoneMachine(local_node.to_owned()),
                 "{term}"
             );
         }

@@ -8,23 +8,23 @@ use holdfast_api::client::Client;
 use holdfast_crds::names;
 use tracing::debug;
 
-use crate::cluster::observe::Look;
-use crate::cluster::observed::{NodeAnswer, Observed, Slot};
+use crate::cluster::observe::Observation;
+use crate::cluster::observed::{MemberResponse, Observed, Slot};
 
 /// Clients of all pods of a cluster that have an address. They keep their connections between requests.
 #[derive(Debug)]
-pub(crate) struct Probes {
+pub(crate) struct MemberClients {
     cluster: String,
     namespace: String,
     clients: BTreeMap<Slot, Client>,
 }
 
-impl Probes {
+impl MemberClients {
     /// Creates clients whose requests end within `timeout`.
-    pub(crate) fn new(look: &Look, cluster: &str, namespace: &str, timeout: Duration) -> Self {
-        let clients = look.observed.slots.iter().filter_map(|(slot, seen)| {
+    pub(crate) fn new(observation: &Observation, cluster: &str, namespace: &str, timeout: Duration) -> Self {
+        let clients = observation.observed.slots.iter().filter_map(|(slot, seen)| {
             let address = seen.pod.as_ref()?.ip.as_deref()?;
-            let client = look.members.client(address);
+            let client = observation.members.client(address);
             let client =
                 client.inspect_err(|error| debug!(address, %error, "failed to create a client for a member"));
             Some((*slot, client.ok()?.with_attempt_timeout(timeout).with_deadline(timeout)))
@@ -38,30 +38,30 @@ impl Probes {
     }
 
     /// Requests the status of all pods in parallel, and stores the responses in `observed`.
-    pub(crate) async fn ask(&self, observed: &mut Observed) {
+    pub(crate) async fn query_all(&self, observed: &mut Observed) {
         let requests = self.clients.keys().copied().map(|slot| async move { (slot, self.of(slot).await) });
-        for (slot, answer) in join_all(requests).await {
-            observed.slots.entry(slot).or_default().answer = answer;
+        for (slot, response) in join_all(requests).await {
+            observed.slots.entry(slot).or_default().answer = response;
         }
     }
 
     /// The response of the pod in a slot, unless another member responds there: pod addresses are reused.
-    async fn of(&self, slot: Slot) -> Option<NodeAnswer> {
+    async fn of(&self, slot: Slot) -> Option<MemberResponse> {
         let pod = names::pod(&self.cluster, slot.0);
-        let answer = answer(self.client(slot)?, &pod).await?;
+        let response = query_status(self.client(slot)?, &pod).await?;
         let host = format!("{pod}.{}.{}.", names::nodes_service(&self.cluster), self.namespace);
-        let (name, api) = (&answer.cluster.name, &answer.cluster.this_node.api);
+        let (name, api) = (&response.cluster.name, &response.cluster.this_node.api);
         if *name != pod || !api.starts_with(&host) {
             debug!(pod, name, api, "a different member responded at the pod's address");
             return None;
         }
-        Some(answer)
+        Some(response)
     }
 }
 
 /// What a node answers, if it does in time.
-pub(crate) async fn answer(client: &Client, pod: &str) -> Option<NodeAnswer> {
+pub(crate) async fn query_status(client: &Client, pod: &str) -> Option<MemberResponse> {
     let (cluster, gossip) = tokio::join!(Box::pin(client.cluster()), Box::pin(client.gossip()));
     let cluster = cluster.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?;
-    Some(NodeAnswer { cluster: cluster.value, gossip: gossip.ok().map(|gossip| gossip.value) })
+    Some(MemberResponse { cluster: cluster.value, gossip: gossip.ok().map(|gossip| gossip.value) })
 }

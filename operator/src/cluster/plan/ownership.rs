@@ -3,22 +3,22 @@
 
 use holdfast_crds::names;
 
-use crate::cluster::observed::{Observed, SlotSeen};
-use crate::cluster::plan::{Activity, Guard, Proposal, Situation, Step};
+use crate::cluster::observed::{Observed, ObservedSlot};
+use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
-const LOOK: &str = "adopt the existing cluster";
+const ADOPT: &str = "adopt the existing cluster";
 
 /// Data of a cluster that `status` knows nothing of: it begins at this very moment, or `status` was lost, or the data is
 /// older than this resource.
-pub(super) fn take_up(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn adopt(situation: &Situation<'_>) -> Option<ProposedAction> {
     let status = &situation.observed.status;
     if status.cluster_id.is_some() {
         return None;
     }
-    let hold = |reason| Some(Proposal::hold(Activity::Idle, LOOK, Guard::ForeignData, reason));
+    let hold = |reason| Some(ProposedAction::hold(Activity::Idle, ADOPT, Guard::ForeignData, reason));
     let uid = &situation.desired.identity.uid;
     let is_foreign = |other: &Option<String>| other.as_ref().is_some_and(|other| other != uid);
-    let left = situation.claims().filter(|(_, claim)| is_foreign(&claim.cluster_uid));
+    let left = situation.pvcs().filter(|(_, pvc)| is_foreign(&pvc.cluster_uid));
     let left: Vec<String> = left.map(|(slot, _)| names::claim(situation.cluster(), slot.0)).collect();
     if !situation.desired.storage.adopt_existing && !left.is_empty() {
         return hold(format!(
@@ -27,8 +27,8 @@ pub(super) fn take_up(situation: &Situation<'_>) -> Option<Proposal> {
             left.join(", ")
         ));
     }
-    let lineages: Vec<&str> = situation.lineages().into_iter().collect();
-    match lineages.as_slice() {
+    let cluster_ids: Vec<&str> = situation.cluster_ids().into_iter().collect();
+    match cluster_ids.as_slice() {
         [] => None,
         [one] => {
             // The node that was granted begins the cluster of the grant, and a restored one begins its own.
@@ -44,7 +44,7 @@ pub(super) fn take_up(situation: &Situation<'_>) -> Option<Proposal> {
                     holders(situation).join("; ")
                 ));
             }
-            Some(Proposal::step(Activity::Founding, Step::Latch { cluster_id: (*one).to_owned() }))
+            Some(ProposedAction::step(Activity::Founding, Step::Latch { cluster_id: (*one).to_owned() }))
         }
         _ => hold(format!(
             "data exists from several clusters: {}. Keep one, and delete the PVCs and pods of the others",
@@ -62,52 +62,52 @@ fn holders(situation: &Situation<'_>) -> Vec<String> {
             "StatefulSet {name} is annotated with cluster id {id} (delete it if that is the wrong cluster)"
         )
     });
-    let claims = situation.slots().flat_map(|(slot, _)| {
-        let claim = names::claim(situation.cluster(), slot.0);
-        situation.lineages_in(slot).into_iter().map(move |id| format!("PVC {claim} belongs to cluster {id}"))
+    let pvcs = situation.slots().flat_map(|(slot, _)| {
+        let pvc = names::claim(situation.cluster(), slot.0);
+        situation.cluster_ids_in(slot).into_iter().map(move |id| format!("PVC {pvc} belongs to cluster {id}"))
     });
-    claims.chain(set).collect()
+    pvcs.chain(set).collect()
 }
 
 /// A node with the data of another cluster would take part in nothing, and a claim with it is not ours to delete.
-pub(super) fn refuse_foreign(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn reject_foreign_data(situation: &Situation<'_>) -> Option<ProposedAction> {
     let own = situation.observed.status.cluster_id.as_deref()?;
     let used = situation.replicas().max(situation.wanted());
     let foreign = situation.slots().filter(|(slot, _)| slot.0 < used).find_map(|(slot, seen)| {
-        let claimed = seen.claim.as_ref().and_then(|claim| claim.cluster_id.as_deref());
-        let told = situation.answer(slot).and_then(|view| view.cluster_id.as_deref());
+        let claimed = seen.claim.as_ref().and_then(|pvc| pvc.cluster_id.as_deref());
+        let told = situation.response(slot).and_then(|view| view.cluster_id.as_deref());
         let other = [claimed, told].into_iter().flatten().find(|id| *id != own)?;
         Some((slot, other))
     });
     let (slot, other) = foreign?;
-    let claim = names::claim(situation.cluster(), slot.0);
+    let pvc = names::claim(situation.cluster(), slot.0);
     let reason = format!(
-        "PVC {claim} has data of cluster {other}, expected {own}; delete it and its pod if the data is not \
+        "PVC {pvc} has data of cluster {other}, expected {own}; delete it and its pod if the data is not \
          needed"
     );
-    Some(Proposal::hold(Activity::Idle, "reconcile the cluster", Guard::ForeignData, reason))
+    Some(ProposedAction::hold(Activity::Idle, "reconcile the cluster", Guard::ForeignData, reason))
 }
 
 /// The id is written wherever there is data, before anything else is done with it.
-pub(super) fn latch(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn record_cluster_id(situation: &Situation<'_>) -> Option<ProposedAction> {
     let own = situation.observed.status.cluster_id.as_ref()?;
-    if is_marked(situation.observed) {
+    if is_cluster_id_recorded(situation.observed) {
         return None;
     }
-    Some(Proposal::step(Activity::Founding, Step::Latch { cluster_id: own.clone() }))
+    Some(ProposedAction::step(Activity::Founding, Step::Latch { cluster_id: own.clone() }))
 }
 
 /// Whether the StatefulSet and the claim of every member that answers say which cluster they belong to. A node that was just
 /// added may not know it yet.
-pub(super) fn is_marked(observed: &Observed) -> bool {
-    let members = observed.led().map(|led| led.members.as_slice()).unwrap_or_default();
-    let is_unmarked = |seen: &SlotSeen| {
-        let answer = seen.answer.as_ref().map(|answer| &answer.cluster);
-        let node = answer.filter(|view| view.cluster_id.is_some()).map(|view| view.node_id);
+pub(super) fn is_cluster_id_recorded(observed: &Observed) -> bool {
+    let members = observed.led().map(|leader_view| leader_view.members.as_slice()).unwrap_or_default();
+    let lacks_cluster_id = |seen: &ObservedSlot| {
+        let response = seen.answer.as_ref().map(|response| &response.cluster);
+        let node = response.filter(|view| view.cluster_id.is_some()).map(|view| view.node_id);
         let has_member = members.iter().any(|member| Some(member.id) == node);
-        let claim = seen.claim.as_ref().filter(|claim| !claim.is_deleting);
-        has_member && claim.is_some_and(|claim| claim.cluster_id.is_none())
+        let pvc = seen.claim.as_ref().filter(|pvc| !pvc.is_deleting);
+        has_member && pvc.is_some_and(|pvc| pvc.cluster_id.is_none())
     };
     let set = observed.stateful_set.as_ref();
-    set.is_none_or(|set| set.cluster_id.is_some()) && !observed.slots.values().any(is_unmarked)
+    set.is_none_or(|set| set.cluster_id.is_some()) && !observed.slots.values().any(lacks_cluster_id)
 }

@@ -18,17 +18,17 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::config::Guarded;
-use crate::config::keeper::Keeper;
+use crate::config::GuardedConfig;
+use crate::config::reconciler::ConfigReconciler;
 use crate::kubernetes::{CallError, failed};
 use crate::members::ServiceClientError;
 
 /// How often there is an ear opened for each place that has none: also the time between two looks at keys that none can hear of.
-const ROUND: Duration = Duration::from_secs(10);
+const RESTART_INTERVAL: Duration = Duration::from_secs(10);
 /// How often an ear looks whether its keys are others by now.
-const KEYS_CHECKED: Duration = Duration::from_secs(2);
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The service says every second that it is there. An ear that hears nothing for so long hears nothing at all.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Prefixes of one watch; the service takes a few more.
 const PREFIXES_MAX: usize = 100;
 /// Bytes of all of them together: they are part of the request's first line.
@@ -36,9 +36,9 @@ const PREFIX_BYTES_MAX: usize = 4_096;
 
 /// What an ear is for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct WatchScope {
     /// The namespace of the resources and of their `HoldfastCluster`.
-    home: String,
+    kube_namespace: String,
     /// The name of that.
     cluster: String,
     /// The namespace in it.
@@ -46,11 +46,11 @@ struct Place {
 }
 
 /// The keys of a place, each with the names of the resources that want it.
-type Keys = BTreeMap<String, BTreeSet<String>>;
+type WatchedKeys = BTreeMap<String, BTreeSet<String>>;
 
 /// Why an ear hears nothing.
 #[derive(Debug, thiserror::Error)]
-enum Deaf {
+enum KeyWatchError {
     #[error(transparent)]
     Kubernetes(#[from] CallError),
     #[error(transparent)]
@@ -58,114 +58,123 @@ enum Deaf {
     #[error(transparent)]
     Watch(#[from] WatchError),
     #[error("the watch timed out: no event or progress notification received")]
-    Silence,
+    IdleTimeout,
     #[error("the controller has stopped")]
-    Alone,
+    ControllerStopped,
 }
 
 /// Keeps an ear open for every place that has keys. Never ends.
-pub(super) async fn hear(keeper: Arc<Keeper>, looks: mpsc::Sender<ObjectRef<Guarded>>) {
-    let mut ears: JoinSet<()> = JoinSet::new();
-    let mut open: BTreeMap<Place, AbortHandle> = BTreeMap::new();
-    let mut rounds = tokio::time::interval(ROUND);
+pub(super) async fn watch_keys(
+    reconciler: Arc<ConfigReconciler>,
+    triggers: mpsc::Sender<ObjectRef<GuardedConfig>>,
+) {
+    let mut tasks: JoinSet<()> = JoinSet::new();
+    let mut open: BTreeMap<WatchScope, AbortHandle> = BTreeMap::new();
+    let mut rounds = tokio::time::interval(RESTART_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         rounds.tick().await;
-        while let Some(ended) = ears.try_join_next() {
+        while let Some(ended) = tasks.try_join_next() {
             if let Err(error) = ended {
                 tracing::error!(%error, "config watch task failed");
             }
         }
-        open.retain(|_, ear| !ear.is_finished());
-        for place in places(&keeper.objects) {
-            let (keeper, looks) = (Arc::clone(&keeper), looks.clone());
-            open.entry(place.clone()).or_insert_with(|| ears.spawn(ear(keeper, place, looks)));
+        open.retain(|_, task| !task.is_finished());
+        for scope in scopes(&reconciler.objects) {
+            let (reconciler, triggers) = (Arc::clone(&reconciler), triggers.clone());
+            open.entry(scope.clone())
+                .or_insert_with(|| tasks.spawn(watch_or_poll(reconciler, scope, triggers)));
         }
     }
 }
 
 /// Hears until it cannot, and then asks for a look at everything that it may have missed.
-async fn ear(keeper: Arc<Keeper>, place: Place, looks: mpsc::Sender<ObjectRef<Guarded>>) {
-    let Err(error) = listen(&keeper, &place, &looks).await else { return };
-    tracing::debug!(%error, ?place, "config watch failed; polling until it is restored");
-    for name in keys(&keeper.objects, &place).values().flatten() {
-        if looks.send(place.object(name)).await.is_err() {
+async fn watch_or_poll(
+    reconciler: Arc<ConfigReconciler>,
+    scope: WatchScope,
+    triggers: mpsc::Sender<ObjectRef<GuardedConfig>>,
+) {
+    let Err(error) = watch_scope(&reconciler, &scope, &triggers).await else { return };
+    tracing::debug!(%error, ?scope, "config watch failed; polling until it is restored");
+    for name in keys(&reconciler.objects, &scope).values().flatten() {
+        if triggers.send(scope.object(name)).await.is_err() {
             return;
         }
     }
 }
 
 /// Listens while the place has keys and its cluster is there.
-async fn listen(
-    keeper: &Keeper,
-    place: &Place,
-    looks: &mpsc::Sender<ObjectRef<Guarded>>,
-) -> Result<(), Deaf> {
-    let clusters: Api<HoldfastCluster> = Api::namespaced(keeper.kube.clone(), &place.home);
-    let cluster = clusters.get_opt(&place.cluster).await.map_err(failed("read the HoldfastCluster"))?;
+async fn watch_scope(
+    reconciler: &ConfigReconciler,
+    scope: &WatchScope,
+    triggers: &mpsc::Sender<ObjectRef<GuardedConfig>>,
+) -> Result<(), KeyWatchError> {
+    let clusters: Api<HoldfastCluster> = Api::namespaced(reconciler.kube.clone(), &scope.kube_namespace);
+    let cluster = clusters.get_opt(&scope.cluster).await.map_err(failed("read the HoldfastCluster"))?;
     let Some(cluster) = cluster else { return Ok(()) };
-    let link = keeper.links.to(&keeper.kube, &cluster).await?;
-    let (mut heard, mut position): (Keys, Option<EventId>) = (Keys::new(), None);
+    let connection = reconciler.connections.get(&reconciler.kube, &cluster).await?;
+    let (mut watched, mut position): (WatchedKeys, Option<EventId>) = (WatchedKeys::new(), None);
     loop {
-        let wanted = keys(&keeper.objects, place);
+        let wanted = keys(&reconciler.objects, scope);
         if wanted.is_empty() {
             return Ok(());
         }
         let query = WatchQuery { prefix: prefixes(wanted.keys()), ..WatchQuery::default() };
-        let events = link.client.watch_config(&place.namespace, &query);
+        let events = connection.client.watch_config(&scope.namespace, &query);
         let mut events = match position {
             Some(position) => events.after(position),
             None => events,
         };
         // What happened to them before the first event was not heard.
-        let unheard = wanted.iter().filter(|(key, _)| !heard.contains_key(*key)).flat_map(|(_, names)| names);
-        let mut unheard: Vec<String> = unheard.cloned().collect();
-        heard = wanted;
+        let added = wanted.iter().filter(|(key, _)| !watched.contains_key(*key)).flat_map(|(_, names)| names);
+        let mut added: Vec<String> = added.cloned().collect();
+        watched = wanted;
         let mut checked = Instant::now();
         loop {
-            if KEYS_CHECKED <= checked.elapsed() {
-                if keys(&keeper.objects, place) != heard {
+            if KEY_CHECK_INTERVAL <= checked.elapsed() {
+                if keys(&reconciler.objects, scope) != watched {
                     break;
                 }
                 checked = Instant::now();
             }
-            let item =
-                tokio::time::timeout(SILENCE_MAX, events.next()).await.map_err(|_| Deaf::Silence)??;
+            let item = tokio::time::timeout(IDLE_TIMEOUT, events.next())
+                .await
+                .map_err(|_| KeyWatchError::IdleTimeout)??;
             position = events.position();
             let changes = match item {
                 WatchItem::Change(event) => event.changes,
                 WatchItem::State(_) | WatchItem::Progress(_) => Vec::new(),
             };
-            let mut names = std::mem::take(&mut unheard);
+            let mut names = std::mem::take(&mut added);
             for change in &changes {
-                names.extend(heard.get(change.key()).into_iter().flatten().cloned());
+                names.extend(watched.get(change.key()).into_iter().flatten().cloned());
             }
             for name in names {
-                looks.send(place.object(&name)).await.map_err(|_| Deaf::Alone)?;
+                triggers.send(scope.object(&name)).await.map_err(|_| KeyWatchError::ControllerStopped)?;
             }
         }
     }
 }
 
-impl Place {
-    fn of(object: &Guarded) -> Option<Self> {
+impl WatchScope {
+    fn of(object: &GuardedConfig) -> Option<Self> {
         let spec = &object.0.as_ref().ok()?.spec;
         let (cluster, namespace) = (spec.cluster_ref.clone(), spec.namespace.clone());
-        Some(Self { home: object.namespace()?, cluster, namespace })
+        Some(Self { kube_namespace: object.namespace()?, cluster, namespace })
     }
 
-    fn object(&self, name: &str) -> ObjectRef<Guarded> {
-        ObjectRef::new(name).within(&self.home)
+    fn object(&self, name: &str) -> ObjectRef<GuardedConfig> {
+        ObjectRef::new(name).within(&self.kube_namespace)
     }
 }
 
-fn places(objects: &Store<Guarded>) -> BTreeSet<Place> {
-    objects.state().iter().filter_map(|object| Place::of(object)).collect()
+fn scopes(objects: &Store<GuardedConfig>) -> BTreeSet<WatchScope> {
+    objects.state().iter().filter_map(|object| WatchScope::of(object)).collect()
 }
 
-fn keys(objects: &Store<Guarded>, place: &Place) -> Keys {
-    let mut keys = Keys::new();
-    for object in objects.state_filter(|object| Place::of(object).as_ref() == Some(place)) {
+fn keys(objects: &Store<GuardedConfig>, scope: &WatchScope) -> WatchedKeys {
+    let mut keys = WatchedKeys::new();
+    for object in objects.state_filter(|object| WatchScope::of(object).as_ref() == Some(scope)) {
         if let Ok(config) = &object.0 {
             keys.entry(config.spec.key.clone()).or_default().insert(config.name_any());
         }
@@ -179,13 +188,13 @@ fn prefixes<'k>(keys: impl Iterator<Item = &'k String>) -> Vec<String> {
     while PREFIXES_MAX < prefixes.len()
         || PREFIX_BYTES_MAX < prefixes.iter().map(|prefix| prefix.len()).sum::<usize>()
     {
-        prefixes = prefixes.into_iter().map(folder).collect();
+        prefixes = prefixes.into_iter().map(parent_prefix).collect();
     }
     prefixes.into_iter().map(ToOwned::to_owned).collect()
 }
 
 /// The folder that a key or a folder is in, with its slash; the outermost has none.
-fn folder(prefix: &str) -> &str {
+fn parent_prefix(prefix: &str) -> &str {
     let inner = prefix.strip_suffix('/').unwrap_or(prefix);
     inner.rfind('/').map_or("", |slash| &inner[..=slash])
 }
@@ -199,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn few_keys_are_heard_of_alone_and_many_with_their_neighbours() {
+    fn few_keys_are_watched_individually_and_many_by_their_parents() {
         let few = ["app/color".to_owned(), "size".to_owned()];
         assert_eq!(of(&few), few);
         let many: Vec<String> = (0..=PREFIXES_MAX).map(|i| format!("app/{}/{i}", i % 2)).collect();

@@ -5,24 +5,30 @@ use holdfast_crds::{HoldfastBackup, HoldfastBackupStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::backup::decide::{Report, Told};
+use crate::backup::decide::{BackupReason, BackupReport};
 use crate::cluster::observed::Obstacle;
-use crate::condition::{Said, Truth, say, say_stalled};
+use crate::condition::{ConditionStatus, ConditionValue, set_condition, set_stalled};
 
 /// The condition that says whether the backup is there.
 const READY: &str = "Ready";
 
 /// It waits.
-pub(super) fn waiting(backup: &HoldfastBackup, told: Told, now: Timestamp) -> HoldfastBackupStatus {
-    let Told { reason, message } = told;
-    at(backup, BackupPhase::Pending, Said { truth: Truth::False, reason: reason.into(), message }, false, now)
+pub(super) fn waiting(backup: &HoldfastBackup, why: BackupReason, now: Timestamp) -> HoldfastBackupStatus {
+    let BackupReason { reason, message } = why;
+    at(
+        backup,
+        BackupPhase::Pending,
+        ConditionValue { status: ConditionStatus::False, reason: reason.into(), message },
+        false,
+        now,
+    )
 }
 
 /// It begins, or its pod runs.
-pub(super) fn begun(backup: &HoldfastBackup, now: Timestamp) -> HoldfastBackupStatus {
+pub(super) fn running(backup: &HoldfastBackup, now: Timestamp) -> HoldfastBackupStatus {
     let message = "a Job is writing the backup".to_owned();
-    let said = Said { truth: Truth::False, reason: "Running".into(), message };
-    let mut status = at(backup, BackupPhase::Running, said, false, now);
+    let ready = ConditionValue { status: ConditionStatus::False, reason: "Running".into(), message };
+    let mut status = at(backup, BackupPhase::Running, ready, false, now);
     status.started.get_or_insert(Time(now));
     status
 }
@@ -32,8 +38,12 @@ pub(super) fn blocked(backup: &HoldfastBackup, obstacle: Obstacle, now: Timestam
     let started = backup.status.as_ref().and_then(|status| status.started.as_ref());
     let is_stalled =
         started.is_some_and(|started| obstacle.is_stall_after(now.duration_since(started.0).as_secs()));
-    let said = Said { truth: Truth::False, message: obstacle.to_string(), reason: obstacle.reason.into() };
-    at(backup, BackupPhase::Pending, said, is_stalled, now)
+    let ready = ConditionValue {
+        status: ConditionStatus::False,
+        message: obstacle.to_string(),
+        reason: obstacle.reason.into(),
+    };
+    at(backup, BackupPhase::Pending, ready, is_stalled, now)
 }
 
 /// Whether a backup has begun and not ended. A blocked one is `Pending`, but its Job can start at any time.
@@ -42,50 +52,54 @@ pub(super) fn is_active(status: &HoldfastBackupStatus) -> bool {
 }
 
 /// It is there.
-pub(super) fn completed(backup: &HoldfastBackup, report: Report, now: Timestamp) -> HoldfastBackupStatus {
-    let Report { file, revision, bytes, cluster_id } = report;
+pub(super) fn completed(
+    backup: &HoldfastBackup,
+    report: BackupReport,
+    now: Timestamp,
+) -> HoldfastBackupStatus {
+    let BackupReport { file, revision, bytes, cluster_id } = report;
     let message = "the backup was written and verified".to_owned();
-    let said = Said { truth: Truth::True, reason: "Completed".into(), message };
+    let ready = ConditionValue { status: ConditionStatus::True, reason: "Completed".into(), message };
     HoldfastBackupStatus {
         file: Some(file),
         revision: i64::try_from(revision).ok(),
         bytes: i64::try_from(bytes).ok(),
         cluster_id: Some(cluster_id),
         ended: Some(Time(now)),
-        ..at(backup, BackupPhase::Completed, said, false, now)
+        ..at(backup, BackupPhase::Completed, ready, false, now)
     }
 }
 
 /// There is none, and there will be none.
-pub(super) fn given_up(backup: &HoldfastBackup, told: Told, now: Timestamp) -> HoldfastBackupStatus {
-    let Told { reason, mut message } = told;
+pub(super) fn failed(backup: &HoldfastBackup, why: BackupReason, now: Timestamp) -> HoldfastBackupStatus {
+    let BackupReason { reason, mut message } = why;
     // The Job of a blocked backup reports only that its deadline has passed.
     let blocked = backup.status.iter().filter(|status| status.phase == BackupPhase::Pending);
     if let Some(cause) = blocked.flat_map(|status| &status.conditions).find(|one| one.type_ == READY) {
         message = format!("{message}; it was blocked by {}", cause.message);
     }
-    let said = Said { truth: Truth::False, reason: reason.into(), message };
-    HoldfastBackupStatus { ended: Some(Time(now)), ..at(backup, BackupPhase::Failed, said, true, now) }
+    let ready = ConditionValue { status: ConditionStatus::False, reason: reason.into(), message };
+    HoldfastBackupStatus { ended: Some(Time(now)), ..at(backup, BackupPhase::Failed, ready, true, now) }
 }
 
 fn at(
     backup: &HoldfastBackup,
     phase: BackupPhase,
-    said: Said,
+    ready: ConditionValue,
     is_stalled: bool,
     now: Timestamp,
 ) -> HoldfastBackupStatus {
     let mut status = backup.status.clone().unwrap_or_default();
     let generation = backup.metadata.generation;
-    say(&mut status.conditions, READY, said.clone(), generation, now);
-    say_stalled(&mut status.conditions, is_stalled.then_some(said), generation, now);
+    set_condition(&mut status.conditions, READY, ready.clone(), generation, now);
+    set_stalled(&mut status.conditions, is_stalled.then_some(ready), generation, now);
     HoldfastBackupStatus { observed_generation: generation, phase, ..status }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{begun, completed, given_up, waiting};
-    use crate::backup::decide::{Report, Told};
+    use super::{completed, failed, running, waiting};
+    use crate::backup::decide::{BackupReason, BackupReport};
     use holdfast_crds::backup::BackupPhase;
     use holdfast_crds::{HoldfastBackup, HoldfastBackupSpec, HoldfastBackupStatus};
     use jiff::Timestamp;
@@ -104,13 +118,17 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_tells_when_it_began_and_what_came_of_it() {
+    fn the_status_records_the_times_and_the_result() {
         let mut backup = backup();
-        let told = Told { reason: "ClaimBusy", message: "sunday is being written".to_owned() };
-        backup.status = Some(waiting(&backup, told, at(1)));
-        backup.status = Some(begun(&backup, at(2)));
-        let report =
-            Report { file: "c1-812".to_owned(), revision: 812, bytes: 4096, cluster_id: "c1".to_owned() };
+        let why = BackupReason { reason: "ClaimBusy", message: "sunday is being written".to_owned() };
+        backup.status = Some(waiting(&backup, why, at(1)));
+        backup.status = Some(running(&backup, at(2)));
+        let report = BackupReport {
+            file: "c1-812".to_owned(),
+            revision: 812,
+            bytes: 4096,
+            cluster_id: "c1".to_owned(),
+        };
         let status = completed(&backup, report, at(3));
         assert_eq!(conditions(&status), [("Ready", "True", "Completed")]);
         assert_eq!(
@@ -122,9 +140,9 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_failed_says_that_nobody_should_wait_for_it() {
-        let told = Told { reason: "JobFailed", message: "no leader".to_owned() };
-        let status = given_up(&backup(), told, at(1));
+    fn a_failed_backup_is_stalled() {
+        let why = BackupReason { reason: "JobFailed", message: "no leader".to_owned() };
+        let status = failed(&backup(), why, at(1));
         assert_eq!(status.phase, BackupPhase::Failed);
         assert_eq!(conditions(&status), [("Ready", "False", "JobFailed"), ("Stalled", "True", "JobFailed")]);
     }

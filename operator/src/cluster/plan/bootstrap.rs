@@ -14,63 +14,63 @@ use holdfast_crds::cluster::{FromBackup, Grant};
 use holdfast_crds::names;
 
 use crate::cluster::observed::{JobState, Slot};
-use crate::cluster::plan::past::has_bootstrapped;
-use crate::cluster::plan::stateful_set::replicas_with_claims;
-use crate::cluster::plan::{Activity, Guard, PodReason, Proposal, Situation, Step};
+use crate::cluster::plan::history::has_bootstrapped;
+use crate::cluster::plan::stateful_set::replicas_for_pvcs;
+use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation, Step};
 
-const BEGIN: &str = "bootstrap the cluster";
+const BOOTSTRAP: &str = "bootstrap the cluster";
 
 /// Reached only while no cluster is known and there is no data of one.
-pub(super) fn begin(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn begin(situation: &Situation<'_>) -> Option<ProposedAction> {
     let status = &situation.observed.status;
     if status.cluster_id.is_some() {
         return None;
     }
     Some(match &status.grant {
-        Some(grant) => as_granted(situation, grant),
-        None if situation.claims().next().is_none() => Proposal::step(activity(situation), Step::Grant),
-        None => restored(situation).unwrap_or_else(|| ask_all(situation)),
+        Some(grant) => continue_bootstrap(situation, grant),
+        None if situation.pvcs().next().is_none() => ProposedAction::step(activity(situation), Step::Grant),
+        None => resume_restore(situation).unwrap_or_else(|| identify_data(situation)),
     })
 }
 
 /// The Job has done its work once the cluster is known.
-pub(super) fn clear_away(situation: &Situation<'_>) -> Option<Proposal> {
+pub(super) fn delete_restore_job(situation: &Situation<'_>) -> Option<ProposedAction> {
     let job = situation.observed.restore.as_ref()?;
-    Some(Proposal::step(Activity::Restoring, Step::DeleteRestoreJob { job_uid: job.uid.clone() }))
+    Some(ProposedAction::step(Activity::Restoring, Step::DeleteRestoreJob { job_uid: job.uid.clone() }))
 }
 
 fn activity(situation: &Situation<'_>) -> Activity {
     if situation.desired.from_backup.is_some() { Activity::Restoring } else { Activity::Founding }
 }
 
-fn as_granted(situation: &Situation<'_>, grant: &Grant) -> Proposal {
+fn continue_bootstrap(situation: &Situation<'_>, grant: &Grant) -> ProposedAction {
     let activity = activity(situation);
     let slot = situation.granted_slot();
     // First of all, because claims that somebody deletes would be made again.
     if let Some(set) = situation.observed.stateful_set.as_ref().filter(|set| set.replicas != 1) {
         let step = Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 1 };
-        return Proposal::step(activity, step);
+        return ProposedAction::step(activity, step);
     }
-    if let Some((other, _)) = situation.claims().find(|(other, _)| *other != slot) {
-        let claim = names::claim(situation.cluster(), other.0);
+    if let Some((other, _)) = situation.pvcs().find(|(other, _)| *other != slot) {
+        let pvc = names::claim(situation.cluster(), other.0);
         let reason =
-            format!("PVC {claim} already exists before bootstrap; delete it if its data is not needed");
-        return Proposal::hold(activity, BEGIN, Guard::ForeignData, reason);
+            format!("PVC {pvc} already exists before bootstrap; delete it if its data is not needed");
+        return ProposedAction::hold(activity, BOOTSTRAP, Guard::ForeignData, reason);
     }
-    if let Some(proposal) = make_room(situation, slot) {
+    if let Some(proposal) = prepare_restore_retry(situation, slot) {
         return proposal;
     }
     if situation.observed.stateful_set.is_none() {
-        let create = || Proposal::step(activity, Step::CreateStatefulSet { replicas: 1 });
+        let create = || ProposedAction::step(activity, Step::CreateStatefulSet { replicas: 1 });
         return restore(situation).unwrap_or_else(create);
     }
-    let (Some(node), Some(claim)) = (situation.waiting(slot), situation.claim(slot)) else {
-        return await_node(situation, slot);
+    let (Some(node), Some(pvc)) = (situation.waiting(slot), situation.pvc(slot)) else {
+        return await_member(situation, slot);
     };
-    if claim.is_deleting {
+    if pvc.is_deleting {
         return match situation.pod(slot).filter(|pod| !pod.is_deleting) {
-            Some(pod) => Proposal::step(activity, Step::delete_pod(slot, pod, PodReason::Replaced)),
-            None => await_node(situation, slot),
+            Some(pod) => ProposedAction::step(activity, Step::delete_pod(slot, pod, PodReason::Replaced)),
+            None => await_member(situation, slot),
         };
     }
     if situation.desired.from_backup.is_some() {
@@ -79,52 +79,55 @@ fn as_granted(situation: &Situation<'_>, grant: &Grant) -> Proposal {
              backup again",
             names::claim(situation.cluster(), slot.0)
         );
-        return Proposal::hold(activity, BEGIN, Guard::RestoreFailed, reason);
+        return ProposedAction::hold(activity, BOOTSTRAP, Guard::RestoreFailed, reason);
     }
-    let is_bound = grant.claim_uid.as_ref() == Some(&claim.uid) && grant.node_id == Some(node.to_string());
+    let is_bound = grant.claim_uid.as_ref() == Some(&pvc.uid) && grant.node_id == Some(node.to_string());
     if is_bound {
-        return Proposal::step(
+        return ProposedAction::step(
             activity,
             Step::Bootstrap { slot, node, cluster_id: grant.cluster_id.clone() },
         );
     }
     if has_bootstrapped(&situation.observed.status) {
-        return all_lost(situation, "the member chosen to bootstrap the cluster has lost its data");
+        return all_data_lost(situation, "the member chosen to bootstrap the cluster has lost its data");
     }
-    Proposal::step(activity, Step::BindGrant { claim_uid: claim.uid.clone(), node })
+    ProposedAction::step(activity, Step::BindGrant { claim_uid: pvc.uid.clone(), node })
 }
 
 /// Somebody deleted the claim that a backup was restored into, so that it is restored once more. The StatefulSet would put an
 /// empty claim in its place.
-fn make_room(situation: &Situation<'_>, slot: Slot) -> Option<Proposal> {
-    let claim = situation.claim(slot);
-    if situation.desired.from_backup.is_none() || claim.is_some_and(|claim| !claim.is_deleting) {
+fn prepare_restore_retry(situation: &Situation<'_>, slot: Slot) -> Option<ProposedAction> {
+    let pvc = situation.pvc(slot);
+    if situation.desired.from_backup.is_none() || pvc.is_some_and(|pvc| !pvc.is_deleting) {
         return None;
     }
     if let Some(set) = &situation.observed.stateful_set {
         let step = Step::OrphanStatefulSet { stateful_set_uid: set.uid.clone() };
-        return Some(Proposal::step(Activity::Restoring, step));
+        return Some(ProposedAction::step(Activity::Restoring, step));
     }
     if let Some(pod) = situation.pod(slot).filter(|pod| !pod.is_deleting) {
-        return Some(Proposal::step(Activity::Restoring, Step::delete_pod(slot, pod, PodReason::Replaced)));
+        return Some(ProposedAction::step(
+            Activity::Restoring,
+            Step::delete_pod(slot, pod, PodReason::Replaced),
+        ));
     }
     // The claim is made before the Job, so this one is done, or cannot begin, or was an earlier resource's.
     if let Some(job) = &situation.observed.restore {
         let step = Step::DeleteRestoreJob { job_uid: job.uid.clone() };
-        return Some(Proposal::step(Activity::Restoring, step));
+        return Some(ProposedAction::step(Activity::Restoring, step));
     }
-    let is_going = claim.is_some() || situation.pod(slot).is_some();
-    is_going.then(|| {
+    let is_terminating = pvc.is_some() || situation.pod(slot).is_some();
+    is_terminating.then(|| {
         let reason = format!("PVC {} is being deleted", names::claim(situation.cluster(), slot.0));
-        Proposal::hold(Activity::Restoring, "restore the backup again", Guard::InFlight, reason)
+        ProposedAction::hold(Activity::Restoring, "restore the backup again", Guard::InFlight, reason)
     })
 }
 
 /// Restores the backup, if there is one and it is not restored.
-fn restore(situation: &Situation<'_>) -> Option<Proposal> {
+fn restore(situation: &Situation<'_>) -> Option<ProposedAction> {
     let backup = situation.desired.from_backup.as_ref()?;
     let Some(restore) = &situation.observed.restore else {
-        return Some(Proposal::step(Activity::Restoring, Step::Restore));
+        return Some(ProposedAction::step(Activity::Restoring, Step::Restore));
     };
     let (cluster, job) = (situation.cluster(), names::restore_job(situation.cluster()));
     let FromBackup { claim_name, file } = backup;
@@ -146,11 +149,11 @@ fn restore(situation: &Situation<'_>) -> Option<Proposal> {
         }
         JobState::Succeeded => return None,
     };
-    Some(Proposal::hold(Activity::Restoring, "start the restored member", guard, reason))
+    Some(ProposedAction::hold(Activity::Restoring, "start the restored member", guard, reason))
 }
 
 /// `status` was lost in the middle of a restoration: its Job tells.
-fn restored(situation: &Situation<'_>) -> Option<Proposal> {
+fn resume_restore(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.observed.restore.is_none() || situation.observed.stateful_set.is_some() {
         return None;
     }
@@ -158,39 +161,39 @@ fn restored(situation: &Situation<'_>) -> Option<Proposal> {
 }
 
 /// There are claims, and nothing says what is in them.
-fn ask_all(situation: &Situation<'_>) -> Proposal {
-    let replicas = replicas_with_claims(situation);
+fn identify_data(situation: &Situation<'_>) -> ProposedAction {
+    let replicas = replicas_for_pvcs(situation);
     let Some(set) = &situation.observed.stateful_set else {
-        return Proposal::step(Activity::Restarting, Step::CreateStatefulSet { replicas });
+        return ProposedAction::step(Activity::Restarting, Step::CreateStatefulSet { replicas });
     };
     if set.replicas < replicas {
         let step = Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: replicas };
-        return Proposal::step(Activity::Restarting, step);
+        return ProposedAction::step(Activity::Restarting, step);
     }
-    match situation.claims().find(|(slot, _)| situation.answer(*slot).is_none()) {
+    match situation.pvcs().find(|(slot, _)| situation.response(*slot).is_none()) {
         Some((slot, _)) => {
             let reason = format!(
                 "every member must first report which cluster its data belongs to; {}",
-                situation.account(slot)
+                situation.describe_slot(slot)
             );
-            Proposal::hold(Activity::Restarting, BEGIN, Guard::Unreachable, reason)
+            ProposedAction::hold(Activity::Restarting, BOOTSTRAP, Guard::Unreachable, reason)
         }
-        None => all_lost(situation, "PVCs exist, but all of them are empty"),
+        None => all_data_lost(situation, "PVCs exist, but all of them are empty"),
     }
 }
 
 /// Never is a cluster begun in the place of one that may have been.
-pub(super) fn all_lost(situation: &Situation<'_>, what: &str) -> Proposal {
+pub(super) fn all_data_lost(situation: &Situation<'_>, what: &str) -> ProposedAction {
     let cluster = situation.cluster();
     let reason = format!(
         "{what}; create a new HoldfastCluster from a backup, or, if the data is not needed, delete \
          {cluster} and its PVCs and create it again"
     );
-    Proposal::hold(Activity::Idle, BEGIN, Guard::AllDataLost, reason)
+    ProposedAction::hold(Activity::Idle, BOOTSTRAP, Guard::AllDataLost, reason)
 }
 
-fn await_node(situation: &Situation<'_>, slot: Slot) -> Proposal {
-    let is_hopeless = situation.pod(slot).is_some_and(|pod| situation.is_hopeless(pod));
-    let guard = if is_hopeless { Guard::UpdateStalled } else { Guard::CatchingUp };
-    Proposal::hold(activity(situation), BEGIN, guard, situation.account(slot))
+fn await_member(situation: &Situation<'_>, slot: Slot) -> ProposedAction {
+    let needs_intervention = situation.pod(slot).is_some_and(|pod| situation.needs_intervention(pod));
+    let guard = if needs_intervention { Guard::UpdateStalled } else { Guard::CatchingUp };
+    ProposedAction::hold(activity(situation), BOOTSTRAP, guard, situation.describe_slot(slot))
 }

@@ -16,25 +16,31 @@ use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use tracing::debug;
 
-use crate::cluster::observe::Look;
+use crate::cluster::observe::Observation;
 use crate::cluster::observed::{Observed, Slot};
-use crate::kubernetes::{CallError, changing, failed};
+use crate::kubernetes::{CallError, failed, patch_params};
 
 /// What a pod is to be marked with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Mark {
+struct PodLabels {
     role: &'static str,
     is_caught_up: bool,
     is_gossip_alive: bool,
 }
 
 /// Marks the pods that are marked otherwise. A pod that has changed in the meantime gets its marks with the next look.
-pub(crate) async fn mark(kube: &kube::Client, look: &Look, cluster: &str, namespace: &str, now: Timestamp) {
+pub(crate) async fn label_pods(
+    kube: &kube::Client,
+    observation: &Observation,
+    cluster: &str,
+    namespace: &str,
+    now: Timestamp,
+) {
     let pods: &Api<Pod> = &Api::namespaced(kube.clone(), namespace);
-    let writes = marks(&look.observed, cluster).into_iter().filter_map(|(slot, mark)| {
-        let pod = look.pods.get(&slot)?;
+    let writes = desired_labels(&observation.observed, cluster).into_iter().filter_map(|(slot, desired)| {
+        let pod = observation.pods.get(&slot)?;
         Some(async move {
-            if let Err(error) = write(pods, pod, mark, now).await {
+            if let Err(error) = write(pods, pod, desired, now).await {
                 debug!(pod = pod.name_any(), %error, "failed to update the pod's role label or conditions");
             }
         })
@@ -42,30 +48,30 @@ pub(crate) async fn mark(kube: &kube::Client, look: &Look, cluster: &str, namesp
     join_all(writes).await;
 }
 
-async fn write(pods: &Api<Pod>, pod: &Pod, mark: Mark, now: Timestamp) -> Result<(), CallError> {
+async fn write(pods: &Api<Pod>, pod: &Pod, desired: PodLabels, now: Timestamp) -> Result<(), CallError> {
     let (name, mut version) = (pod.name_any(), pod.resource_version());
-    if pod.labels().get(names::LABEL_ROLE).map(String::as_str) != Some(mark.role) {
-        let labels = BTreeMap::from([(names::LABEL_ROLE, mark.role)]);
+    if pod.labels().get(names::LABEL_ROLE).map(String::as_str) != Some(desired.role) {
+        let labels = BTreeMap::from([(names::LABEL_ROLE, desired.role)]);
         let patch = json!({"metadata": {"resourceVersion": version, "labels": labels}});
-        let patched = pods.patch(&name, &changing(), &Patch::Merge(patch)).await;
+        let patched = pods.patch(&name, &patch_params(), &Patch::Merge(patch)).await;
         version = patched.map_err(failed("label the pod"))?.resource_version();
     }
-    let conditions = missing_conditions(pod, mark, now);
+    let conditions = missing_conditions(pod, desired, now);
     if !conditions.is_empty() {
         let patch = json!({"metadata": {"resourceVersion": version}, "status": {"conditions": conditions}});
-        let patched = pods.patch_status(&name, &changing(), &Patch::Strategic(patch)).await;
+        let patched = pods.patch_status(&name, &patch_params(), &Patch::Strategic(patch)).await;
         patched.map_err(failed("update the pod's conditions"))?;
     }
     Ok(())
 }
 
 /// The conditions that a pod does not have as they are to be.
-fn missing_conditions(pod: &Pod, mark: Mark, now: Timestamp) -> Vec<Value> {
+fn missing_conditions(pod: &Pod, desired: PodLabels, now: Timestamp) -> Vec<Value> {
     let present = pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     let wanted = [
-        ("holdfast.dev/Voter", mark.role == "voter"),
-        ("holdfast.dev/CaughtUp", mark.is_caught_up),
-        ("holdfast.dev/GossipAlive", mark.is_gossip_alive),
+        ("holdfast.dev/Voter", desired.role == "voter"),
+        ("holdfast.dev/CaughtUp", desired.is_caught_up),
+        ("holdfast.dev/GossipAlive", desired.is_gossip_alive),
     ];
     let missing = wanted.into_iter().filter_map(|(kind, holds)| {
         let status = if holds { "True" } else { "False" };
@@ -77,36 +83,37 @@ fn missing_conditions(pod: &Pod, mark: Mark, now: Timestamp) -> Vec<Value> {
 }
 
 /// What each pod is to be marked with; nothing while nobody leads.
-fn marks(observed: &Observed, cluster: &str) -> BTreeMap<Slot, Mark> {
-    let Some(led) = observed.led() else { return BTreeMap::new() };
-    let leader = observed.slot_of(led.node_id).and_then(|slot| observed.slots.get(&slot)?.answer.as_ref());
-    let gossip = leader.and_then(|answer| answer.gossip.as_ref());
+fn desired_labels(observed: &Observed, cluster: &str) -> BTreeMap<Slot, PodLabels> {
+    let Some(leader_view) = observed.led() else { return BTreeMap::new() };
+    let leader =
+        observed.slot_of(leader_view.node_id).and_then(|slot| observed.slots.get(&slot)?.answer.as_ref());
+    let gossip = leader.and_then(|response| response.gossip.as_ref());
     let with_pods = observed.slots.iter().filter(|(_, seen)| seen.pod.is_some());
-    let mark = |member: Option<&MemberView>| {
+    let desired = |member: Option<&MemberView>| {
         let Some(member) = member else {
-            return Mark { role: "none", is_caught_up: false, is_gossip_alive: false };
+            return PodLabels { role: "none", is_caught_up: false, is_gossip_alive: false };
         };
-        let heard = gossip.and_then(|gossip| gossip.nodes.iter().find(|node| node.id == member.id));
-        Mark {
+        let gossiped = gossip.and_then(|gossip| gossip.nodes.iter().find(|node| node.id == member.id));
+        PodLabels {
             role: role(member.role),
             is_caught_up: member.health == Some(Health::Ok),
-            is_gossip_alive: heard.is_some_and(|node| node.status == NodeStatus::Alive),
+            is_gossip_alive: gossiped.is_some_and(|node| node.status == NodeStatus::Alive),
         }
     };
-    let marks = with_pods.map(|(slot, seen)| {
-        let node = seen.answer.as_ref().map(|answer| answer.cluster.node_id);
+    let desired_labels = with_pods.map(|(slot, seen)| {
+        let node = seen.answer.as_ref().map(|response| response.cluster.node_id);
         let member = match node {
-            Some(node) => led.members.iter().find(|member| member.id == node),
-            None => silent(led, &names::pod(cluster, slot.0)),
+            Some(node) => leader_view.members.iter().find(|member| member.id == node),
+            None => member_by_name(leader_view, &names::pod(cluster, slot.0)),
         };
-        (*slot, mark(member))
+        (*slot, desired(member))
     });
-    marks.collect()
+    desired_labels.collect()
 }
 
 /// The member in a pod that does not answer: a voter if there is one of that name.
-fn silent<'a>(led: &'a ClusterView, pod: &str) -> Option<&'a MemberView> {
-    let of_pod = || led.members.iter().filter(|member| member.name == pod);
+fn member_by_name<'a>(leader_view: &'a ClusterView, pod: &str) -> Option<&'a MemberView> {
+    let of_pod = || leader_view.members.iter().filter(|member| member.name == pod);
     of_pod().find(|member| member.role == MemberRole::Voter).or_else(|| of_pod().next())
 }
 
@@ -125,21 +132,24 @@ mod tests {
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::{from_value, json};
 
-    use super::{Mark, marks, missing_conditions};
+    use super::{PodLabels, desired_labels, missing_conditions};
     use crate::cluster::observed::Slot;
     use crate::fixtures::{NAME, at, desired, observed};
 
     #[test]
-    fn pods_are_marked_with_what_their_nodes_are_now() {
+    fn pods_are_labelled_by_the_member_that_runs_in_them() {
         let mut observed = observed(&desired(|_| {}), 3);
         // The disk of slot 1 was emptied: its new node is nobody yet, though the old one of that name still votes.
         let emptied = observed.slots.get_mut(&Slot(1)).and_then(|slot| slot.answer.as_mut()).unwrap();
         emptied.cluster.node_id = NodeId(99);
         // The node of slot 2 does not answer and still counts.
         observed.slots.get_mut(&Slot(2)).unwrap().answer = None;
-        let marks = marks(&observed, NAME);
-        assert_eq!(marks[&Slot(0)], Mark { role: "voter", is_caught_up: true, is_gossip_alive: false });
-        assert_eq!((marks[&Slot(1)].role, marks[&Slot(2)].role), ("none", "voter"));
+        let desired_labels = desired_labels(&observed, NAME);
+        assert_eq!(
+            desired_labels[&Slot(0)],
+            PodLabels { role: "voter", is_caught_up: true, is_gossip_alive: false }
+        );
+        assert_eq!((desired_labels[&Slot(1)].role, desired_labels[&Slot(2)].role), ("none", "voter"));
     }
 
     #[test]
@@ -147,14 +157,14 @@ mod tests {
         let mut observed = observed(&desired(|_| {}), 3);
         let leader = observed.slots.get_mut(&Slot(0)).and_then(|slot| slot.answer.as_mut()).unwrap();
         leader.cluster.members[1].role = MemberRole::Learner;
-        assert_eq!(marks(&observed, NAME)[&Slot(1)].role, "learner");
+        assert_eq!(desired_labels(&observed, NAME)[&Slot(1)].role, "learner");
     }
 
     #[test]
-    fn nobody_is_marked_otherwise_while_nobody_leads() {
+    fn labels_do_not_change_without_a_leader() {
         let mut observed = observed(&desired(|_| {}), 3);
         observed.slots.get_mut(&Slot(0)).unwrap().answer = None;
-        assert!(marks(&observed, NAME).is_empty());
+        assert!(desired_labels(&observed, NAME).is_empty());
     }
 
     #[test]
@@ -165,8 +175,8 @@ mod tests {
             {"type": "holdfast.dev/CaughtUp", "status": "False"},
         ]);
         let pod: Pod = from_value(json!({"metadata": {}, "status": {"conditions": conditions}})).unwrap();
-        let mark = Mark { role: "voter", is_caught_up: true, is_gossip_alive: true };
-        let written = missing_conditions(&pod, mark, at(10));
+        let desired = PodLabels { role: "voter", is_caught_up: true, is_gossip_alive: true };
+        let written = missing_conditions(&pod, desired, at(10));
         let kinds: Vec<_> = written.iter().map(|condition| condition["type"].as_str().unwrap()).collect();
         assert_eq!(kinds, ["holdfast.dev/CaughtUp", "holdfast.dev/GossipAlive"]);
         assert_eq!(written[0]["lastTransitionTime"], "1970-01-01T00:00:10Z");

@@ -7,8 +7,8 @@ use holdfast_crds::{HoldfastConfig, HoldfastConfigSpec, HoldfastConfigStatus};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::condition::{Said, Truth, say, say_stalled};
-use crate::config::decide::{Reason, Remembered, Standing};
+use crate::condition::{ConditionStatus, ConditionValue, set_condition, set_stalled};
+use crate::config::decide::{SyncReason, SyncState, SyncedVersion};
 
 /// The condition that says whether the store has what is wanted.
 pub(super) const SYNCED: &str = "Synced";
@@ -16,13 +16,13 @@ pub(super) const SYNCED: &str = "Synced";
 const READY: &str = "Ready";
 
 /// How old the time of the last look that found all well may become: telling each would be a write every few minutes for each value.
-const SYNCED_TIME_STEP: SignedDuration = SignedDuration::from_secs(3_600);
+const SYNCED_TIME_REFRESH: SignedDuration = SignedDuration::from_secs(3_600);
 
 /// The version that the status remembers.
-pub(super) fn remembered(config: &HoldfastConfig) -> Option<Remembered> {
+pub(super) fn last_synced(config: &HoldfastConfig) -> Option<SyncedVersion> {
     let status = config.status.as_ref()?;
     let revision = u64::try_from(status.revision?).ok()?;
-    Some(Remembered { history: status.history_id.clone()?, revision })
+    Some(SyncedVersion { history: status.history_id.clone()?, revision })
 }
 
 /// Where the value is kept: where it was written, else where the spec wants it.
@@ -46,56 +46,58 @@ fn wanted_target(spec: &HoldfastConfigSpec) -> ValueTarget {
 /// `sha256` is that of the value that is wanted; none where nobody should know it.
 pub(super) fn next(
     config: &HoldfastConfig,
-    standing: &Standing,
+    state: &SyncState,
     sha256: Option<String>,
     now: Timestamp,
 ) -> HoldfastConfigStatus {
     let mut status = config.status.clone().unwrap_or_default();
     let generation = config.metadata.generation;
     status.observed_generation = generation;
-    let said = match standing {
-        Standing::Synced(Remembered { history, revision }) => {
+    let condition = match state {
+        SyncState::Synced(SyncedVersion { history, revision }) => {
             let revision = i64::try_from(*revision).ok();
-            let is_told = status.history_id.as_ref() == Some(history)
+            let is_unchanged = status.history_id.as_ref() == Some(history)
                 && status.revision == revision
                 && status.value_sha256 == sha256;
-            let told = status.last_synced_time.as_ref().filter(|_| is_told).map(|time| time.0);
-            if told.is_none_or(|told| SYNCED_TIME_STEP <= now.duration_since(told)) {
+            let earlier = status.last_synced_time.as_ref().filter(|_| is_unchanged).map(|time| time.0);
+            if earlier.is_none_or(|earlier| SYNCED_TIME_REFRESH <= now.duration_since(earlier)) {
                 status.last_synced_time = Some(Time(now));
             }
             status.target = Some(target(config));
             status.history_id = Some(history.clone());
             status.revision = revision;
             status.value_sha256 = sha256;
-            Said {
-                truth: Truth::True,
+            ConditionValue {
+                status: ConditionStatus::True,
                 reason: SYNCED.into(),
                 message: "the key has the desired value".to_owned(),
             }
         }
-        Standing::Hindered(hindrance) => Said {
-            truth: hindrance.reason.truth(),
-            reason: hindrance.reason.name().into(),
-            message: hindrance.message.clone(),
+        SyncState::OutOfSync(problem) => ConditionValue {
+            status: problem.reason.status(),
+            reason: problem.reason.name().into(),
+            message: problem.message.clone(),
         },
     };
-    say(&mut status.conditions, SYNCED, said.clone(), generation, now);
-    say(&mut status.conditions, READY, said.clone(), generation, now);
-    let is_stalled = matches!(standing, Standing::Hindered(hindrance) if hindrance.reason.is_stall());
-    say_stalled(&mut status.conditions, is_stalled.then_some(said), generation, now);
+    set_condition(&mut status.conditions, SYNCED, condition.clone(), generation, now);
+    set_condition(&mut status.conditions, READY, condition.clone(), generation, now);
+    let is_stalled = matches!(state, SyncState::OutOfSync(problem) if problem.reason.is_stall());
+    set_stalled(&mut status.conditions, is_stalled.then_some(condition), generation, now);
     status
 }
 
 /// When to look again though nothing was heard. Changes in the store and of sources are heard of, so this is for what nobody tells.
-pub(super) fn rest(config: &HoldfastConfig, standing: &Standing) -> Duration {
-    let seconds = match standing {
-        Standing::Synced(_) if config.spec.value_from.is_some() => 60,
-        Standing::Synced(_) => 300,
-        Standing::Hindered(hindrance) => match hindrance.reason {
-            Reason::ClusterNotFound | Reason::ClusterUnavailable | Reason::NamespaceNotFound => 10,
-            Reason::Duplicate => 15,
-            Reason::SourceMissing | Reason::Refused => 60,
-            Reason::Conflict | Reason::Drifted | Reason::InvalidSpec => 300,
+pub(super) fn requeue_interval(config: &HoldfastConfig, state: &SyncState) -> Duration {
+    let seconds = match state {
+        SyncState::Synced(_) if config.spec.value_from.is_some() => 60,
+        SyncState::Synced(_) => 300,
+        SyncState::OutOfSync(problem) => match problem.reason {
+            SyncReason::ClusterNotFound | SyncReason::ClusterUnavailable | SyncReason::NamespaceNotFound => {
+                10
+            }
+            SyncReason::Duplicate => 15,
+            SyncReason::SourceMissing | SyncReason::Refused => 60,
+            SyncReason::Conflict | SyncReason::Drifted | SyncReason::InvalidSpec => 300,
         },
     };
     Duration::from_secs(seconds)
@@ -103,8 +105,8 @@ pub(super) fn rest(config: &HoldfastConfig, standing: &Standing) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use super::{next, remembered};
-    use crate::config::decide::{Hindrance, Reason, Remembered, Standing};
+    use super::{last_synced, next};
+    use crate::config::decide::{SyncProblem, SyncReason, SyncState, SyncedVersion};
     use crate::config::decide_test::resource;
     use jiff::Timestamp;
 
@@ -113,44 +115,46 @@ mod tests {
     }
 
     #[test]
-    fn the_last_version_in_sync_is_remembered_while_another_is_there() {
+    fn the_last_synced_version_is_kept_during_drift() {
         let mut config = resource("color", "red");
-        assert_eq!(remembered(&config), None);
-        let version = Remembered { history: "1f".to_owned(), revision: 7 };
-        let synced = Standing::Synced(version.clone());
+        assert_eq!(last_synced(&config), None);
+        let version = SyncedVersion { history: "1f".to_owned(), revision: 7 };
+        let synced = SyncState::Synced(version.clone());
         config.status = Some(next(&config, &synced, Some("ab".to_owned()), at(1)));
-        assert_eq!(remembered(&config), Some(version.clone()));
+        assert_eq!(last_synced(&config), Some(version.clone()));
 
-        let drifted =
-            Standing::Hindered(Hindrance::new(Reason::Drifted, "the key was deleted by another client"));
+        let drifted = SyncState::OutOfSync(SyncProblem::new(
+            SyncReason::Drifted,
+            "the key was deleted by another client",
+        ));
         let status = next(&config, &drifted, Some("ab".to_owned()), at(2));
-        let told: Vec<_> = status.conditions.iter().map(|c| (&*c.type_, &*c.status, &*c.reason)).collect();
-        assert_eq!(told, [("Synced", "False", "Drifted"), ("Ready", "False", "Drifted")]);
+        let earlier: Vec<_> = status.conditions.iter().map(|c| (&*c.type_, &*c.status, &*c.reason)).collect();
+        assert_eq!(earlier, [("Synced", "False", "Drifted"), ("Ready", "False", "Drifted")]);
         config.status = Some(status);
-        assert_eq!(remembered(&config), Some(version));
+        assert_eq!(last_synced(&config), Some(version));
     }
 
     #[test]
     fn a_conflict_is_stalled_until_the_key_is_in_sync() {
         let mut config = resource("color", "red");
-        let conflict = Standing::Hindered(Hindrance::new(Reason::Conflict, "the key already exists"));
+        let conflict = SyncState::OutOfSync(SyncProblem::new(SyncReason::Conflict, "the key already exists"));
         let status = next(&config, &conflict, None, at(1));
         let stalled = status.conditions.iter().find(|one| one.type_ == "Stalled").unwrap();
         assert_eq!((&*stalled.status, &*stalled.reason), ("True", "Conflict"));
         config.status = Some(status);
-        let synced = Standing::Synced(Remembered { history: "1f".to_owned(), revision: 7 });
+        let synced = SyncState::Synced(SyncedVersion { history: "1f".to_owned(), revision: 7 });
         assert!(next(&config, &synced, None, at(2)).conditions.iter().all(|one| one.type_ != "Stalled"));
     }
 
     #[test]
-    fn a_status_that_says_it_all_stays_as_it_is_for_an_hour() {
+    fn an_unchanged_status_is_refreshed_hourly() {
         let mut config = resource("color", "red");
-        let synced = Standing::Synced(Remembered { history: "1f".to_owned(), revision: 7 });
+        let synced = SyncState::Synced(SyncedVersion { history: "1f".to_owned(), revision: 7 });
         config.status = Some(next(&config, &synced, None, at(1)));
         assert_eq!(config.status, Some(next(&config, &synced, None, at(3_600))));
         let later = next(&config, &synced, None, at(3_601));
         assert_eq!(later.last_synced_time.map(|time| time.0), Some(at(3_601)));
-        let elsewhere = Standing::Synced(Remembered { history: "1f".to_owned(), revision: 8 });
+        let elsewhere = SyncState::Synced(SyncedVersion { history: "1f".to_owned(), revision: 8 });
         let changed = next(&config, &elsewhere, None, at(2));
         assert_eq!(changed.last_synced_time.map(|time| time.0), Some(at(2)));
     }

@@ -6,24 +6,24 @@ use std::collections::BTreeSet;
 
 use holdfast_api::cluster::NodeId;
 
-use super::{Disk, Membership, Pod, World};
+use super::{ClusterModel, ModelDisk, ModelMembership, ModelPod};
 
-impl World {
+impl ClusterModel {
     /// Whether the node in a slot runs.
     pub(crate) fn runs(&self, slot: u32) -> bool {
-        let has_disk = self.claims.get(&slot).is_some_and(|claim| !claim.disk.is_damaged);
-        let runs = |pod: &Pod| pod.is_started && !pod.is_deleting && self.is_up(pod.machine);
+        let has_disk = self.pvcs.get(&slot).is_some_and(|pvc| !pvc.disk.is_damaged);
+        let runs = |pod: &ModelPod| pod.is_started && !pod.is_deleting && self.is_up(pod.kube_node);
         has_disk && self.pods.get(&slot).is_some_and(runs)
     }
 
-    pub(super) fn running(&self) -> impl Iterator<Item = (u32, &Disk)> {
-        let claims = self.claims.iter().filter(|(slot, _)| self.runs(**slot));
-        claims.map(|(slot, claim)| (*slot, &claim.disk))
+    pub(super) fn running(&self) -> impl Iterator<Item = (u32, &ModelDisk)> {
+        let pvcs = self.pvcs.iter().filter(|(slot, _)| self.runs(**slot));
+        pvcs.map(|(slot, pvc)| (*slot, &pvc.disk))
     }
 
     /// The membership in force, be there anybody who knows it or not.
-    pub(crate) fn membership(&self) -> Option<&Membership> {
-        let newest = self.claims.values().map(|claim| &claim.disk).filter(|disk| disk.membership.is_some());
+    pub(crate) fn membership(&self) -> Option<&ModelMembership> {
+        let newest = self.pvcs.values().map(|pvc| &pvc.disk).filter(|disk| disk.membership.is_some());
         newest.max_by_key(|disk| disk.log.len())?.membership.as_ref()
     }
 
@@ -37,12 +37,12 @@ impl World {
     }
 
     pub(crate) fn leader_slot(&self) -> Option<u32> {
-        let leads = |disk: &Disk| disk.node.is_some() && disk.node == self.leader;
+        let leads = |disk: &ModelDisk| disk.node.is_some() && disk.node == self.leader;
         self.running().find(|(_, disk)| leads(disk)).map(|(slot, _)| slot)
     }
 
     /// Whether a majority of those that this node holds for voters would vote for it.
-    fn can_lead(&self, disk: &Disk) -> bool {
+    fn can_lead(&self, disk: &ModelDisk) -> bool {
         let Some(membership) = &disk.membership else { return false };
         let is_voter = |node: Option<NodeId>| node.is_some_and(|node| membership.voters.contains(&node));
         let votes =
@@ -51,7 +51,7 @@ impl World {
     }
 
     pub(crate) fn elect(&mut self) {
-        let leads_on = self.leader_slot().is_some_and(|slot| self.can_lead(&self.claims[&slot].disk));
+        let leads_on = self.leader_slot().is_some_and(|slot| self.can_lead(&self.pvcs[&slot].disk));
         if leads_on {
             return;
         }
@@ -69,7 +69,7 @@ impl World {
     pub(super) fn write(&mut self) {
         let Some(slot) = self.leader_slot() else { return };
         let entry = self.number();
-        let disk = &mut self.claims.get_mut(&slot).unwrap().disk;
+        let disk = &mut self.pvcs.get_mut(&slot).unwrap().disk;
         disk.log.push(entry);
         let (log, membership) = (disk.log.clone(), disk.membership.clone().unwrap());
         let cluster_id = disk.cluster_id.clone();
@@ -81,7 +81,7 @@ impl World {
             .map(|(slot, _)| slot)
             .collect();
         for slot in slots {
-            let disk = &mut self.claims.get_mut(&slot).unwrap().disk;
+            let disk = &mut self.pvcs.get_mut(&slot).unwrap().disk;
             disk.log.clone_from(&log);
             disk.cluster_id.clone_from(&cluster_id);
             disk.membership = Some(membership.clone());
@@ -92,13 +92,13 @@ impl World {
     }
 
     /// Changes the membership if it is the one that the caller saw, and if those who vote afterwards can carry it.
-    pub(super) fn change_members(&mut self, expected: &str, change: impl FnOnce(&mut Membership)) {
+    pub(super) fn change_members(&mut self, expected: &str, change: impl FnOnce(&mut ModelMembership)) {
         let Some(slot) = self.leader_slot() else { return };
-        let mut next = self.claims[&slot].disk.membership.clone().unwrap();
+        let mut next = self.pvcs[&slot].disk.membership.clone().unwrap();
         if next.log_id != expected {
             return;
         }
-        let can_commit = |members: &Membership| members.voters.len() < 2 * self.live(&members.voters);
+        let can_commit = |members: &ModelMembership| members.voters.len() < 2 * self.live(&members.voters);
         let was_able = can_commit(&next);
         change(&mut next);
         let stays = self.leader.is_some_and(|leader| next.voters.contains(&leader));
@@ -106,33 +106,33 @@ impl World {
             return;
         }
         next.log_id = format!("1-0-{}", self.number());
-        self.claims.get_mut(&slot).unwrap().disk.membership = Some(next);
+        self.pvcs.get_mut(&slot).unwrap().disk.membership = Some(next);
         self.write();
     }
 
-    pub(super) fn hand_over(&mut self, to: NodeId) {
+    pub(super) fn transfer_leadership(&mut self, to: NodeId) {
         if self.running().any(|(_, disk)| disk.node == Some(to) && self.can_lead(disk)) {
             self.leader = Some(to);
         }
     }
 
     /// Begins a cluster on a disk.
-    pub(crate) fn begin_cluster(&mut self, slot: u32, cluster_id: &str) {
+    pub(crate) fn bootstrap_cluster(&mut self, slot: u32, cluster_id: &str) {
         let name = holdfast_crds::names::pod(&self.desired.identity.name, slot);
         let entry = self.number();
-        let disk = &mut self.claims.get_mut(&slot).unwrap().disk;
+        let disk = &mut self.pvcs.get_mut(&slot).unwrap().disk;
         let Some(node) = disk.node.filter(|_| disk.membership.is_none()) else { return };
         disk.cluster_id = Some(cluster_id.to_owned());
         disk.log.push(entry);
-        disk.membership = Some(Membership {
+        disk.membership = Some(ModelMembership {
             log_id: format!("1-0-{entry}"),
             voters: [node].into(),
             names: [(node, name)].into(),
-            ..Membership::default()
+            ..ModelMembership::default()
         });
-        self.begun.insert(cluster_id.to_owned());
-        if 1 < self.begun.len() {
-            self.violations.push(format!("a second cluster was begun: {:?}", self.begun));
+        self.cluster_ids.insert(cluster_id.to_owned());
+        if 1 < self.cluster_ids.len() {
+            self.violations.push(format!("a second cluster was begun: {:?}", self.cluster_ids));
         }
     }
 }

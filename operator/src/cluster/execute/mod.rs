@@ -4,15 +4,15 @@
 //! it is about by uid or id, so that it changes nothing else, and may be repeated: whoever finds it half done does it
 //! again.
 
-mod claims;
+mod bootstrap;
 mod finalizer;
-mod founding;
 mod membership;
 mod pods;
+mod pvcs;
 mod stateful_set;
 
 #[cfg(test)]
-mod act_test;
+mod execute_test;
 
 use std::fmt::Debug;
 
@@ -25,15 +25,15 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::cluster::desired::Desired;
-use crate::cluster::observe::Look;
+use crate::cluster::observe::Observation;
 use crate::cluster::plan::{Blocked, Step};
-use crate::kubernetes::{CallError, changing, failed, making};
+use crate::kubernetes::{CallError, failed, patch_params, post_params};
 
 pub(crate) use finalizer::{FINALIZER, set_finalizer};
 
 /// Where a step is taken.
 #[derive(Clone, Copy)]
-pub(crate) struct Scene<'a> {
+pub(crate) struct StepContext<'a> {
     pub(crate) kube: &'a kube::Client,
     /// This installation of the operator.
     pub(crate) operator: &'a str,
@@ -41,23 +41,23 @@ pub(crate) struct Scene<'a> {
     /// The resource as it was read last, with the step in its status.
     pub(crate) cluster: &'a HoldfastCluster,
     /// The look after that.
-    pub(crate) look: &'a Look,
+    pub(crate) observation: &'a Observation,
 }
 
 /// How it went.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Taken {
+pub(crate) enum StepOutcome {
     /// It was asked for, and not refused.
     Done,
     /// It was asked for before, and takes its time.
-    UnderWay,
+    InProgress,
     /// Somebody who has a say in it refuses for the moment.
-    Held(Blocked),
+    Blocked(Blocked),
 }
 
 /// Why a step was not taken.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ActError {
+pub(crate) enum StepError {
     /// What it is about has changed since the last look.
     #[error("{0}")]
     Stale(&'static str),
@@ -65,10 +65,10 @@ pub(crate) enum ActError {
     #[error(transparent)]
     Kubernetes(#[from] CallError),
     /// A member refused, or did not answer.
-    #[error("{doing}: {source}")]
+    #[error("{operation}: {source}")]
     Member {
         /// What it was asked for.
-        doing: &'static str,
+        operation: &'static str,
         /// What it said.
         #[source]
         source: Box<ClientError>,
@@ -78,7 +78,7 @@ pub(crate) enum ActError {
     Client(#[from] BuildError),
 }
 
-impl ActError {
+impl StepError {
     /// Whether another look will tell what to do instead.
     pub(crate) fn is_stale(&self) -> bool {
         match self {
@@ -94,43 +94,45 @@ impl ActError {
 /// Takes a step.
 ///
 /// # Errors
-/// [`ActError`] says why it was not taken, or why nobody knows.
-pub(crate) async fn take(scene: Scene<'_>, step: &Step) -> Result<Taken, ActError> {
+/// [`StepError`] says why it was not taken, or why nobody knows.
+pub(crate) async fn run(context: StepContext<'_>, step: &Step) -> Result<StepOutcome, StepError> {
     match step {
-        Step::Grant => founding::grant(scene).await,
-        Step::Restore => founding::restore(scene).await,
-        Step::DeleteRestoreJob { job_uid } => founding::delete_restore_job(scene, job_uid).await,
-        Step::CreateStatefulSet { replicas } => stateful_set::create(scene, *replicas).await,
-        Step::BindGrant { claim_uid, node } => founding::bind_grant(scene, claim_uid, *node).await,
+        Step::Grant => bootstrap::grant(context).await,
+        Step::Restore => bootstrap::restore(context).await,
+        Step::DeleteRestoreJob { job_uid } => bootstrap::delete_restore_job(context, job_uid).await,
+        Step::CreateStatefulSet { replicas } => stateful_set::create(context, *replicas).await,
+        Step::BindGrant { claim_uid, node } => bootstrap::bind_grant(context, claim_uid, *node).await,
         Step::Bootstrap { slot, node, cluster_id } => {
-            founding::bootstrap(scene, *slot, *node, cluster_id).await
+            bootstrap::bootstrap(context, *slot, *node, cluster_id).await
         }
-        Step::Latch { cluster_id } => founding::latch(scene, cluster_id).await,
+        Step::Latch { cluster_id } => bootstrap::record_cluster_id(context, cluster_id).await,
         Step::SetReplicas { stateful_set_uid, from, to } => {
-            stateful_set::set_replicas(scene, stateful_set_uid, *from, *to).await
+            stateful_set::set_replicas(context, stateful_set_uid, *from, *to).await
         }
         Step::UpdateTemplate { stateful_set_uid, spec_hash } => {
-            stateful_set::update_template(scene, stateful_set_uid, spec_hash).await
+            stateful_set::update_template(context, stateful_set_uid, spec_hash).await
         }
-        Step::OrphanStatefulSet { stateful_set_uid } => stateful_set::orphan(scene, stateful_set_uid).await,
-        Step::GrowClaim { slot, claim_uid, size } => claims::grow(scene, *slot, claim_uid, size).await,
+        Step::OrphanStatefulSet { stateful_set_uid } => stateful_set::orphan(context, stateful_set_uid).await,
+        Step::GrowClaim { slot, claim_uid, size } => pvcs::grow(context, *slot, claim_uid, size).await,
         Step::AddMember { slot, node, membership_log_id } => {
-            membership::add(scene, *slot, *node, membership_log_id).await
+            membership::add(context, *slot, *node, membership_log_id).await
         }
         Step::Promote { node, membership_log_id } => {
-            membership::promote(scene, *node, membership_log_id).await
+            membership::promote(context, *node, membership_log_id).await
         }
         Step::RemoveMember { node, membership_log_id } => {
-            membership::remove(scene, *node, membership_log_id).await
+            membership::remove(context, *node, membership_log_id).await
         }
-        Step::TransferLeader { from, to } => membership::transfer(scene, *from, *to).await,
-        Step::DeletePod { slot, pod_uid, way, reason: _ } => pods::delete(scene, *slot, pod_uid, *way).await,
+        Step::TransferLeader { from, to } => membership::transfer(context, *from, *to).await,
+        Step::DeletePod { slot, pod_uid, way, reason: _ } => {
+            pods::delete(context, *slot, pod_uid, *way).await
+        }
         Step::DeleteClaim { slot, claim_uid, keeps_volume } => {
-            claims::delete(scene, *slot, claim_uid, *keeps_volume).await
+            pvcs::delete(context, *slot, claim_uid, *keeps_volume).await
         }
         Step::Release => {
-            set_finalizer(scene.kube, scene.cluster, false).await?;
-            Ok(Taken::Done)
+            set_finalizer(context.kube, context.cluster, false).await?;
+            Ok(StepOutcome::Done)
         }
     }
 }
@@ -147,10 +149,13 @@ pub(crate) async fn write_status(
     let clusters: Api<HoldfastCluster> =
         Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
     let next = HoldfastCluster { status: Some(status), ..cluster.clone() };
-    clusters.replace_status(&next.name_any(), &making(), &next).await.map_err(failed("update the status"))
+    clusters
+        .replace_status(&next.name_any(), &post_params(), &next)
+        .await
+        .map_err(failed("update the status"))
 }
 
-impl Scene<'_> {
+impl StepContext<'_> {
     /// Objects of the cluster's namespace.
     fn api<K>(self) -> Api<K>
     where
@@ -162,13 +167,13 @@ impl Scene<'_> {
 }
 
 /// Makes an object, unless it is there.
-async fn make<K>(api: &Api<K>, object: &K, doing: &'static str) -> Result<(), ActError>
+async fn create_if_missing<K>(api: &Api<K>, object: &K, operation: &'static str) -> Result<(), StepError>
 where
     K: Clone + DeserializeOwned + serde::Serialize + Debug,
 {
-    let Err(error) = api.create(&making(), object).await else { return Ok(()) };
+    let Err(error) = api.create(&post_params(), object).await else { return Ok(()) };
     let exists = matches!(&error, kube::Error::Api(status) if status.is_already_exists());
-    if exists { Ok(()) } else { Err(failed(doing)(error).into()) }
+    if exists { Ok(()) } else { Err(failed(operation)(error).into()) }
 }
 
 /// Deletes the object that has this uid, and no other one of its name.
@@ -177,35 +182,40 @@ async fn delete<K>(
     name: &str,
     uid: &str,
     how: DeleteParams,
-    doing: &'static str,
-) -> Result<Taken, ActError>
+    operation: &'static str,
+) -> Result<StepOutcome, StepError>
 where
     K: Clone + DeserializeOwned + Debug,
 {
     let itself = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
-    api.delete(name, &how.preconditions(itself)).await.map_err(failed(doing))?;
-    Ok(Taken::Done)
+    api.delete(name, &how.preconditions(itself)).await.map_err(failed(operation))?;
+    Ok(StepOutcome::Done)
 }
 
 /// Reads the object that has this uid.
-async fn read<K>(api: &Api<K>, name: &str, uid: &str, doing: &'static str) -> Result<K, ActError>
+async fn read<K>(api: &Api<K>, name: &str, uid: &str, operation: &'static str) -> Result<K, StepError>
 where
     K: Resource + Clone + DeserializeOwned + Debug,
 {
-    let object = api.get(name).await.map_err(failed(doing))?;
+    let object = api.get(name).await.map_err(failed(operation))?;
     if object.uid().as_deref() == Some(uid) {
         Ok(object)
     } else {
-        Err(ActError::Stale("the object was replaced by another of the same name"))
+        Err(StepError::Stale("the object was replaced by another of the same name"))
     }
 }
 
 /// Changes an object that was read, unless somebody else has changed it since.
-async fn change<K>(api: &Api<K>, object: &K, mut patch: Value, doing: &'static str) -> Result<(), ActError>
+async fn patch_observed<K>(
+    api: &Api<K>,
+    object: &K,
+    mut patch: Value,
+    operation: &'static str,
+) -> Result<(), StepError>
 where
     K: Resource + Clone + DeserializeOwned + Debug,
 {
     patch["metadata"]["resourceVersion"] = json!(object.resource_version());
-    api.patch(&object.name_any(), &changing(), &Patch::Merge(patch)).await.map_err(failed(doing))?;
+    api.patch(&object.name_any(), &patch_params(), &Patch::Merge(patch)).await.map_err(failed(operation))?;
     Ok(())
 }

@@ -24,7 +24,7 @@ pub(crate) const NOTE_BYTES_MAX: usize = 1_024;
 
 /// What both controllers are given.
 #[derive(Clone)]
-pub struct EntriesContext {
+pub struct ControllerContext {
     /// The API server.
     pub kube: kube::Client,
     /// The namespaces whose resources are looked after; all of them when empty.
@@ -33,7 +33,7 @@ pub struct EntriesContext {
     pub image: ImageSpec,
 }
 
-impl EntriesContext {
+impl ControllerContext {
     /// Writes events.
     pub(crate) fn recorder(&self) -> Recorder {
         Recorder::new(self.kube.clone(), Reporter::from(FIELD_MANAGER))
@@ -42,7 +42,7 @@ impl EntriesContext {
 
 /// Runs a controller for each of these namespaces, or one for all that there are when none is named, until `stop`. What is
 /// under way then is dropped: it may end anywhere, and whoever goes on looks anew.
-pub(crate) async fn run_in_each<Running: Future<Output = ()>>(
+pub(crate) async fn run_per_namespace<Running: Future<Output = ()>>(
     namespaces: &[String],
     stop: &CancellationToken,
     controller: impl Fn(Option<String>) -> Running,
@@ -53,7 +53,7 @@ pub(crate) async fn run_in_each<Running: Future<Output = ()>>(
 }
 
 /// All objects of a kind that a controller is about.
-pub(crate) fn within<K>(kube: &kube::Client, scope: Option<&str>) -> Api<K>
+pub(crate) fn scoped_api<K>(kube: &kube::Client, scope: Option<&str>) -> Api<K>
 where
     K: Resource<Scope = NamespaceResourceScope>,
     K::DynamicType: Default,
@@ -65,14 +65,14 @@ where
 }
 
 /// Writes an event about an object. One that cannot be written is no reason to stop.
-pub(crate) async fn tell(
+pub(crate) async fn publish_event(
     recorder: &Recorder,
     about: &ObjectReference,
     type_: EventType,
     reason: &str,
     note: &str,
 ) {
-    let note = Some(beginning(note, NOTE_BYTES_MAX).to_owned());
+    let note = Some(truncate(note, NOTE_BYTES_MAX).to_owned());
     let event = Event { type_, reason: reason.to_owned(), note, action: reason.to_owned(), secondary: None };
     if let Err(error) = recorder.publish(&event, about).await {
         tracing::debug!(%error, reason, "failed to write an event");
@@ -80,18 +80,18 @@ pub(crate) async fn tell(
 }
 
 /// As much of a text as fits.
-pub(crate) fn beginning(text: &str, bytes_max: usize) -> &str {
+pub(crate) fn truncate(text: &str, bytes_max: usize) -> &str {
     let end = (0..=bytes_max.min(text.len())).rev().find(|&end| text.is_char_boundary(end));
     &text[..end.unwrap_or_default()]
 }
 
 /// When to look again after a call to the API server failed.
-pub(crate) fn after(error: &CallError) -> Action {
+pub(crate) fn requeue_after_error(error: &CallError) -> Action {
     Action::requeue(if error.is_stale() { STALE_RETRY } else { FAILURE_RETRY })
 }
 
 /// Logs how one look at an object ended, where somebody may have to act.
-pub(crate) fn log<T>(ended: Result<T, controller::Error<CallError, watcher::Error>>) {
+pub(crate) fn log_result<T>(ended: Result<T, controller::Error<CallError, watcher::Error>>) {
     match ended {
         // An object may be gone before its turn comes.
         Ok(_) | Err(controller::Error::ObjectNotFound(_)) => {}
@@ -108,13 +108,13 @@ pub(crate) fn log<T>(ended: Result<T, controller::Error<CallError, watcher::Erro
 
 #[cfg(test)]
 mod tests {
-    use super::beginning;
+    use super::truncate;
 
     #[test]
-    fn a_note_is_cut_between_characters() {
-        assert_eq!(beginning("größe", 3), "gr");
-        assert_eq!(beginning("größe", 4), "grö");
-        assert_eq!(beginning("größe", 100), "größe");
-        assert_eq!(beginning("", 3), "");
+    fn a_note_is_truncated_at_a_character_boundary() {
+        assert_eq!(truncate("größe", 3), "gr");
+        assert_eq!(truncate("größe", 4), "grö");
+        assert_eq!(truncate("größe", 100), "größe");
+        assert_eq!(truncate("", 3), "");
     }
 }

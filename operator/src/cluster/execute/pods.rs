@@ -7,25 +7,25 @@ use kube::api::DeleteParams;
 use kube::core::Status;
 use serde_json::json;
 
-use crate::cluster::act::{ActError, Scene, Taken, delete as delete_object};
+use crate::cluster::execute::{StepContext, StepError, StepOutcome, delete as delete_object};
 use crate::cluster::observed::Slot;
 use crate::cluster::plan::{Blocked, DeletionWay, Guard};
-use crate::kubernetes::{failed, making};
+use crate::kubernetes::{failed, post_params};
 
 pub(super) async fn delete(
-    scene: Scene<'_>,
+    context: StepContext<'_>,
     slot: Slot,
     uid: &str,
     way: DeletionWay,
-) -> Result<Taken, ActError> {
-    let seen = scene.look.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
+) -> Result<StepOutcome, StepError> {
+    let seen = context.observation.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
     let Some(pod) = seen.filter(|pod| pod.uid == uid) else {
-        return Err(ActError::Stale("the pod no longer exists"));
+        return Err(StepError::Stale("the pod no longer exists"));
     };
     if pod.is_deleting {
-        return Ok(Taken::UnderWay);
+        return Ok(StepOutcome::InProgress);
     }
-    let (pods, name): (Api<Pod>, _) = (scene.api(), names::pod(&scene.desired.identity.name, slot.0));
+    let (pods, name): (Api<Pod>, _) = (context.api(), names::pod(&context.desired.identity.name, slot.0));
     match way {
         DeletionWay::Evict => evict(&pods, &name, uid).await,
         // A pod is never forced: without its kubelet's word it may still run.
@@ -38,14 +38,14 @@ pub(super) async fn delete(
 /// Asks the eviction API, which counts with the disruption budget.
 ///
 /// The body names no version: the server takes it as the one that it has, `policy/v1` or an older one.
-async fn evict(pods: &Api<Pod>, name: &str, uid: &str) -> Result<Taken, ActError> {
+async fn evict(pods: &Api<Pod>, name: &str, uid: &str) -> Result<StepOutcome, StepError> {
     let eviction = json!({"metadata": {"name": name}, "deleteOptions": {"preconditions": {"uid": uid}}});
-    let evicted = pods.create_subresource::<_, Status>("eviction", name, &making(), &eviction).await;
+    let evicted = pods.create_subresource::<_, Status>("eviction", name, &post_params(), &eviction).await;
     match evicted.map_err(failed("evict the pod")) {
-        Ok(_) => Ok(Taken::Done),
+        Ok(_) => Ok(StepOutcome::Done),
         Err(error) if error.is_too_many_requests() => {
             let reason = format!("the PodDisruptionBudget does not allow evicting {name} yet ({error})");
-            Ok(Taken::Held(Blocked { guard: Guard::QuorumMargin, reason }))
+            Ok(StepOutcome::Blocked(Blocked { guard: Guard::QuorumMargin, reason }))
         }
         Err(error) => Err(error.into()),
     }

@@ -1,0 +1,159 @@
+//! Who belongs to the cluster: its leader is asked, and refuses by itself what is not safe.
+
+use std::time::Duration;
+
+use holdfast_api::client::{Answer, Client, ClientError};
+use holdfast_api::cluster::{AddMemberRequest, JoinRole, NodeId, PromoteRequest, TransferRequest};
+use holdfast_api::{Applied, ErrorCode};
+
+use crate::cluster::execute::{StepContext, StepError, StepOutcome};
+use crate::cluster::observed::Slot;
+use crate::cluster::plan::{Blocked, Guard};
+
+/// How long a change may take: it is an entry in the log of both memberships, with perhaps an election in between.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What the cluster refuses for the moment, and the guard that says the same.
+const TRANSIENT_ERRORS: [(ErrorCode, Guard); 6] = [
+    (ErrorCode::ChangeInFlight, Guard::InFlight),
+    (ErrorCode::IdempotencyInFlight, Guard::InFlight),
+    (ErrorCode::NotCaughtUp, Guard::CatchingUp),
+    (ErrorCode::WouldLoseQuorum, Guard::QuorumMargin),
+    (ErrorCode::LastVoter, Guard::QuorumMargin),
+    (ErrorCode::NoLeader, Guard::QuorumLost),
+];
+/// What it refuses because something has changed.
+const STALE_ERRORS: [ErrorCode; 2] = [ErrorCode::MembershipChanged, ErrorCode::MemberNotFound];
+
+pub(super) async fn add(
+    context: StepContext<'_>,
+    slot: Slot,
+    node: NodeId,
+    log_id: &str,
+) -> Result<StepOutcome, StepError> {
+    let response = context.observation.observed.slots.get(&slot).and_then(|seen| seen.answer.as_ref());
+    let Some(itself) =
+        response.map(|response| &response.cluster.this_node).filter(|itself| itself.id == node)
+    else {
+        return Err(StepError::Stale("the pod now runs a different member"));
+    };
+    let request = AddMemberRequest {
+        id: node,
+        name: itself.name.clone(),
+        api: itself.api.clone(),
+        peer: itself.peer.clone(),
+        gossip: itself.gossip.clone(),
+        role: JoinRole::Voter,
+        expected_membership_log_id: log_id.to_owned(),
+    };
+    outcome("add a learner", leader(context)?.add_member(&request).await)
+}
+
+pub(super) async fn promote(
+    context: StepContext<'_>,
+    node: NodeId,
+    log_id: &str,
+) -> Result<StepOutcome, StepError> {
+    let request = PromoteRequest { expected_membership_log_id: log_id.to_owned() };
+    outcome("promote a learner", leader(context)?.promote_member(node, &request).await)
+}
+
+pub(super) async fn remove(
+    context: StepContext<'_>,
+    node: NodeId,
+    log_id: &str,
+) -> Result<StepOutcome, StepError> {
+    outcome("remove a member", leader(context)?.remove_member(node, log_id).await)
+}
+
+pub(super) async fn transfer(
+    context: StepContext<'_>,
+    from: NodeId,
+    to: NodeId,
+) -> Result<StepOutcome, StepError> {
+    if context.observation.observed.led().map(|leader_view| leader_view.node_id) != Some(from) {
+        return Err(StepError::Stale("the leader has changed"));
+    }
+    let request = TransferRequest { to: Some(to) };
+    outcome("transfer leadership", leader(context)?.transfer_leader(&request).await)
+}
+
+/// A client of the node that leads.
+fn leader(context: StepContext<'_>) -> Result<Client, StepError> {
+    let observed = &context.observation.observed;
+    let slot = observed.led().and_then(|leader_view| observed.slot_of(leader_view.node_id));
+    client(context, slot.ok_or(StepError::Stale("the cluster no longer has a leader"))?)
+}
+
+/// A client of the node in a slot, for calls that change something.
+pub(super) fn client(context: StepContext<'_>, slot: Slot) -> Result<Client, StepError> {
+    let pod = context.observation.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
+    let address = pod
+        .and_then(|pod| pod.ip.as_deref())
+        .ok_or(StepError::Stale("the pod no longer has an IP address"))?;
+    Ok(context
+        .observation
+        .members
+        .client(address)?
+        .with_attempt_timeout(CHANGE_TIMEOUT)
+        .with_deadline(CHANGE_TIMEOUT))
+}
+
+/// What an answer means for the step. One that was lost is found out by the next look.
+pub(super) fn outcome<T>(
+    operation: &'static str,
+    response: Result<Answer<T>, ClientError>,
+) -> Result<StepOutcome, StepError> {
+    let Err(error) = response else { return Ok(StepOutcome::Done) };
+    let code = error.code();
+    if let Some((_, guard)) = TRANSIENT_ERRORS.into_iter().find(|(held, _)| Some(*held) == code) {
+        return Ok(StepOutcome::Blocked(Blocked { guard, reason: format!("{operation}: {error}") }));
+    }
+    if code.is_some_and(|code| STALE_ERRORS.contains(&code)) {
+        return Err(StepError::Stale("the membership has changed"));
+    }
+    // What a proxy refuses, it refuses again, and no look will tell.
+    let is_of_cluster = !matches!(error, ClientError::Protocol { .. });
+    if is_of_cluster && error.applied() == Applied::Unknown {
+        return Ok(StepOutcome::InProgress);
+    }
+    Err(StepError::Member { operation, source: Box::new(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_api::client::{Answer, ClientError, ProtocolError};
+    use holdfast_api::{ErrorCode, Problem};
+
+    use super::{StepOutcome, outcome};
+    use crate::cluster::plan::Guard;
+
+    fn refused(code: ErrorCode) -> Result<Answer<()>, ClientError> {
+        Err(Problem::new(code, "because").into())
+    }
+
+    #[test]
+    fn a_temporary_error_blocks_the_step() {
+        for (code, expected) in
+            [(ErrorCode::NotCaughtUp, Guard::CatchingUp), (ErrorCode::WouldLoseQuorum, Guard::QuorumMargin)]
+        {
+            let Ok(StepOutcome::Blocked(blocked)) = outcome("do it", refused(code)) else {
+                panic!("{code:?}")
+            };
+            assert_eq!(blocked.guard, expected);
+        }
+    }
+
+    #[test]
+    fn an_unknown_outcome_is_in_progress_and_a_changed_membership_is_stale() {
+        assert_eq!(outcome("do it", refused(ErrorCode::OutcomeUnknown)).unwrap(), StepOutcome::InProgress);
+        assert!(outcome("do it", refused(ErrorCode::MembershipChanged)).unwrap_err().is_stale());
+        assert!(!outcome("do it", refused(ErrorCode::Unauthenticated)).unwrap_err().is_stale());
+    }
+
+    #[test]
+    fn a_rejection_by_a_proxy_is_an_error() {
+        let foreign = ClientError::Protocol { status: 403, detail: ProtocolError::NotAProblem };
+        assert!(!outcome::<()>("do it", Err(foreign)).unwrap_err().is_stale());
+    }
+}

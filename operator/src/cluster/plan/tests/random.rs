@@ -1,0 +1,177 @@
+//! Random lives of a cluster. Whatever happens, nothing that was promised is lost; and once nothing happens any more, all is
+//! as it should be.
+//!
+//! Disks are lost only while the others have everything: no operator brings back what nobody has.
+
+use holdfast_crds::{HoldfastClusterStatus, names};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use crate::cluster::desired::SpecHash;
+use crate::cluster::plan::model::{BROKEN, ClusterModel, ReconcileEnd};
+use crate::cluster::plan::{Decision, Step};
+
+/// What can happen.
+#[derive(Debug, Clone, Copy)]
+enum RandomEvent {
+    PodEnds,
+    KubeNodeStops,
+    KubeNodeReturns,
+    DiskIsEmptied,
+    DataIsDamaged,
+    PvcIsDeleted,
+    Template(&'static str),
+    Size(i32),
+    Hibernates(bool),
+    Paused(bool),
+    StatefulSetIsDeleted,
+    StatefulSetIsScaled,
+    StatusIsLost,
+    /// The operator dies between writing a step down and taking it.
+    OperatorDies,
+    /// The same, but it was only slow: it takes the step when another one has gone on.
+    OperatorStalls,
+    StalledOperatorResumes,
+}
+
+const EVENTS: [RandomEvent; 22] = [
+    RandomEvent::PodEnds,
+    RandomEvent::KubeNodeStops,
+    RandomEvent::KubeNodeReturns,
+    RandomEvent::DiskIsEmptied,
+    RandomEvent::DataIsDamaged,
+    RandomEvent::PvcIsDeleted,
+    RandomEvent::Template("a"),
+    RandomEvent::Template("b"),
+    RandomEvent::Template(BROKEN),
+    RandomEvent::Size(1),
+    RandomEvent::Size(3),
+    RandomEvent::Size(5),
+    RandomEvent::Hibernates(true),
+    RandomEvent::Hibernates(false),
+    RandomEvent::Paused(true),
+    RandomEvent::Paused(false),
+    RandomEvent::StatefulSetIsDeleted,
+    RandomEvent::StatefulSetIsScaled,
+    RandomEvent::StatusIsLost,
+    RandomEvent::OperatorDies,
+    RandomEvent::OperatorStalls,
+    RandomEvent::StalledOperatorResumes,
+];
+
+struct RandomRun {
+    model: ClusterModel,
+    stalled: Option<Step>,
+}
+
+impl RandomRun {
+    /// Whether all others have what is on a disk, and are enough without it.
+    fn can_lose(&self, slot: u32) -> bool {
+        let model = &self.model;
+        let (Some(now), Some(pvc), Some(_)) =
+            (model.membership(), model.pvcs.get(&slot), model.status.cluster_id.as_ref())
+        else {
+            return false;
+        };
+        let is_voter = pvc.disk.node.is_some_and(|node| now.voters.contains(&node));
+        let whole = model.pvcs.iter().filter(|(other, pvc)| {
+            let is_voter = pvc.disk.node.is_some_and(|node| now.voters.contains(&node));
+            **other != slot && is_voter && !pvc.is_deleting && model.runs(**other)
+        });
+        !is_voter || (3 <= now.voters.len() && whole.count() == now.voters.len() - 1)
+    }
+
+    fn apply(&mut self, event: RandomEvent, slot: u32) {
+        let can_lose = self.can_lose(slot);
+        let model = &mut self.model;
+        let is_known = model.status.cluster_id.is_some();
+        let kube_node = usize::try_from(slot).unwrap();
+        match event {
+            RandomEvent::PodEnds => {
+                if let Some(pod) = model.pods.get_mut(&slot) {
+                    pod.is_deleting = true;
+                }
+            }
+            RandomEvent::KubeNodeStops => model.kube_nodes[kube_node] = Some(model.now),
+            RandomEvent::KubeNodeReturns => model.kube_nodes[kube_node] = None,
+            RandomEvent::DiskIsEmptied if can_lose => model.empty_disk(slot),
+            RandomEvent::DataIsDamaged if can_lose => model.damage_disk(slot),
+            RandomEvent::PvcIsDeleted if can_lose => {
+                if let Some(pvc) = model.pvcs.get_mut(&slot) {
+                    pvc.is_deleting = true;
+                }
+            }
+            RandomEvent::DiskIsEmptied | RandomEvent::DataIsDamaged | RandomEvent::PvcIsDeleted => {}
+            RandomEvent::Template(spec_hash) => model.change_template(spec_hash),
+            RandomEvent::Size(voters) => model.resize(voters),
+            RandomEvent::Hibernates(is_hibernating) => model.desired.is_hibernating = is_hibernating,
+            RandomEvent::Paused(is_paused) => model.desired.is_paused = is_paused,
+            RandomEvent::StatefulSetIsDeleted => model.orphan(),
+            RandomEvent::StatefulSetIsScaled => {
+                if let Some(set) = model.set.as_mut().filter(|_| is_known) {
+                    set.replicas = slot;
+                }
+            }
+            RandomEvent::StatusIsLost => {
+                if is_known {
+                    model.status = HoldfastClusterStatus::default();
+                }
+            }
+            RandomEvent::OperatorDies => drop(model.reconcile(ReconcileEnd::CrashesAfterIntent)),
+            RandomEvent::OperatorStalls => {
+                if let Decision::Step(step) = model.reconcile(ReconcileEnd::CrashesAfterIntent) {
+                    self.stalled = Some(step);
+                }
+            }
+            RandomEvent::StalledOperatorResumes => {
+                if let Some(step) = self.stalled.take() {
+                    model.take(&step);
+                }
+            }
+        }
+    }
+
+    /// Nothing happens any more, and nobody wants anything that cannot be.
+    fn heal(&mut self) {
+        let model = &mut self.model;
+        model.kube_nodes = Default::default();
+        model.desired.is_paused = false;
+        model.desired.is_hibernating = false;
+        if model.desired.spec_hash == SpecHash(BROKEN.to_owned()) {
+            model.change_template("c");
+        }
+        model.settle();
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 150,
+        rng_seed: RngSeed::Fixed(0x686f_6c64_6661_7374),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn random_faults_lose_no_write_and_the_cluster_converges(
+        events in proptest::collection::vec((0..EVENTS.len(), 0_u32..5, 0_usize..16), 0..14),
+    ) {
+        let mut run = RandomRun { model: ClusterModel::new(3), stalled: None };
+        for (event, slot, reconciles) in events {
+            run.apply(EVENTS[event], slot);
+            run.model.run_for(reconciles);
+        }
+        run.heal();
+        let model = &run.model;
+        prop_assert!(model.violations.is_empty(), "{}", model.summary());
+        let voters = model.desired.size.voters();
+        let expected: Vec<String> = (0..voters).map(|slot| names::pod("prod", slot)).collect();
+        let now = model.membership().unwrap();
+        let mut members: Vec<String> = now.names.values().cloned().collect();
+        members.sort();
+        prop_assert_eq!(members, expected, "{}", model.summary());
+        prop_assert!(now.learners.is_empty() && model.has_quorum());
+        prop_assert!(model.pvcs.keys().copied().eq(0..voters), "{}", model.summary());
+        prop_assert!(model.pods.values().all(|pod| pod.spec_hash == model.desired.spec_hash));
+    }
+}

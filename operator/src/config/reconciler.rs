@@ -1,0 +1,371 @@
+//! Looks after one value: reads everything that the decision rests on, and does what was decided, one step after the other.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_api::client::{IdempotencyKey, WriteCondition, WriteOptions};
+use holdfast_api::config::ETag;
+use holdfast_crds::{HoldfastCluster, HoldfastConfig};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kube::api::Patch;
+use kube::runtime::controller::Action;
+use kube::runtime::events::{EventType, Recorder};
+use kube::runtime::reflector::Store as Objects;
+use kube::{Api, Resource, ResourceExt};
+use serde_json::json;
+
+use crate::condition::reason_of;
+use crate::config::connection::{RequestFailure, StoreConnection, StoreConnections};
+use crate::config::decide::{
+    ConfigAction, ConfigInput, StoreState, SyncProblem, SyncReason, SyncState, decide, idempotency_key,
+    sha256, tag,
+};
+use crate::config::rate_limit::WriteLimiter;
+use crate::config::{FINALIZER, GuardedConfig, source, status};
+use crate::controller::{ControllerContext, publish_event};
+use crate::kubernetes::{CallError, failed, patch_params, post_params};
+
+/// Steps of one look: a finalizer, a write and the look that finds it are three.
+const STEPS_MAX: u32 = 6;
+/// How soon to look again when the last look settled nothing.
+const RETRY_SOON: Duration = Duration::from_secs(1);
+
+/// What all values share.
+pub(super) struct ConfigReconciler {
+    pub(super) kube: kube::Client,
+    /// The resources as the watch has them.
+    pub(super) objects: Objects<GuardedConfig>,
+    pub(super) connections: StoreConnections,
+    recorder: Recorder,
+    rate_limit: Mutex<WriteLimiter>,
+}
+
+/// What came of a step.
+enum NextStep {
+    /// Look again at once, at the resource as it is after it.
+    Continue(Box<HoldfastConfig>),
+    /// Leave it for now.
+    Requeue(Action),
+}
+
+/// One look, and the way to the store.
+struct ConfigObservation {
+    input: ConfigInput,
+    connection: Option<Arc<StoreConnection>>,
+}
+
+/// Brings one value to where its resource wants it, as far as possible now.
+///
+/// # Errors
+/// [`CallError`] when the API server did not do what it was asked.
+pub(super) async fn reconcile(
+    object: Arc<GuardedConfig>,
+    reconciler: Arc<ConfigReconciler>,
+) -> Result<Action, CallError> {
+    let (name, namespace) = (object.name_any(), object.namespace().unwrap_or_default());
+    let objects: Api<GuardedConfig> = Api::namespaced(reconciler.kube.clone(), &namespace);
+    let object = objects.get_opt(&name).await.map_err(failed("read the HoldfastConfig"))?;
+    let Some(object) = object else { return Ok(Action::await_change()) };
+    let about = object.object_ref(&());
+    let mut config = match object.0 {
+        Ok(config) => Box::new(config),
+        Err(invalid) => {
+            let reason = SyncReason::InvalidSpec.name();
+            publish_event(&reconciler.recorder, &about, EventType::Warning, reason, &invalid.to_string())
+                .await;
+            return Ok(Action::await_change());
+        }
+    };
+    for _ in 0..STEPS_MAX {
+        match reconciler.step(config).await? {
+            NextStep::Continue(changed) => config = changed,
+            NextStep::Requeue(action) => return Ok(action),
+        }
+    }
+    Ok(Action::requeue(RETRY_SOON))
+}
+
+impl ConfigReconciler {
+    pub(super) fn new(context: &ControllerContext, objects: Objects<GuardedConfig>) -> Self {
+        Self {
+            kube: context.kube.clone(),
+            objects,
+            connections: StoreConnections::default(),
+            recorder: context.recorder(),
+            rate_limit: Mutex::default(),
+        }
+    }
+
+    /// Looks, decides and does one thing.
+    async fn step(&self, config: Box<HoldfastConfig>) -> Result<NextStep, CallError> {
+        let ConfigObservation { input, connection } = self.observe(&config).await?;
+        match decide(&input) {
+            ConfigAction::Nothing => Ok(NextStep::Requeue(Action::await_change())),
+            ConfigAction::Report(state) => {
+                let source = config.spec.value_from.as_ref();
+                let is_secret = source.is_some_and(|source| source.secret_key_ref.is_some());
+                // Whoever may read the status could try out what a short secret is.
+                let value = input.wanted.ok().filter(|_| !is_secret);
+                self.report(&config, &state, value.map(|value| sha256(&value.bytes))).await
+            }
+            ConfigAction::AddFinalizer => {
+                let finalizers = config.finalizers().iter().cloned().chain([FINALIZER.to_owned()]);
+                self.set_finalizers(&config, finalizers.collect()).await.map(NextStep::Continue)
+            }
+            ConfigAction::RemoveFinalizer(release) => {
+                if let Some(note) = release.note() {
+                    self.publish_event(&config, EventType::Normal, "ValueKept", note).await;
+                }
+                let others = config.finalizers().iter().filter(|finalizer| *finalizer != FINALIZER);
+                let released = self.set_finalizers(&config, others.cloned().collect()).await?;
+                let is_going = input.is_deleting;
+                Ok(if is_going {
+                    NextStep::Requeue(Action::await_change())
+                } else {
+                    NextStep::Continue(released)
+                })
+            }
+            ConfigAction::Write { over, seen_at, cause } => {
+                let (Some(connection), Ok(value)) = (connection, input.wanted) else {
+                    return Ok(retry_soon());
+                };
+                if let Err(pause) = self.may_write(&connection, &config, &value.bytes) {
+                    return self.wait(&config, pause).await;
+                }
+                let options = options(&config, over, seen_at, Some(input.owner));
+                let (namespace, key) = (&config.spec.namespace, &config.spec.key);
+                let written =
+                    connection.client.put_config(namespace, key, value.bytes, &value.content_type, &options);
+                match written.await {
+                    Ok(_) => {
+                        self.publish_event(&config, EventType::Normal, cause.name(), cause.note()).await;
+                        Ok(NextStep::Continue(config))
+                    }
+                    Err(error) => self.handle_failure(&config, RequestFailure::of(&error)).await,
+                }
+            }
+            ConfigAction::Delete { revision } => {
+                let Some(connection) = connection else { return Ok(retry_soon()) };
+                if let Err(pause) = self.may_write(&connection, &config, b"") {
+                    return Ok(NextStep::Requeue(Action::requeue(pause)));
+                }
+                let options = options(&config, Some(revision), revision, None);
+                let target = status::target(&config);
+                let deleted = connection.client.delete_config(&target.namespace, &target.key, &options);
+                match deleted.await {
+                    Ok(_) => {
+                        self.publish_event(&config, EventType::Normal, "Deleted", "deleted the key").await;
+                        Ok(NextStep::Continue(config))
+                    }
+                    Err(error) => self.handle_failure(&config, RequestFailure::of(&error)).await,
+                }
+            }
+        }
+    }
+
+    /// Reads all that a decision rests on.
+    async fn observe(&self, config: &HoldfastConfig) -> Result<ConfigObservation, CallError> {
+        let (name, namespace) = (config.name_any(), config.namespace().unwrap_or_default());
+        let (spec, target) = (&config.spec, status::target(config));
+        let clusters: Api<HoldfastCluster> = Api::namespaced(self.kube.clone(), &namespace);
+        let cluster =
+            clusters.get_opt(&target.cluster_ref).await.map_err(failed("read the HoldfastCluster"))?;
+        let cluster_uid = cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
+        let wanted = source::wanted(&self.kube, config).await?;
+        let (store, connection) = match cluster {
+            None => {
+                self.connections.forget(&namespace, &target.cluster_ref);
+                (StoreState::NoCluster, None)
+            }
+            Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => {
+                (StoreState::ClusterDeleting, None)
+            }
+            // Its Service may not exist yet, and DNS would cache that for every client.
+            Some(cluster) if cluster.status.as_ref().is_none_or(|status| status.conditions.is_empty()) => {
+                (StoreState::Unavailable("the operator has not created it yet".to_owned()), None)
+            }
+            Some(cluster) => match self.connections.get(&self.kube, &cluster).await {
+                Ok(connection) => {
+                    (connection.observe(&target.namespace, &target.key).await, Some(connection))
+                }
+                Err(error) => (StoreState::Unavailable(error.to_string()), None),
+            },
+        };
+        let (older, younger) = duplicates(&self.objects, config);
+        let input = ConfigInput {
+            owner: tag(&cluster_uid, &namespace, &name),
+            on_conflict: spec.conflict_policy,
+            on_drift: spec.drift_policy,
+            on_deletion: spec.deletion_policy,
+            is_deleting: config.metadata.deletion_timestamp.is_some(),
+            has_finalizer: config.finalizers().iter().any(|finalizer| finalizer == FINALIZER),
+            last_synced: status::last_synced(config),
+            older,
+            younger: younger.iter().map(|name| tag(&cluster_uid, &namespace, name)).collect(),
+            wanted,
+            store,
+        };
+        Ok(ConfigObservation { input, connection })
+    }
+
+    /// Whether a write may be sent now; else how long it has to wait. Who wants another value than before, or none any more,
+    /// fights with nobody, and does not wait for what was written until then.
+    fn may_write(
+        &self,
+        connection: &StoreConnection,
+        config: &HoldfastConfig,
+        wanted: &[u8],
+    ) -> Result<(), Duration> {
+        let value = format!("{}-{}", config.uid().unwrap_or_default(), sha256(wanted));
+        let mut rate_limit = self.rate_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        rate_limit.try_acquire(&connection.cluster_uid, &value, Instant::now())
+    }
+
+    /// Waits before a write. That may take minutes, in which the status must not say that all is well.
+    async fn wait(&self, config: &HoldfastConfig, pause: Duration) -> Result<NextStep, CallError> {
+        if RETRY_SOON < pause && synced_reason(config) == Some(status::SYNCED) {
+            let why = "another client keeps changing the value; restoring it with increasing backoff";
+            let drifted = SyncState::OutOfSync(SyncProblem::new(SyncReason::Drifted, why));
+            self.report(config, &drifted, None).await?;
+        }
+        Ok(NextStep::Requeue(Action::requeue(pause)))
+    }
+
+    /// Goes on after a write that failed.
+    async fn handle_failure(
+        &self,
+        config: &HoldfastConfig,
+        failure: RequestFailure,
+    ) -> Result<NextStep, CallError> {
+        let problem = match failure {
+            RequestFailure::Stale(why) => {
+                tracing::debug!(config = %config.name_any(), %why, "write not confirmed; reconciling again");
+                return Ok(retry_soon());
+            }
+            RequestFailure::Unavailable(why) => {
+                SyncProblem::new(SyncReason::ClusterUnavailable, format!("the cluster is unavailable: {why}"))
+            }
+            // The next look says so.
+            RequestFailure::NoNamespace => return Ok(retry_soon()),
+            RequestFailure::Refused(why) => SyncProblem::new(SyncReason::Refused, why),
+        };
+        self.report(config, &SyncState::OutOfSync(problem), None).await
+    }
+
+    /// Tells how the value does, where that is not told yet.
+    async fn report(
+        &self,
+        config: &HoldfastConfig,
+        state: &SyncState,
+        sha256: Option<String>,
+    ) -> Result<NextStep, CallError> {
+        let requeue = NextStep::Requeue(Action::requeue(status::requeue_interval(config, state)));
+        let status = status::next(config, state, sha256, Timestamp::now());
+        if config.status.as_ref() == Some(&status) {
+            return Ok(requeue);
+        }
+        if let SyncState::OutOfSync(problem) = state
+            && synced_reason(config) != Some(problem.reason.name())
+        {
+            self.publish_event(config, EventType::Warning, problem.reason.name(), &problem.message).await;
+        }
+        let (objects, name) = (self.api(config), config.name_any());
+        let updated = HoldfastConfig { status: Some(status), ..config.clone() };
+        objects.replace_status(&name, &post_params(), &updated).await.map_err(failed("update the status"))?;
+        Ok(requeue)
+    }
+
+    /// Replaces the finalizers, if the resource is as it was.
+    async fn set_finalizers(
+        &self,
+        config: &HoldfastConfig,
+        finalizers: Vec<String>,
+    ) -> Result<Box<HoldfastConfig>, CallError> {
+        let metadata = json!({ "resourceVersion": config.resource_version(), "finalizers": finalizers });
+        let patch = Patch::Merge(json!({ "metadata": metadata }));
+        let changed = self.api(config).patch(&config.name_any(), &patch_params(), &patch).await;
+        changed.map(Box::new).map_err(failed("update the finalizers"))
+    }
+
+    async fn publish_event(&self, config: &HoldfastConfig, type_: EventType, reason: &str, note: &str) {
+        publish_event(&self.recorder, &config.object_ref(&()), type_, reason, note).await;
+    }
+
+    fn api(&self, config: &HoldfastConfig) -> Api<HoldfastConfig> {
+        Api::namespaced(self.kube.clone(), &config.namespace().unwrap_or_default())
+    }
+}
+
+/// The names of the other resources for the same key: the oldest, if it is older than this one, and all that are younger.
+fn duplicates(objects: &Objects<GuardedConfig>, config: &HoldfastConfig) -> (Option<String>, Vec<String>) {
+    let target = status::target(config);
+    let is_duplicate = |other: &GuardedConfig| {
+        other.0.as_ref().is_ok_and(|other| status::target(other) == target)
+            && other.namespace() == config.namespace()
+            && other.uid() != config.uid()
+    };
+    let mut duplicates = objects.state_filter(is_duplicate);
+    duplicates.sort_by_key(|other| creation_order(other.meta()));
+    let older =
+        duplicates.partition_point(|other| creation_order(other.meta()) < creation_order(config.meta()));
+    let (older, younger) = duplicates.split_at(older);
+    let oldest = older.first().map(|other| other.name_any());
+    (oldest, younger.iter().map(|other| other.name_any()).collect())
+}
+
+/// What resources for the same key are sorted by: those of the same second have an order, too.
+fn creation_order(metadata: &ObjectMeta) -> (Option<Time>, Option<String>) {
+    (metadata.creation_timestamp.clone(), metadata.uid.clone())
+}
+
+const fn retry_soon() -> NextStep {
+    NextStep::Requeue(Action::requeue(RETRY_SOON))
+}
+
+/// The reason that the status gives for how the value does.
+fn synced_reason(config: &HoldfastConfig) -> Option<&str> {
+    reason_of(&config.status.as_ref()?.conditions, status::SYNCED)
+}
+
+/// Everything about a write but the value. Where there is no key to replace, there must still be none.
+fn options(config: &HoldfastConfig, over: Option<u64>, seen_at: u64, owner: Option<String>) -> WriteOptions {
+    let (uid, generation) =
+        (config.uid().unwrap_or_default(), config.metadata.generation.unwrap_or_default());
+    WriteOptions {
+        condition: over.map_or(WriteCondition::Absent, |revision| WriteCondition::Revision(ETag(revision))),
+        managed_by: owner,
+        idempotency_key: IdempotencyKey::Given(idempotency_key(&uid, generation, over, seen_at)),
+        ..WriteOptions::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use kube::core::DeserializeGuard;
+    use kube::runtime::{reflector, watcher};
+
+    use super::duplicates;
+    use crate::config::GuardedConfig;
+    use crate::config::decide_test::resource;
+
+    #[test]
+    fn resources_created_in_the_same_second_agree_on_their_order() {
+        let (objects, mut writer) = reflector::store::<GuardedConfig>();
+        let [old, one, other] =
+            [("old", 1, "c"), ("one", 2, "a"), ("other", 2, "b")].map(|(name, made, uid)| {
+                let mut config = resource(name, "red");
+                config.spec.key = "color".to_owned();
+                config.metadata.creation_timestamp = Some(Time(Timestamp::from_second(made).unwrap()));
+                config.metadata.uid = Some(uid.to_owned());
+                writer.apply_watcher_event(&watcher::Event::Apply(DeserializeGuard(Ok(config.clone()))));
+                config
+            });
+        let (old_name, one_name, other_name) = ("old".to_owned(), "one".to_owned(), "other".to_owned());
+        assert_eq!(duplicates(&objects, &old), (None, vec![one_name, other_name.clone()]));
+        assert_eq!(duplicates(&objects, &one), (Some(old_name.clone()), vec![other_name]));
+        assert_eq!(duplicates(&objects, &other), (Some(old_name), Vec::new()));
+    }
+}
