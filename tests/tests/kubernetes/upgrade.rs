@@ -23,6 +23,8 @@ const RELEASE_ENV: &str = "HOLDFAST_RELEASE_DIR";
 /// The image tags.
 const OLD: &str = "released";
 const NEW: &str = TAG;
+/// The cluster level of the last release.
+const OLD_LEVEL: u64 = 1;
 
 /// The part of an installation that changes its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,14 +126,17 @@ fn all_run(pods: &[Pod], tag: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the resource's status has the version that each member reports for itself.
+/// Waits until the resource's status has the version that each member reports for itself, and the levels. An upgrade alone must
+/// not raise the cluster level.
 async fn status_shows_versions(cluster: &KubeCluster) -> Result<()> {
     eventually("the status to show versions and levels", TIMEOUT, async || {
         let status = serde_json::to_value(cluster.read().await?.status)?;
+        ensure!(status["level"] == OLD_LEVEL, "{status}");
         for slot in 0..3 {
             let (name, shown) = (names::pod(&cluster.name, u32::try_from(slot)?), &status["members"][slot]);
             let version = cluster.view_of(&name).await?.version.context("a member reports its version")?;
             ensure!(shown["name"] == name && shown["version"] == version, "{name} runs {version}: {status}");
+            ensure!(Some(OLD_LEVEL) <= shown["supportedLevel"].as_u64(), "{name} shows no level: {status}");
         }
         Ok(())
     })
