@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 
-use crate::bench::client::Client;
-use crate::bench::closed_loop::{AsyncWork, Window, drive, run, spent};
-use crate::bench::figures::Run;
-use crate::bench::options::Options;
-use crate::bench::system::System;
+use crate::client::Client;
+use crate::closed_loop::{AsyncWork, Window, drive, run, spent};
+use crate::figures::Run;
+use crate::options::Options;
+use crate::system::System;
 
 /// Sessions outlive the measurement without being renewed.
 pub(super) const SESSION_SECONDS: u32 = 3_600;

@@ -14,12 +14,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::bench::client::{Client, Watch};
-use crate::bench::closed_loop::{Tally, Window, run, spent};
-use crate::bench::figures::{Figure, Latencies, Run, count};
-use crate::bench::options::Options;
-use crate::bench::scenario::{VALUE_BYTES, value};
-use crate::bench::system::{NODES, System};
+use crate::client::{Client, Watch};
+use crate::closed_loop::{Tally, Window, run, spent};
+use crate::figures::{Figure, Latencies, Run, count};
+use crate::options::Options;
+use crate::scenario::{VALUE_BYTES, value};
+use crate::system::{NODES, System};
 
 const WATCHERS: usize = 1_000;
 /// Connections that are opened at the same time.

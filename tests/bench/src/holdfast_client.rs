@@ -8,7 +8,7 @@ use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
-use crate::bench::http::Connection;
+use crate::http::Connection;
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 /// How long a request for a lock waits for it, in milliseconds: longer than any measurement.

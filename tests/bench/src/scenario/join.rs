@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use holdfast_tests::harness::{Cluster, Metrics, NodeOptions};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::bench::client::Client;
-use crate::bench::closed_loop::{AsyncWork as _, Tally, Window, drive, run, spent};
-use crate::bench::figures::{Figure, Run, count};
-use crate::bench::options::{Options, Target};
-use crate::bench::scenario::requests::{Mix, Requests};
-use crate::bench::scenario::{load, value};
-use crate::bench::system::System;
-use crate::harness::{Cluster, Metrics, NodeOptions};
+use crate::client::Client;
+use crate::closed_loop::{AsyncWork as _, Tally, Window, drive, run, spent};
+use crate::figures::{Figure, Run, count};
+use crate::options::{Options, Target};
+use crate::scenario::requests::{Mix, Requests};
+use crate::scenario::{load, value};
+use crate::system::System;
 
 /// Keys that are there before: their snapshot takes more than a second on its way.
 const KEYS: usize = 500_000;

@@ -6,9 +6,9 @@ use anyhow::Result;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::bench::client::Client;
-use crate::bench::figures::{Figure, Latencies, Run, count};
-use crate::bench::system::{Counters, System};
+use crate::client::Client;
+use crate::figures::{Figure, Latencies, Run, count};
+use crate::system::{Counters, System};
 
 /// When a load begins to count and when it ends.
 #[derive(Clone, Copy, Debug)]

@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use tokio::time::Instant;
 
-use crate::bench::figures::{Figure, Run, count};
-use crate::bench::options::Options;
-use crate::bench::scenario::{VALUE_BYTES, key, load};
-use crate::bench::system::{NODES, System};
+use crate::figures::{Figure, Run, count};
+use crate::options::Options;
+use crate::scenario::{VALUE_BYTES, key, load};
+use crate::system::{NODES, System};
 
 const WRITERS: usize = 8;
 /// How long the cluster rests before its memory is read.

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions};
 
-use crate::bench::client::Client;
-use crate::bench::etcd::EtcdCluster;
-use crate::bench::etcd_client::EtcdClient;
-use crate::bench::holdfast_client::HoldfastClient;
-use crate::bench::options::{SystemKind, Target};
-use crate::bench::process;
-use crate::harness::{Binary, Cluster, Metrics, NodeOptions};
+use crate::client::Client;
+use crate::etcd::EtcdCluster;
+use crate::etcd_client::EtcdClient;
+use crate::holdfast_client::HoldfastClient;
+use crate::options::{SystemKind, Target};
+use crate::process;
 
 /// Members of a cluster.
 pub(super) const NODES: usize = 3;

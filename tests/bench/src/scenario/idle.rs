@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::bench::closed_loop::{Window, spent};
-use crate::bench::figures::{Figure, Run};
-use crate::bench::system::System;
+use crate::closed_loop::{Window, spent};
+use crate::figures::{Figure, Run};
+use crate::system::System;
 
 const SETTLE: Duration = Duration::from_secs(5);
 const MEASURED: Duration = Duration::from_secs(60);

@@ -7,11 +7,11 @@ use anyhow::Result;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::bench::client::Client;
-use crate::bench::closed_loop::{Tally, Window, run, spent};
-use crate::bench::figures::{Figure, Run};
-use crate::bench::options::Options;
-use crate::bench::system::System;
+use crate::client::Client;
+use crate::closed_loop::{Tally, Window, run, spent};
+use crate::figures::{Figure, Run};
+use crate::options::Options;
+use crate::system::System;
 
 const SESSIONS: usize = 10_000;
 /// Connections that they share, as those of 64 programs would.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::bench::options::SystemKind;
+use crate::options::SystemKind;
 
 /// The share of failed requests beyond which a run is invalid.
 pub(super) const FAILED_SHARE_MAX: f64 = 0.001;

@@ -4,12 +4,12 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use rand::Rng as _;
 
-use crate::bench::client::Client;
-use crate::bench::closed_loop::{AsyncWork, Window, drive, run, spent};
-use crate::bench::figures::Run;
-use crate::bench::options::Options;
-use crate::bench::scenario::{KEYS, VALUE_BYTES, key, load, value};
-use crate::bench::system::System;
+use crate::client::Client;
+use crate::closed_loop::{AsyncWork, Window, drive, run, spent};
+use crate::figures::Run;
+use crate::options::Options;
+use crate::scenario::{KEYS, VALUE_BYTES, key, load, value};
+use crate::system::System;
 
 /// What the clients ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

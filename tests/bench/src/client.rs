@@ -3,8 +3,8 @@
 use anyhow::Result;
 use bytes::Bytes;
 
-use crate::bench::etcd_client::{EtcdClient, EtcdWatch};
-use crate::bench::holdfast_client::{HoldfastClient, HoldfastWatch};
+use crate::etcd_client::{EtcdClient, EtcdWatch};
+use crate::holdfast_client::{HoldfastClient, HoldfastWatch};
 
 /// One client on one connection.
 #[derive(Debug)]

@@ -9,12 +9,12 @@ use anyhow::{Context, Result};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::bench::client::Client;
-use crate::bench::closed_loop::{Tally, Window, run, spent};
-use crate::bench::figures::{Figure, Run, count};
-use crate::bench::options::Options;
-use crate::bench::scenario::lock_cycle::SESSION_SECONDS;
-use crate::bench::system::System;
+use crate::client::Client;
+use crate::closed_loop::{Tally, Window, run, spent};
+use crate::figures::{Figure, Run, count};
+use crate::options::Options;
+use crate::scenario::lock_cycle::SESSION_SECONDS;
+use crate::system::System;
 
 const CLIENTS: [usize; 3] = [2, 16, 100];
 

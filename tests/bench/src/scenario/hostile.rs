@@ -9,12 +9,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::bench::closed_loop::{Window, drive, run, spent};
-use crate::bench::figures::{Figure, Run};
-use crate::bench::options::{Options, Target};
-use crate::bench::scenario::requests::{Mix, Requests};
-use crate::bench::scenario::{KEYS, load, value};
-use crate::bench::system::System;
+use crate::closed_loop::{Window, drive, run, spent};
+use crate::figures::{Figure, Run};
+use crate::options::{Options, Target};
+use crate::scenario::requests::{Mix, Requests};
+use crate::scenario::{KEYS, load, value};
+use crate::system::System;
 
 /// Who writes.
 const WRITERS: usize = 64;

@@ -8,9 +8,9 @@ use std::process::Command;
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::bench::figures::{Figure, Run, median};
-use crate::bench::options::SystemKind;
-use crate::bench::system::Binaries;
+use crate::figures::{Figure, Run, median};
+use crate::options::SystemKind;
+use crate::system::Binaries;
 
 /// What was measured on.
 #[derive(Clone, Debug, Serialize)]

@@ -17,10 +17,10 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::bench::figures::Run;
-use crate::bench::options::{Options, SystemKind};
-use crate::bench::scenario::requests::Mix;
-use crate::bench::system::System;
+use crate::figures::Run;
+use crate::options::{Options, SystemKind};
+use crate::scenario::requests::Mix;
+use crate::system::System;
 
 /// The length of every value.
 pub(super) const VALUE_BYTES: usize = 256;
@@ -31,7 +31,7 @@ const TXN_KEYS: usize = 100;
 
 /// A scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Scenario {
+pub(super) enum Scenario {
     /// Writes of 256 bytes
     Put,
     /// Linearizable reads

@@ -10,10 +10,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::bench::figures::{Figure, Latencies, Run};
-use crate::bench::options::Options;
-use crate::bench::scenario::{key, load, value};
-use crate::bench::system::{NODES, System};
+use crate::figures::{Figure, Latencies, Run};
+use crate::options::Options;
+use crate::scenario::{key, load, value};
+use crate::system::{NODES, System};
 
 /// Between two probes.
 const PROBE: Duration = Duration::from_millis(5);

@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum as _;
+use holdfast_tests::harness::{Binary, Scratch, raise_open_files};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::bench::figures::Run;
-use crate::bench::options::{Options, SystemKind};
-use crate::bench::report::{self, Machine};
-use crate::bench::scenario::Scenario;
-use crate::bench::system::{Binaries, System, etcd_on_path};
-use crate::harness::{Binary, Scratch, raise_open_files};
+use crate::figures::Run;
+use crate::options::{Options, SystemKind};
+use crate::report::{self, Machine};
+use crate::scenario::Scenario;
+use crate::system::{Binaries, System, etcd_on_path};
 
 /// Rest between two clusters, in which the disk finishes what the last one left.
 const REST: Duration = Duration::from_secs(1);
 
 /// Runs the benchmark; the exit code of the program.
-pub fn main(options: &Options) -> ExitCode {
+pub(super) fn main(options: &Options) -> ExitCode {
     raise_open_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let measured = runtime.context("start the runtime").and_then(|runtime| {

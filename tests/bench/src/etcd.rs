@@ -7,9 +7,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use holdfast_tests::harness::{Polled, PortReservation, Scratch, poll};
 
-use crate::bench::etcd_client::EtcdClient;
-use crate::harness::{Polled, PortReservation, Scratch, poll};
+use crate::etcd_client::EtcdClient;
 
 /// Bound on forming and recovering; far above what they take.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);

@@ -13,7 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::bench::etcd_message::{
+use crate::etcd_message::{
     Done, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LockRequest,
     LockResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse, TxnRequest,
     UnlockRequest, WatchCreateRequest, WatchRequest, WatchResponse,

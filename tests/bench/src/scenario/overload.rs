@@ -12,23 +12,23 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
+use holdfast_tests::harness::Metrics;
 use http::{Method, StatusCode};
 use rand::Rng as _;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::bench::client::Client;
-use crate::bench::closed_loop::{Tally, Window, drive, run, spent};
-use crate::bench::figures::{Figure, Run, count};
-use crate::bench::holdfast_client::HoldfastClient;
-use crate::bench::http::Connection;
-use crate::bench::options::{Options, Target};
-use crate::bench::scenario::requests::{Mix, Requests};
-use crate::bench::scenario::sessions::{Group, open, renew};
-use crate::bench::scenario::{KEYS, key, load, value};
-use crate::bench::system::System;
-use crate::harness::Metrics;
+use crate::client::Client;
+use crate::closed_loop::{Tally, Window, drive, run, spent};
+use crate::figures::{Figure, Run, count};
+use crate::holdfast_client::HoldfastClient;
+use crate::http::Connection;
+use crate::options::{Options, Target};
+use crate::scenario::requests::{Mix, Requests};
+use crate::scenario::sessions::{Group, open, renew};
+use crate::scenario::{KEYS, key, load, value};
+use crate::system::System;
 
 /// As many writers as bring the cluster to its limit.
 const WRITERS: usize = 256;

@@ -25,5 +25,10 @@ mod scenario;
 mod schedule;
 mod system;
 
-pub use options::Options;
-pub use schedule::main;
+use std::process::ExitCode;
+
+use clap::Parser as _;
+
+fn main() -> ExitCode {
+    schedule::main(&options::Options::parse())
+}
