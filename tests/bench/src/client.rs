@@ -1,4 +1,4 @@
-//! A client of either system, with the same requests to both.
+//! A common interface to the clients of Holdfast and etcd.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -8,12 +8,12 @@ use crate::holdfast_client::{HoldfastClient, HoldfastWatch};
 
 /// One client on one connection.
 #[derive(Debug)]
-pub(super) enum Client {
+pub(super) enum BenchClient {
     Holdfast(HoldfastClient),
     Etcd(Box<EtcdClient>),
 }
 
-impl Client {
+impl BenchClient {
     /// Writes a key.
     pub(super) async fn put(&mut self, key: &str, value: Bytes) -> Result<()> {
         match self {
@@ -38,7 +38,7 @@ impl Client {
         }
     }
 
-    /// Opens a session (etcd: a lease), to which the client's locks belong from now on.
+    /// Opens a session (etcd: a lease) that owns the locks that the client acquires afterwards.
     pub(super) async fn open_session(&mut self, ttl_seconds: u32) -> Result<String> {
         match self {
             Self::Holdfast(client) => client.open_session(ttl_seconds).await,
@@ -54,7 +54,7 @@ impl Client {
         }
     }
 
-    /// Takes a lock, waiting until it is free. What is returned releases it.
+    /// Acquires a lock, waiting until it is free. Returns the argument for [`Self::unlock`].
     pub(super) async fn lock(&mut self, name: &str) -> Result<Bytes> {
         match self {
             Self::Holdfast(client) => client.lock(name).await,
@@ -71,23 +71,23 @@ impl Client {
     }
 
     /// Watches all keys with a prefix.
-    pub(super) async fn watch(self, prefix: &str) -> Result<Watch> {
+    pub(super) async fn watch(self, prefix: &str) -> Result<BenchWatch> {
         match self {
-            Self::Holdfast(client) => client.watch(prefix).await.map(Watch::Holdfast),
-            Self::Etcd(client) => client.watch(prefix).await.map(|watch| Watch::Etcd(Box::new(watch))),
+            Self::Holdfast(client) => client.watch(prefix).await.map(BenchWatch::Holdfast),
+            Self::Etcd(client) => client.watch(prefix).await.map(|watch| BenchWatch::Etcd(Box::new(watch))),
         }
     }
 }
 
 /// A stream of changes of either system.
 #[derive(Debug)]
-pub(super) enum Watch {
+pub(super) enum BenchWatch {
     Holdfast(HoldfastWatch),
     Etcd(Box<EtcdWatch>),
 }
 
-impl Watch {
-    /// Waits for more, and calls `each` with the value of every key that was written.
+impl BenchWatch {
+    /// Waits for the next events, and calls `each` with the value of every key that was written.
     pub(super) async fn next(&mut self, each: &mut impl FnMut(&[u8])) -> Result<()> {
         match self {
             Self::Holdfast(watch) => watch.next(each).await,

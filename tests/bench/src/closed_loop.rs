@@ -1,4 +1,4 @@
-//! Clients that send one request after another, and what comes of it.
+//! Closed-loop load: each client sends its next request when the previous one has completed.
 
 use std::time::Duration;
 
@@ -6,44 +6,44 @@ use anyhow::Result;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::client::Client;
-use crate::figures::{Figure, Latencies, Run, count};
-use crate::system::{Counters, System};
+use crate::client::BenchClient;
+use crate::figures::{Figure, Latencies, Measurement, count};
+use crate::system::{ResourceCounters, System};
 
-/// When a load begins to count and when it ends.
+/// The measured interval of a load.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Window {
-    /// From here on requests count.
+    /// The end of the warm-up.
     pub(super) begin: Instant,
-    /// Nothing is begun after this.
+    /// No request starts after this.
     pub(super) end: Instant,
 }
 
 impl Window {
-    /// A window after a warm-up from now.
+    /// Returns the window that follows a warm-up that starts now.
     pub(super) fn after(warmup: Duration, measured: Duration) -> Self {
         let begin = Instant::now() + warmup;
         Self { begin, end: begin + measured }
     }
 
-    /// How long it lasts.
+    /// Returns the length of the window.
     pub(super) fn seconds(&self) -> f64 {
         (self.end - self.begin).as_secs_f64()
     }
 }
 
-/// The requests of one client or of many.
+/// Latencies and failures of the requests of one or more clients.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tally {
-    /// Of requests that succeeded and ended within the window.
+pub(super) struct RequestStats {
+    /// Latencies of the requests that succeeded within the window.
     pub(super) latencies: Latencies,
-    /// Those that failed within it.
+    /// The number of requests that failed within the window.
     pub(super) failed: usize,
-    /// What the first of them was told.
+    /// The error of the first failed request.
     pub(super) first_failure: Option<String>,
 }
 
-impl Tally {
+impl RequestStats {
     /// Counts a request, if it ended within the window.
     pub(super) fn count(&mut self, window: Window, began: Instant, result: Result<()>) {
         let ended = Instant::now();
@@ -59,7 +59,7 @@ impl Tally {
         }
     }
 
-    /// Adds that of another client.
+    /// Merges the statistics of another client.
     pub(super) fn add(&mut self, other: Self) {
         self.latencies.extend(&other.latencies);
         self.failed += other.failed;
@@ -69,65 +69,71 @@ impl Tally {
     }
 }
 
-/// How long a client pauses after a failure, so that failures do not take the machine.
+/// The pause after a failed request, so that a failing client does not saturate the CPU.
 const FAILURE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Lets every client repeat `work` until the window ends; `work` gets the client and its number.
-pub(super) async fn drive<W>(clients: Vec<Client>, window: Window, work: W) -> Result<Tally>
+pub(super) async fn drive<W>(clients: Vec<BenchClient>, window: Window, work: W) -> Result<RequestStats>
 where
-    W: AsyncWork,
+    W: Operation,
 {
     let mut running = JoinSet::new();
     for (number, mut client) in clients.into_iter().enumerate() {
         let mut work = work.clone();
         running.spawn(async move {
-            let mut tally = Tally::default();
+            let mut stats = RequestStats::default();
             while Instant::now() < window.end {
                 let began = Instant::now();
                 let result = work.once(&mut client, number).await;
                 let failed = result.is_err();
-                tally.count(window, began, result);
+                stats.count(window, began, result);
                 if failed {
                     tokio::time::sleep(FAILURE_PAUSE).await;
                 }
             }
-            tally
+            stats
         });
     }
-    let mut all = Tally::default();
-    while let Some(tally) = running.join_next().await {
-        all.add(tally?);
+    let mut all = RequestStats::default();
+    while let Some(stats) = running.join_next().await {
+        all.add(stats?);
     }
     Ok(all)
 }
 
-/// What a client does again and again.
-pub(super) trait AsyncWork: Clone + Send + 'static {
-    /// One request, or one cycle of them.
-    fn once(&mut self, client: &mut Client, number: usize) -> impl Future<Output = Result<()>> + Send;
+/// The operation that a client repeats.
+pub(super) trait Operation: Clone + Send + 'static {
+    /// Sends one request, or one cycle of requests.
+    fn once(&mut self, client: &mut BenchClient, number: usize) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// What a system counted within a window.
+/// A system's counters at the start and end of a window.
 #[derive(Clone, Debug)]
-pub(super) struct Spent {
-    pub(super) before: Counters,
-    pub(super) after: Counters,
+pub(super) struct CounterSamples {
+    pub(super) before: ResourceCounters,
+    pub(super) after: ResourceCounters,
 }
 
 /// Reads the counters at both ends of a window.
-pub(super) async fn spent(system: &System, window: Window) -> Result<Spent> {
+pub(super) async fn sample_counters(system: &System, window: Window) -> Result<CounterSamples> {
     tokio::time::sleep_until(window.begin).await;
     let before = system.counters().await?;
     tokio::time::sleep_until(window.end).await;
-    Ok(Spent { before, after: system.counters().await? })
+    Ok(CounterSamples { before, after: system.counters().await? })
 }
 
-/// The run of a load: rates, latencies, and what both sides spent.
-pub(super) fn run(case: String, system: &System, window: Window, mut tally: Tally, spent: &Spent) -> Run {
-    let [median, p99, p999] = tally.latencies.quantiles_ms([0.5, 0.99, 0.999]);
-    let succeeded = tally.latencies.len();
+/// Computes the throughput, latencies and resource usage of a load.
+pub(super) fn measurement(
+    case: String,
+    system: &System,
+    window: Window,
+    mut stats: RequestStats,
+    samples: &CounterSamples,
+) -> Measurement {
+    let [median, p99, p999] = stats.latencies.quantiles_ms([0.5, 0.99, 0.999]);
+    let succeeded = stats.latencies.len();
     let thousands = count(succeeded) / 1e3;
-    let Spent { before, after } = spent;
+    let CounterSamples { before, after } = samples;
     let mut figures = vec![
         (Figure::PerSecond, count(succeeded) / window.seconds()),
         (Figure::MedianMs, median),
@@ -145,6 +151,6 @@ pub(super) fn run(case: String, system: &System, window: Window, mut tally: Tall
         let hashing = after.hash_seconds - before.hash_seconds;
         figures.push((Figure::StateHashPercent, 100.0 * hashing / applying));
     }
-    let Tally { latencies: _, failed, first_failure } = tally;
-    Run { case, system: system.kind(), figures, succeeded, failed, first_failure }
+    let RequestStats { latencies: _, failed, first_failure } = stats;
+    Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }
 }

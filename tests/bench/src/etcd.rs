@@ -1,4 +1,4 @@
-//! Three etcd processes on loopback, with etcd's own defaults.
+//! A three-member etcd cluster on loopback, with etcd's default settings.
 
 use std::fs::OpenOptions;
 use std::net::SocketAddr;
@@ -11,22 +11,22 @@ use holdfast_tests::harness::{Polled, PortReservation, Scratch, poll};
 
 use crate::etcd_client::EtcdClient;
 
-/// Bound on forming and recovering; far above what they take.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
-/// The most that etcd lets its database be told to hold: a million keys need more than its default.
+/// The timeout for bootstrap and recovery, far above their usual duration.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The largest storage quota that etcd supports. A million keys exceed its default.
 const QUOTA_BYTES: u64 = 8 << 30;
 
-/// The members. Dropping it ends all processes and removes their data.
+/// A running cluster. Dropping it kills all processes and removes their data.
 #[derive(Debug)]
 pub(super) struct EtcdCluster {
     // Before `scratch`, so that the processes are gone when their data is removed.
-    members: Vec<Member>,
+    members: Vec<EtcdMember>,
     http: reqwest::Client,
     _scratch: Scratch,
 }
 
 #[derive(Debug)]
-struct Member {
+struct EtcdMember {
     binary: PathBuf,
     dir: PathBuf,
     log: PathBuf,
@@ -63,7 +63,7 @@ impl EtcdCluster {
             let args = settings.iter().map(|(flag, value)| format!("--{flag}={value}")).collect();
             let log = scratch.path().join(format!("{name}.log"));
             let mut member =
-                Member { binary: binary.to_owned(), dir, log, client: *client, args, child: None };
+                EtcdMember { binary: binary.to_owned(), dir, log, client: *client, args, child: None };
             member.start()?;
             members.push(member);
         }
@@ -73,19 +73,19 @@ impl EtcdCluster {
         Ok(cluster)
     }
 
-    /// Waits for a leader that takes writes.
+    /// Waits for a leader that accepts writes.
     pub(super) async fn wait_leader(&self) -> Result<usize> {
-        let found = poll("an etcd leader", SETTLE_LIMIT, async || {
+        let found = poll("an etcd leader", SETTLE_TIMEOUT, async || {
             for (index, member) in self.members.iter().enumerate() {
-                let look = async { EtcdClient::new(member.client)?.leads().await };
-                if member.child.is_some() && matches!(look.await, Ok(true)) {
+                let probe = async { EtcdClient::new(member.client)?.is_leader().await };
+                if member.child.is_some() && matches!(probe.await, Ok(true)) {
                     return Polled::Ready(index);
                 }
             }
             Polled::NotYet("no member leads".to_owned())
         });
         let leader = found.await?;
-        let writes = poll("etcd to take a write", SETTLE_LIMIT, async || {
+        let writes = poll("etcd to accept a write", SETTLE_TIMEOUT, async || {
             let write = async { EtcdClient::new(self.members[leader].client)?.put("ready", "".into()).await };
             match tokio::time::timeout(Duration::from_secs(2), write).await {
                 Ok(Ok(())) => Polled::Ready(()),
@@ -97,11 +97,11 @@ impl EtcdCluster {
         Ok(leader)
     }
 
-    /// Waits until every member answers a linearizable read.
+    /// Waits until every member serves a linearizable read.
     pub(super) async fn wait_serving(&self) -> Result<()> {
         self.wait_leader().await?;
         for member in &self.members {
-            let serves = poll("every member to serve", SETTLE_LIMIT, async || {
+            let serves = poll("every member to serve", SETTLE_TIMEOUT, async || {
                 let read = async { EtcdClient::new(member.client)?.get("ready").await };
                 match tokio::time::timeout(Duration::from_secs(2), read).await {
                     Ok(Ok(_)) => Polled::Ready(()),
@@ -134,7 +134,7 @@ impl EtcdCluster {
         self.members[index].start()
     }
 
-    /// The sum over all running members of a metric without labels.
+    /// Sums a metric without labels over all running members.
     pub(super) async fn metric(&self, name: &str) -> Result<f64> {
         let mut sum = 0.0;
         for member in self.members.iter().filter(|member| member.child.is_some()) {
@@ -148,9 +148,9 @@ impl EtcdCluster {
     }
 }
 
-impl Member {
+impl EtcdMember {
     fn start(&mut self) -> Result<()> {
-        ensure!(self.child.is_none(), "{} runs already", self.dir.display());
+        ensure!(self.child.is_none(), "{} is already running", self.dir.display());
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let mut command = Command::new(&self.binary);
         command.args(&self.args).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -159,14 +159,14 @@ impl Member {
     }
 
     fn kill(&mut self) -> Result<()> {
-        let mut child = self.child.take().context("the member runs")?;
+        let mut child = self.child.take().context("the member is not running")?;
         child.kill()?;
         child.wait()?;
         Ok(())
     }
 }
 
-impl Drop for Member {
+impl Drop for EtcdMember {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
             // Both fail only when the process is gone already.

@@ -1,4 +1,4 @@
-//! One client of etcd on one connection, by gRPC.
+//! A gRPC client of etcd that uses one connection.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::etcd_message::{
-    Done, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LockRequest,
-    LockResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse, TxnRequest,
-    UnlockRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+    EmptyMessage, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LockRequest, LockResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, StatusResponse,
+    TxnRequest, UnlockRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client of etcd.
 #[derive(Debug)]
@@ -32,14 +32,14 @@ pub(super) struct EtcdClient {
 
 #[derive(Debug)]
 struct KeepAlives {
-    asking: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
-    answers: Streaming<LeaseKeepAliveResponse>,
+    sender: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
+    responses: Streaming<LeaseKeepAliveResponse>,
 }
 
 impl EtcdClient {
     pub(super) fn new(client: SocketAddr) -> Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{client}"))?;
-        let channel = endpoint.tcp_nodelay(true).connect_timeout(CONNECT_LIMIT).connect_lazy();
+        let channel = endpoint.tcp_nodelay(true).connect_timeout(CONNECT_TIMEOUT).connect_lazy();
         Ok(Self { grpc: Grpc::new(channel), lease: None, keepalives: None })
     }
 
@@ -56,13 +56,13 @@ impl EtcdClient {
     async fn stream<Q, A>(
         &mut self,
         path: &'static str,
-        asking: mpsc::UnboundedReceiver<Q>,
+        sender: mpsc::UnboundedReceiver<Q>,
     ) -> Result<Streaming<A>>
     where
         Q: prost::Message + Default + Send + Sync + 'static,
         A: prost::Message + Default + Send + Sync + 'static,
     {
-        let requests = stream::unfold(asking, async |mut asking| Some((asking.recv().await?, asking)));
+        let requests = stream::unfold(sender, async |mut sender| Some((sender.recv().await?, sender)));
         self.grpc.ready().await?;
         let path = PathAndQuery::from_static(path);
         Ok(self
@@ -72,15 +72,15 @@ impl EtcdClient {
             .into_inner())
     }
 
-    /// Whether the member that answers leads.
-    pub(super) async fn leads(&mut self) -> Result<bool> {
-        let status: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", Done {}).await?;
+    /// Returns whether the connected member is the leader.
+    pub(super) async fn is_leader(&mut self) -> Result<bool> {
+        let status: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", EmptyMessage {}).await?;
         Ok(status.header.is_some_and(|header| header.member_id == status.leader))
     }
 
     pub(super) async fn put(&mut self, key: &str, value: Bytes) -> Result<()> {
         let request = PutRequest { key: key.to_owned().into(), value };
-        self.call::<_, Done>("/etcdserverpb.KV/Put", request).await.map(drop)
+        self.call::<_, EmptyMessage>("/etcdserverpb.KV/Put", request).await.map(drop)
     }
 
     pub(super) async fn get(&mut self, key: &str) -> Result<Bytes> {
@@ -93,7 +93,7 @@ impl EtcdClient {
         let value = Bytes::from(value.to_owned());
         let put = |key: &String| PutRequest { key: key.clone().into(), value: value.clone() };
         let success = keys.iter().map(|key| RequestOp { put: Some(put(key)) }).collect();
-        self.call::<_, Done>("/etcdserverpb.KV/Txn", TxnRequest { success }).await.map(drop)
+        self.call::<_, EmptyMessage>("/etcdserverpb.KV/Txn", TxnRequest { success }).await.map(drop)
     }
 
     pub(super) async fn open_session(&mut self, ttl_seconds: u32) -> Result<String> {
@@ -109,66 +109,68 @@ impl EtcdClient {
         let stream = match &mut self.keepalives {
             Some(open) => open,
             None => {
-                let (asking, asked) = mpsc::unbounded_channel();
-                // The server answers a stream's head with its first message.
-                asking.send(LeaseKeepAliveRequest { id })?;
-                let answers = self.stream("/etcdserverpb.Lease/LeaseKeepAlive", asked).await?;
-                let open = self.keepalives.insert(KeepAlives { asking, answers });
-                return answered(&mut open.answers, id).await;
+                let (sender, receiver) = mpsc::unbounded_channel();
+                // The server sends the response headers only with its first message.
+                sender.send(LeaseKeepAliveRequest { id })?;
+                let responses = self.stream("/etcdserverpb.Lease/LeaseKeepAlive", receiver).await?;
+                let open = self.keepalives.insert(KeepAlives { sender, responses });
+                return expect_renewed(&mut open.responses, id).await;
             }
         };
-        stream.asking.send(LeaseKeepAliveRequest { id })?;
-        answered(&mut stream.answers, id).await
+        stream.sender.send(LeaseKeepAliveRequest { id })?;
+        expect_renewed(&mut stream.responses, id).await
     }
 
     pub(super) async fn lock(&mut self, name: &str) -> Result<Bytes> {
-        let lease = self.lease.context("a client that locks has a lease")?;
+        let lease = self.lease.context("locking requires a lease")?;
         let request = LockRequest { name: name.to_owned().into(), lease };
         let held: LockResponse = self.call("/v3lockpb.Lock/Lock", request).await?;
         Ok(held.key)
     }
 
     pub(super) async fn unlock(&mut self, key: &Bytes) -> Result<()> {
-        self.call::<_, Done>("/v3lockpb.Lock/Unlock", UnlockRequest { key: key.clone() }).await.map(drop)
+        self.call::<_, EmptyMessage>("/v3lockpb.Lock/Unlock", UnlockRequest { key: key.clone() })
+            .await
+            .map(drop)
     }
 
     pub(super) async fn watch(mut self, prefix: &str) -> Result<EtcdWatch> {
-        let (asking, asked) = mpsc::unbounded_channel();
+        let (sender, receiver) = mpsc::unbounded_channel();
         let mut range_end = prefix.as_bytes().to_vec();
         // The end of a prefix is the prefix with its last byte one higher.
-        let last = range_end.last_mut().context("a prefix that is not empty")?;
+        let last = range_end.last_mut().context("the prefix is empty")?;
         *last += 1;
         let create = WatchCreateRequest { key: prefix.to_owned().into(), range_end: range_end.into() };
-        asking.send(WatchRequest { create: Some(create) })?;
-        let mut answers = self.stream("/etcdserverpb.Watch/Watch", asked).await?;
-        let first: Option<WatchResponse> = answers.message().await?;
+        sender.send(WatchRequest { create: Some(create) })?;
+        let mut responses = self.stream("/etcdserverpb.Watch/Watch", receiver).await?;
+        let first: Option<WatchResponse> = responses.message().await?;
         ensure!(first.is_some_and(|first| first.created), "the watch was not created");
-        Ok(EtcdWatch { answers, _asking: asking, _client: self })
+        Ok(EtcdWatch { responses, _sender: sender, _client: self })
     }
 }
 
-async fn answered(answers: &mut Streaming<LeaseKeepAliveResponse>, id: i64) -> Result<()> {
-    let answer = answers.message().await?.context("the stream of keepalives has ended")?;
-    ensure!(answer.id == id && 0 < answer.ttl, "lease {id} was answered {answer:?}");
+async fn expect_renewed(responses: &mut Streaming<LeaseKeepAliveResponse>, id: i64) -> Result<()> {
+    let response = responses.message().await?.context("the stream of keepalives has ended")?;
+    ensure!(response.id == id && 0 < response.ttl, "lease {id} was not renewed: {response:?}");
     Ok(())
 }
 
 /// A stream of changes.
 #[derive(Debug)]
 pub(super) struct EtcdWatch {
-    answers: Streaming<WatchResponse>,
-    _asking: mpsc::UnboundedSender<WatchRequest>,
+    responses: Streaming<WatchResponse>,
+    _sender: mpsc::UnboundedSender<WatchRequest>,
     _client: EtcdClient,
 }
 
 impl EtcdWatch {
-    /// Waits for more, and calls `each` with the value of every key that was written.
+    /// Waits for the next events, and calls `each` with the value of every key that was written.
     pub(super) async fn next(&mut self, each: &mut impl FnMut(&[u8])) -> Result<()> {
-        let answer = self.answers.message().await?.context("the watch has ended")?;
-        if answer.canceled {
+        let response = self.responses.message().await?.context("the watch has ended")?;
+        if response.canceled {
             bail!("the watch was cancelled");
         }
-        answer.events.iter().filter_map(|event| event.kv.as_ref()).for_each(|kv| each(&kv.value));
+        response.events.iter().filter_map(|event| event.kv.as_ref()).for_each(|kv| each(&kv.value));
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! The messages of etcd's API that the benchmark needs, field for field as in `rpc.proto`, `kv.proto` and `v3lock.proto`
-//! of etcd 3.5. They are written by hand because crates that generate them need `protoc` to build. Fields that nobody
-//! here reads are left out; the encoding allows that.
+//! of etcd 3.5. They are written by hand because crates that generate them need `protoc` to build. Unused fields are
+//! omitted, which protobuf allows.
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ResponseHeader {
@@ -36,9 +36,9 @@ pub(super) struct PutRequest {
     pub(super) value: bytes::Bytes,
 }
 
-/// An answer of which only the arrival counts.
+/// A message whose fields are all unused.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Done {}
+pub(super) struct EmptyMessage {}
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct RequestOp {
@@ -114,7 +114,7 @@ pub(super) struct WatchRequest {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Event {
+pub(super) struct EtcdEvent {
     #[prost(message, optional, tag = "2")]
     pub(super) kv: Option<KeyValue>,
 }
@@ -126,7 +126,7 @@ pub(super) struct WatchResponse {
     #[prost(bool, tag = "4")]
     pub(super) canceled: bool,
     #[prost(message, repeated, tag = "11")]
-    pub(super) events: Vec<Event>,
+    pub(super) events: Vec<EtcdEvent>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,4 +1,4 @@
-//! What one run measured: latencies, and figures with their units.
+//! The results of one measurement: latencies, and figures with their units.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::options::SystemKind;
 
-/// The share of failed requests beyond which a run is invalid.
+/// The share of failed requests above which a measurement is invalid.
 pub(super) const FAILED_SHARE_MAX: f64 = 0.001;
 
 /// A kind of figure.
@@ -43,7 +43,7 @@ pub(super) enum Figure {
 }
 
 impl Figure {
-    /// How a table calls it.
+    /// Returns the label for the report.
     pub(super) fn label(self) -> &'static str {
         match self {
             Self::PerSecond => "operations/s",
@@ -79,19 +79,19 @@ impl Figure {
 
 /// One measurement of one system.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Run {
+pub(super) struct Measurement {
     /// The scenario with its parameter, such as `put, 64 clients`.
     pub(super) case: String,
     /// The system.
     #[serde(serialize_with = "system_name")]
     pub(super) system: SystemKind,
-    /// What was measured.
+    /// The measured values.
     pub(super) figures: Vec<(Figure, f64)>,
-    /// Requests that ended well.
+    /// The number of successful requests.
     pub(super) succeeded: usize,
-    /// Requests that did not.
+    /// The number of failed requests.
     pub(super) failed: usize,
-    /// What the first of them was told.
+    /// The error of the first failed request.
     pub(super) first_failure: Option<String>,
 }
 
@@ -99,20 +99,20 @@ fn system_name<S: serde::Serializer>(system: &SystemKind, serializer: S) -> Resu
     serializer.serialize_str(system.name())
 }
 
-impl Run {
-    /// Whether too many requests failed for its figures to mean anything.
+impl Measurement {
+    /// Returns whether too many requests failed for its figures to mean anything.
     pub(super) fn is_invalid(&self) -> bool {
         let all = self.succeeded + self.failed;
         all == 0 || FAILED_SHARE_MAX * count(all) < count(self.failed)
     }
 
-    /// One figure.
+    /// Returns the value of a figure, if it was measured.
     pub(super) fn figure(&self, figure: Figure) -> Option<f64> {
         self.figures.iter().find(|(kind, _)| *kind == figure).map(|(_, value)| *value)
     }
 }
 
-/// A number of things as a figure.
+/// Converts a count to a floating-point value.
 pub(super) fn count(number: usize) -> f64 {
     u32::try_from(number).map_or(f64::INFINITY, f64::from)
 }
@@ -124,22 +124,19 @@ pub(super) struct Latencies {
 }
 
 impl Latencies {
-    /// Adds one.
     pub(super) fn record(&mut self, took: Duration) {
         self.micros.push(u32::try_from(took.as_micros()).unwrap_or(u32::MAX));
     }
 
-    /// Adds those of others.
     pub(super) fn extend(&mut self, others: &Self) {
         self.micros.extend_from_slice(&others.micros);
     }
 
-    /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.micros.len()
     }
 
-    /// The values in milliseconds below which these shares of them lie.
+    /// Returns the given quantiles in milliseconds.
     pub(super) fn quantiles_ms<const N: usize>(&mut self, shares: [f64; N]) -> [f64; N] {
         self.micros.sort_unstable();
         shares.map(|share| {
@@ -158,7 +155,7 @@ fn rank(share: f64, len: usize) -> usize {
     ((share * count(len)).ceil() as usize).saturating_sub(1).min(len.saturating_sub(1))
 }
 
-/// The median.
+/// Returns the median, or NaN without values.
 pub(super) fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -175,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_of_the_nearest_rank() {
+    fn quantiles_use_the_nearest_rank() {
         let mut latencies = Latencies::default();
         (1..=1_000).rev().for_each(|us| latencies.record(Duration::from_millis(us)));
         assert_eq!(latencies.quantiles_ms([0.5, 0.99, 0.999, 1.0]), [500.0, 990.0, 999.0, 1_000.0]);
@@ -183,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_median_of_an_even_number_lies_between() {
+    fn the_median_of_an_even_count_is_the_midpoint() {
         assert_eq!(median(&[3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
         assert!(median(&[]).is_nan());
@@ -191,7 +188,7 @@ mod tests {
 
     #[test]
     fn one_failure_in_a_thousand_is_allowed_and_two_are_not() {
-        let run = |succeeded, failed| Run {
+        let run = |succeeded, failed| Measurement {
             case: String::new(),
             system: SystemKind::Etcd,
             figures: Vec::new(),

@@ -1,4 +1,4 @@
-//! One client of Holdfast on one connection.
+//! A REST client of Holdfast that uses one connection.
 
 use std::net::SocketAddr;
 
@@ -8,16 +8,16 @@ use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
-use crate::http::Connection;
+use crate::http::HttpConnection;
 
 const NAMESPACE: &str = "/v1/namespaces/default";
-/// How long a request for a lock waits for it, in milliseconds: longer than any measurement.
+/// The wait time of a lock request, longer than any measurement.
 const WAIT_MS: u64 = 600_000;
 
 /// A client of Holdfast.
 #[derive(Debug)]
 pub(super) struct HoldfastClient {
-    connection: Connection,
+    connection: HttpConnection,
     /// The session that its locks belong to.
     session: Option<String>,
     claims: u64,
@@ -25,7 +25,7 @@ pub(super) struct HoldfastClient {
 
 impl HoldfastClient {
     pub(super) fn new(api: SocketAddr) -> Result<Self> {
-        Ok(Self { connection: Connection::new(api)?, session: None, claims: 0 })
+        Ok(Self { connection: HttpConnection::new(api)?, session: None, claims: 0 })
     }
 
     async fn expect(
@@ -36,11 +36,11 @@ impl HoldfastClient {
         body: Bytes,
         expected: &[StatusCode],
     ) -> Result<Bytes> {
-        let (status, answer) = self.connection.call(method, path, json, body).await?;
+        let (status, response) = self.connection.call(method, path, json, body).await?;
         if !expected.contains(&status) {
-            bail!("{path} answered {status}: {}", String::from_utf8_lossy(&answer));
+            bail!("{path} returned {status}: {}", String::from_utf8_lossy(&response));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     pub(super) async fn put(&mut self, key: &str, value: Bytes) -> Result<()> {
@@ -75,9 +75,9 @@ impl HoldfastClient {
         self.expect(Method::POST, &path, false, Bytes::new(), &[StatusCode::OK]).await.map(drop)
     }
 
-    /// Takes a lock, waiting for it; returns the path of the claim.
+    /// Acquires a lock, waiting until it is free. Returns the path of the claim.
     pub(super) async fn lock(&mut self, name: &str) -> Result<Bytes> {
-        let session = self.session.as_deref().context("a client that locks has a session")?;
+        let session = self.session.as_deref().context("locking requires a session")?;
         self.claims += 1;
         let path = format!("{NAMESPACE}/locks/{name}/claims/{session}-{}", self.claims);
         let body = format!("{{\"session\":\"{session}\",\"wait_ms\":{WAIT_MS}}}");
@@ -92,11 +92,11 @@ impl HoldfastClient {
 
     pub(super) async fn watch(mut self, prefix: &str) -> Result<HoldfastWatch> {
         let path = format!("{NAMESPACE}/watch?prefix={prefix}");
-        let answer = self.connection.send(Method::GET, &path, false, Bytes::new()).await?;
-        if answer.status() != StatusCode::OK {
-            bail!("{path} answered {}", answer.status());
+        let response = self.connection.send(Method::GET, &path, false, Bytes::new()).await?;
+        if response.status() != StatusCode::OK {
+            bail!("{path} returned {}", response.status());
         }
-        Ok(HoldfastWatch { body: answer.into_body(), text: Vec::new(), _client: self })
+        Ok(HoldfastWatch { body: response.into_body(), text: Vec::new(), _client: self })
     }
 }
 
@@ -109,14 +109,14 @@ pub(super) struct HoldfastWatch {
 }
 
 impl HoldfastWatch {
-    /// Waits for more, and calls `each` with the value of every key that was written.
+    /// Waits for the next events, and calls `each` with the value of every key that was written.
     pub(super) async fn next(&mut self, each: &mut impl FnMut(&[u8])) -> Result<()> {
         let Some(frame) = self.body.frame().await else { bail!("the stream has ended") };
         let Some(data) = frame?.into_data().ok() else { return Ok(()) };
         self.text.extend_from_slice(&data);
-        let mut told = 0;
-        while let Some(end) = self.text[told..].windows(2).position(|pair| pair == b"\n\n") {
-            let event = std::str::from_utf8(&self.text[told..told + end])?;
+        let mut consumed = 0;
+        while let Some(end) = self.text[consumed..].windows(2).position(|pair| pair == b"\n\n") {
+            let event = std::str::from_utf8(&self.text[consumed..consumed + end])?;
             if event.contains("event: error") {
                 bail!("the stream has ended: {event}");
             }
@@ -125,9 +125,9 @@ impl HoldfastWatch {
             {
                 each(value.as_bytes());
             }
-            told += end + 2;
+            consumed += end + 2;
         }
-        self.text.drain(..told);
+        self.text.drain(..consumed);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 connection that is kept open: the least that a client of the REST API needs.
+//! A minimal HTTP/1.1 client on one persistent connection.
 
 use std::net::SocketAddr;
 
@@ -14,26 +14,26 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// A connection to one node. A request that fails closes it; the next one opens another.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(super) struct HttpConnection {
     address: SocketAddr,
     host: http::HeaderValue,
-    open: Option<Open>,
+    open: Option<OpenConnection>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenConnection {
     sender: SendRequest<Full<Bytes>>,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Connection {
-    /// A connection that is opened by its first request.
+impl HttpConnection {
+    /// Creates the client; the first request connects.
     pub(super) fn new(address: SocketAddr) -> Result<Self> {
         let host = http::HeaderValue::from_str(&address.to_string())?;
         Ok(Self { address, host, open: None })
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request and reads the whole response.
     pub(super) async fn call(
         &mut self,
         method: Method,
@@ -41,16 +41,16 @@ impl Connection {
         json: bool,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes)> {
-        let answer = self.send(method, path, json, body).await?;
-        let status = answer.status();
-        let body = answer.into_body().collect().await;
+        let response = self.send(method, path, json, body).await?;
+        let status = response.status();
+        let body = response.into_body().collect().await;
         if body.is_err() {
             self.open = None;
         }
-        Ok((status, body.context("read the answer")?.to_bytes()))
+        Ok((status, body.context("read the response")?.to_bytes()))
     }
 
-    /// Sends a request and leaves the body of the answer to be read.
+    /// Sends a request and returns the response without reading its body.
     pub(super) async fn send(
         &mut self,
         method: Method,
@@ -67,23 +67,23 @@ impl Connection {
             Some(open) => open,
             None => self.open.insert(connect(self.address).await?),
         };
-        let answer = async {
+        let response = async {
             open.sender.ready().await?;
             open.sender.send_request(request).await
         };
-        let answer = answer.await;
-        if answer.is_err() {
+        let response = response.await;
+        if response.is_err() {
             self.open = None;
         }
-        answer.with_context(|| format!("send a request to {}", self.address))
+        response.with_context(|| format!("send a request to {}", self.address))
     }
 }
 
-async fn connect(address: SocketAddr) -> Result<Open> {
+async fn connect(address: SocketAddr) -> Result<OpenConnection> {
     let stream = TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
     stream.set_nodelay(true)?;
     let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // How a connection ends is told to whoever waits for an answer on it.
+    // A connection error also reaches the pending request.
     let task = tokio::spawn(async { drop(connection.await) });
-    Ok(Open { sender, _task: AbortOnDropHandle::new(task) })
+    Ok(OpenConnection { sender, _task: AbortOnDropHandle::new(task) })
 }

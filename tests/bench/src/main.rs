@@ -1,14 +1,14 @@
-//! The benchmark: three real processes of each system on loopback, driven by one generator.
+//! `holdfast-bench` measures a three-node cluster of Holdfast and one of etcd on loopback, with the same load generator.
 //!
 //! ```text
-//!   Options ─▶ Plan (scenario × repeat × system, A B then B A) ─▶ scenario ─▶ Run ─▶ Report
-//!                                                                   │
-//!                              System (Holdfast or etcd) ◀── Client ┘  one connection each
+//!   BenchOptions ─▶ schedule (scenario × repeat × system, A B then B A) ─▶ scenario ─▶ Measurement ─▶ report
+//!                                                                             │
+//!                                  System (Holdfast or etcd) ◀── BenchClient ─┘  one connection each
 //! ```
 //!
-//! Both systems get the same keys, values, connections and requests, sync every write to a disk, and run one at a time.
-//! The generator shares the machine with them, so its processor time is told as well. A run with more failed requests
-//! than `figures::FAILED_SHARE_MAX` is invalid, and the program then ends with an error.
+//! Both systems get the same keys, values, connections and requests, sync every write to disk, and run one at a time.
+//! The generator shares the host with them, so its CPU time is reported too. A measurement is invalid if the share of
+//! failed requests exceeds [`figures::FAILED_SHARE_MAX`], and the program then exits with an error.
 
 mod client;
 mod closed_loop;
@@ -30,5 +30,5 @@ use std::process::ExitCode;
 use clap::Parser as _;
 
 fn main() -> ExitCode {
-    schedule::main(&options::Options::parse())
+    schedule::main(&options::BenchOptions::parse())
 }

@@ -7,25 +7,25 @@ use clap::{Parser, ValueEnum};
 
 use crate::scenario::Scenario;
 
-/// Measures Holdfast, and etcd beside it where there is one: three processes on this machine, every write synced to a
-/// disk. Data goes to a directory of its own below `CARGO_TARGET_TMPDIR` or the system's temporary directory, which must
+/// Benchmarks Holdfast, and etcd if it is available: three processes on this host, with every write synced to
+/// disk. Data goes to a new directory below `CARGO_TARGET_TMPDIR` or the system's temporary directory, which must
 /// not be in memory, and is removed at the end.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "holdfast-bench")]
-pub(super) struct Options {
-    /// What to measure; all when none is named
+pub(super) struct BenchOptions {
+    /// Scenarios to run [default: all]
     #[arg(value_enum)]
     pub(super) scenarios: Vec<Scenario>,
     /// Numbers of clients, for the scenarios that take several
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     pub(super) clients: Vec<usize>,
-    /// How long each measurement lasts
+    /// Duration of each measurement
     #[arg(long, default_value_t = 10)]
     pub(super) seconds: u64,
-    /// How long the load runs before it is measured
+    /// Duration of the load before each measurement
     #[arg(long, default_value_t = 2)]
     pub(super) warmup_seconds: u64,
-    /// How often everything is measured, in alternating order
+    /// Repetitions of each scenario; the systems alternate in order
     #[arg(long, default_value_t = 3)]
     pub(super) repeats: usize,
     /// Leaders killed by `failover`
@@ -34,27 +34,27 @@ pub(super) struct Options {
     /// Keys written by `million`
     #[arg(long, default_value_t = 1_000_000)]
     pub(super) keys: usize,
-    /// Which nodes the clients are connected to
-    #[arg(long, value_enum, default_value_t = Target::Leader)]
-    pub(super) target: Target,
+    /// The nodes that the clients connect to
+    #[arg(long, value_enum, default_value_t = TargetNodes::Leader)]
+    pub(super) target: TargetNodes,
     /// The systems to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [SystemKind::Holdfast, SystemKind::Etcd])]
     pub(super) systems: Vec<SystemKind>,
-    /// The `holdfast` binary; that beside this program when it is not given
+    /// The `holdfast` binary [default: the one beside this program]
     #[arg(long, value_name = "PATH")]
     pub(super) holdfast: Option<PathBuf>,
-    /// The `etcd` binary; that on the PATH when it is not given. Without one only Holdfast is measured
+    /// The `etcd` binary; without one, only Holdfast is measured [default: the one on the PATH]
     #[arg(long, value_name = "PATH")]
     pub(super) etcd: Option<PathBuf>,
-    /// Prints every run and the medians as JSON
+    /// Print every run and the medians as JSON
     #[arg(long)]
     pub(super) json: bool,
 }
 
-/// Which nodes clients talk to.
+/// The nodes that the clients connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Target {
-    /// The leader, as a client library that knows it does.
+pub(super) enum TargetNodes {
+    /// The leader only, like a client library that tracks the leader.
     Leader,
     /// All nodes in turn, as behind a load balancer.
     All,
@@ -70,7 +70,6 @@ pub(super) enum SystemKind {
 }
 
 impl SystemKind {
-    /// Its name.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Holdfast => "holdfast",
@@ -79,13 +78,11 @@ impl SystemKind {
     }
 }
 
-impl Options {
-    /// How long a measurement lasts.
+impl BenchOptions {
     pub(super) fn measured(&self) -> Duration {
         Duration::from_secs(self.seconds)
     }
 
-    /// How long its load runs before.
     pub(super) fn warmup(&self) -> Duration {
         Duration::from_secs(self.warmup_seconds)
     }

@@ -1,10 +1,10 @@
-//! What processes cost, as the kernel counts it.
+//! CPU, memory and disk usage of processes, as the kernel reports them.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-/// The processor time of a process so far, user and system, in seconds.
+/// Returns the user and system CPU time of a process, in seconds.
 pub(super) fn cpu_seconds(pid: u32) -> Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let stat = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
@@ -13,7 +13,7 @@ pub(super) fn cpu_seconds(pid: u32) -> Result<f64> {
     Ok(f64::from(u32::try_from(ticks)?) / f64::from(ticks_per_second))
 }
 
-/// `utime` and `stime` of proc_pid_stat(5). The name before them is in parentheses and may contain anything.
+/// Sums `utime` and `stime` of proc_pid_stat(5). The name before them is in parentheses and may contain anything.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(") ")?;
     let mut fields = after_name.split(' ').skip(11);
@@ -22,17 +22,17 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// The memory of a process in megabytes (10⁶ bytes): what it has resident.
+/// Returns the resident memory of a process in megabytes (10⁶ bytes).
 pub(super) fn resident_mb(pid: u32) -> Result<f64> {
     let path = format!("/proc/{pid}/status");
     let status = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).context("a line VmRSS")?;
+    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).context("no VmRSS line")?;
     let kib: u32 = kib.trim().parse().with_context(|| format!("VmRSS is {kib:?}"))?;
     Ok(f64::from(kib) * 1_024.0 / 1e6)
 }
 
-/// What the files below a directory take on the disk, in megabytes. A file with several links counts once.
+/// Returns the disk usage of a directory in megabytes. A file with several hard links counts once.
 pub(super) fn disk_mb(dir: &Path) -> Result<f64> {
     use std::os::unix::fs::MetadataExt as _;
     let mut waiting = vec![dir.to_owned()];
@@ -41,7 +41,7 @@ pub(super) fn disk_mb(dir: &Path) -> Result<f64> {
     while let Some(dir) = waiting.pop() {
         for entry in std::fs::read_dir(&dir).with_context(|| format!("list {}", dir.display()))? {
             let entry = entry?;
-            // A file that goes away meanwhile takes nothing.
+            // The file may have been deleted since the listing.
             let Ok(metadata) = entry.metadata() else { continue };
             if metadata.is_dir() {
                 waiting.push(entry.path());
@@ -58,14 +58,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_read_whatever_its_name() {
+    fn cpu_ticks_are_parsed_whatever_the_process_name() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 1 0 1 1 1";
         assert_eq!(cpu_ticks(stat), Some(300));
         assert_eq!(cpu_ticks("7 (a) S 1"), None);
     }
 
     #[test]
-    fn this_process_takes_memory_and_time() {
+    fn this_process_uses_memory_and_cpu() {
         assert!(0.1 < resident_mb(std::process::id()).unwrap());
         assert!(0.0 <= cpu_seconds(std::process::id()).unwrap());
     }

@@ -1,4 +1,4 @@
-//! What is printed: every run as it ends, to standard error; medians and their ratios, or JSON, to standard output.
+//! Prints each measurement to standard error as it completes, and the medians and their ratios, or JSON, to standard output.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -8,28 +8,28 @@ use std::process::Command;
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::figures::{Figure, Run, median};
+use crate::figures::{Figure, Measurement, median};
 use crate::options::SystemKind;
 use crate::system::Binaries;
 
-/// What was measured on.
+/// The hardware and software that the benchmark ran on.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Machine {
+pub(super) struct HostInfo {
     processor: String,
     cores: usize,
     memory_mb: u64,
     kernel: String,
-    /// The kind of the file system that holds the data.
+    /// The type of the file system that holds the data.
     file_system: String,
     holdfast: String,
     etcd: Option<String>,
-    /// The load of the last minute when the benchmark began.
+    /// The one-minute load average at the start.
     load: String,
 }
 
-impl Machine {
-    /// Looks at this machine.
-    pub(super) fn look(data: &Path, binaries: &Binaries) -> Self {
+impl HostInfo {
+    /// Describes this host.
+    pub(super) fn detect(data: &Path, binaries: &Binaries) -> Self {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let field = |text: &str, name: &str| {
             let line = text.lines().find(|line| line.starts_with(name)).unwrap_or_default();
@@ -49,7 +49,7 @@ impl Machine {
         }
     }
 
-    /// On one line.
+    /// Formats the description on one line.
     pub(super) fn line(&self) -> String {
         let Self { processor, cores, memory_mb, kernel, file_system, holdfast, etcd, load } = self;
         let etcd = etcd.as_deref().unwrap_or("no etcd");
@@ -65,7 +65,7 @@ fn version(binary: &Path) -> String {
     text.lines().next().unwrap_or("unknown version").to_owned()
 }
 
-/// The type of the file system of a directory, as the table of mounts calls it.
+/// Returns the type of a directory's file system, from the mount table.
 fn file_system(dir: &Path) -> String {
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
@@ -77,26 +77,26 @@ fn file_system(dir: &Path) -> String {
     holding.map_or_else(|| "unknown".to_owned(), |(_, kind)| kind.to_owned())
 }
 
-/// Tells how the benchmark goes.
-#[expect(clippy::print_stderr, reason = "it is a program whose results go to standard output")]
+/// Prints a progress message.
+#[expect(clippy::print_stderr, reason = "standard output is reserved for the results")]
 pub(super) fn progress(line: &str) {
     eprintln!("{line}");
 }
 
-/// Tells what is wrong.
-pub(super) fn complain(line: &str) {
+/// Prints an error message.
+pub(super) fn error(line: &str) {
     progress(line);
 }
 
-/// One run on one line.
-pub(super) fn run_line(run: &Run) -> String {
+/// Formats a measurement on one line.
+pub(super) fn run_line(run: &Measurement) -> String {
     let figures: Vec<String> =
         run.figures.iter().map(|(figure, value)| format!("{} {}", figure.label(), rounded(*value))).collect();
     let mut line = format!("{:8} {}: {}", run.system.name(), run.case, figures.join(", "));
     if run.failed != 0 {
         let first = run.first_failure.as_deref().unwrap_or_default();
         write!(line, "; {} of {} failed: {first}", run.failed, run.failed + run.succeeded)
-            .expect("a string takes all");
+            .expect("writing to a string cannot fail");
     }
     if run.is_invalid() {
         line.push_str("; INVALID");
@@ -105,7 +105,7 @@ pub(super) fn run_line(run: &Run) -> String {
 }
 
 /// Prints the results.
-pub(super) fn print(machine: &Machine, runs: &[Run], as_json: bool) -> Result<()> {
+pub(super) fn print(machine: &HostInfo, runs: &[Measurement], as_json: bool) -> Result<()> {
     let summary = summarize(runs);
     let text = if as_json {
         let all = serde_json::json!({ "machine": machine, "medians": summary, "runs": runs });
@@ -117,9 +117,9 @@ pub(super) fn print(machine: &Machine, runs: &[Run], as_json: bool) -> Result<()
     Ok(())
 }
 
-/// A figure of a case: the medians of the valid runs, and their ratio.
+/// One figure of one case: each system's median over its valid measurements, and their ratio.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-struct Summary {
+struct SummaryRow {
     case: String,
     figure: Figure,
     holdfast: Option<f64>,
@@ -127,7 +127,7 @@ struct Summary {
     ratio: Option<f64>,
 }
 
-fn summarize(runs: &[Run]) -> Vec<Summary> {
+fn summarize(runs: &[Measurement]) -> Vec<SummaryRow> {
     let mut rows: Vec<(&str, Figure)> = Vec::new();
     for run in runs {
         for (figure, _) in &run.figures {
@@ -145,10 +145,10 @@ fn summarize(runs: &[Run]) -> Vec<Summary> {
         let holdfast = of(case, figure, SystemKind::Holdfast);
         let etcd = of(case, figure, SystemKind::Etcd);
         let ratio = holdfast.zip(etcd).map(|(holdfast, etcd)| holdfast / etcd);
-        Summary { case: case.to_owned(), figure, holdfast, etcd, ratio }
+        SummaryRow { case: case.to_owned(), figure, holdfast, etcd, ratio }
     };
-    let mut summaries: Vec<Summary> = rows.into_iter().map(summary).collect();
-    // The figures of a case stand together, in the order in which the cases came.
+    let mut summaries: Vec<SummaryRow> = rows.into_iter().map(summary).collect();
+    // Group the rows by case, in the order in which the cases ran.
     let mut cases: Vec<String> = Vec::new();
     summaries.iter().for_each(|row| {
         if !cases.contains(&row.case) {
@@ -159,14 +159,14 @@ fn summarize(runs: &[Run]) -> Vec<Summary> {
     summaries
 }
 
-fn table(summaries: &[Summary]) -> String {
+fn table(summaries: &[SummaryRow]) -> String {
     let mut text = String::new();
     let mut case = "";
     for row in summaries {
         if row.case != case {
             case = &row.case;
             writeln!(text, "{case:<44} {:>12} {:>12} {:>8}", "holdfast", "etcd", "ratio")
-                .expect("a string takes all");
+                .expect("writing to a string cannot fail");
         }
         let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), rounded);
         writeln!(
@@ -177,12 +177,12 @@ fn table(summaries: &[Summary]) -> String {
             cell(row.etcd),
             cell(row.ratio)
         )
-        .expect("a string takes all");
+        .expect("writing to a string cannot fail");
     }
     text
 }
 
-/// Three digits that count.
+/// Formats a value with about three significant digits.
 fn rounded(value: f64) -> String {
     match value.abs() {
         size if size < 10.0 => format!("{value:.2}"),
@@ -195,8 +195,8 @@ fn rounded(value: f64) -> String {
 mod tests {
     use super::*;
 
-    fn run(system: SystemKind, per_second: f64, failed: usize) -> Run {
-        Run {
+    fn run(system: SystemKind, per_second: f64, failed: usize) -> Measurement {
+        Measurement {
             case: "put".to_owned(),
             system,
             figures: vec![(Figure::PerSecond, per_second)],
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn medians_are_of_valid_runs_and_their_ratio_is_told() {
+    fn medians_and_ratios_use_only_valid_runs() {
         let runs = [
             run(SystemKind::Holdfast, 300.0, 0),
             run(SystemKind::Etcd, 100.0, 0),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_with_failures_says_so() {
+    fn a_run_reports_its_failures() {
         let line = run_line(&run(SystemKind::Etcd, 1.0, 500));
         assert!(line.contains("500 of 1500 failed") && line.ends_with("INVALID"), "{line}");
     }

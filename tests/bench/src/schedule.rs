@@ -1,4 +1,4 @@
-//! The order of the runs: every scenario of both systems in turn, A B and then B A, each on a cluster of its own.
+//! Runs each scenario on both systems in alternating order (A B, then B A), each time on a new cluster.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use clap::ValueEnum as _;
 use holdfast_tests::harness::{Binary, Scratch, raise_open_files};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::figures::Run;
-use crate::options::{Options, SystemKind};
-use crate::report::{self, Machine};
+use crate::figures::Measurement;
+use crate::options::{BenchOptions, SystemKind};
+use crate::report::{self, HostInfo};
 use crate::scenario::Scenario;
 use crate::system::{Binaries, System, etcd_on_path};
 
-/// Rest between two clusters, in which the disk finishes what the last one left.
-const REST: Duration = Duration::from_secs(1);
+/// The pause between two clusters, in which the disk completes the previous cluster's writes.
+const PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs the benchmark; the exit code of the program.
-pub(super) fn main(options: &Options) -> ExitCode {
+/// Runs the benchmark and returns the exit code of the program.
+pub(super) fn main(options: &BenchOptions) -> ExitCode {
     raise_open_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let measured = runtime.context("start the runtime").and_then(|runtime| {
@@ -33,13 +33,13 @@ pub(super) fn main(options: &Options) -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            report::complain(&format!("holdfast-bench: {error:#}"));
+            report::error(&format!("holdfast-bench: {error:#}"));
             ExitCode::FAILURE
         }
     }
 }
 
-/// The clusters end and their data goes when the measurement is dropped, so signals do no more than that.
+/// Waits for a stop signal. Dropping the measurement is enough to stop the clusters and remove their data.
 async fn stopped() -> Result<&'static str> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
@@ -48,10 +48,10 @@ async fn stopped() -> Result<&'static str> {
     }
 }
 
-/// Whether every run was valid.
-async fn measure(options: &Options) -> Result<bool> {
+/// Runs all scenarios and returns whether every measurement was valid.
+async fn measure(options: &BenchOptions) -> Result<bool> {
     let binaries = binaries(options)?;
-    let machine = Machine::look(Scratch::durable()?.path(), &binaries);
+    let machine = HostInfo::detect(Scratch::durable()?.path(), &binaries);
     report::progress(&machine.line());
     let mut systems = options.systems.clone();
     systems.dedup();
@@ -77,7 +77,7 @@ async fn measure(options: &Options) -> Result<bool> {
     report::print(&machine, &runs, options.json)?;
     let invalid = runs.iter().filter(|run| run.is_invalid()).count();
     if invalid != 0 {
-        report::complain(&format!("{invalid} runs are invalid: too many of their requests failed"));
+        report::error(&format!("{invalid} runs are invalid: too many of their requests failed"));
     }
     Ok(invalid == 0)
 }
@@ -86,18 +86,18 @@ async fn measure_one(
     scenario: Scenario,
     kind: SystemKind,
     binaries: &Binaries,
-    options: &Options,
-) -> Result<Vec<Run>> {
+    options: &BenchOptions,
+) -> Result<Vec<Measurement>> {
     let mut system = System::start(kind, binaries).await.with_context(|| format!("start {}", kind.name()))?;
     let measured = scenario.measure(&mut system, options).await;
     let runs = measured.with_context(|| format!("measure {scenario:?} of {}", kind.name()))?;
     drop(system);
     runs.iter().for_each(|run| report::progress(&report::run_line(run)));
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(PAUSE).await;
     Ok(runs)
 }
 
-fn binaries(options: &Options) -> Result<Binaries> {
+fn binaries(options: &BenchOptions) -> Result<Binaries> {
     let holdfast = match &options.holdfast {
         Some(path) => path.clone(),
         None => std::env::current_exe()?.with_file_name("holdfast"),

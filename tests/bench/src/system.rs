@@ -1,4 +1,4 @@
-//! A running cluster of either system, and what it costs.
+//! A running cluster of Holdfast or etcd, and its resource usage.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions};
 
-use crate::client::Client;
+use crate::client::BenchClient;
 use crate::etcd::EtcdCluster;
 use crate::etcd_client::EtcdClient;
 use crate::holdfast_client::HoldfastClient;
-use crate::options::{SystemKind, Target};
+use crate::options::{SystemKind, TargetNodes};
 use crate::process;
 
-/// Members of a cluster.
+/// The number of members of a cluster.
 pub(super) const NODES: usize = 3;
 
 /// The binaries to measure.
@@ -21,31 +21,31 @@ pub(super) const NODES: usize = 3;
 pub(super) struct Binaries {
     /// `holdfast`.
     pub(super) holdfast: Binary,
-    /// `etcd`, where there is one.
+    /// `etcd`, if it is available.
     pub(super) etcd: Option<PathBuf>,
 }
 
-/// A running cluster. Dropping it ends its processes and removes its data.
+/// A running cluster. Dropping it kills its processes and removes its data.
 #[derive(Debug)]
 pub(super) enum System {
     Holdfast(Cluster),
     Etcd(EtcdCluster),
 }
 
-/// What was counted up to a moment.
+/// Cumulative counters at one instant.
 #[derive(Clone, Debug)]
-pub(super) struct Counters {
-    /// Processor time of each server.
+pub(super) struct ResourceCounters {
+    /// CPU time of each server.
     pub(super) servers_cpu_seconds: Vec<f64>,
-    /// That of this program.
+    /// CPU time of this program.
     pub(super) generator_cpu_seconds: f64,
-    /// Syncs of the log, on all nodes.
+    /// Log syncs, summed over all nodes.
     pub(super) log_syncs: f64,
-    /// Entries in the log, as all nodes together count them.
+    /// Log entries, summed over all nodes.
     pub(super) log_entries: f64,
-    /// How long all nodes together applied entries, and how much of that went into the hash of the state. Nothing is known of
-    /// a system that keeps none.
+    /// Time spent applying entries, summed over all nodes. Zero for etcd.
     pub(super) apply_seconds: f64,
+    /// The part of that time spent on the state hash. Zero for etcd.
     pub(super) hash_seconds: f64,
 }
 
@@ -58,7 +58,7 @@ impl System {
                 Self::Holdfast(Cluster::start_binary(&binaries.holdfast, NODES, &options).await?)
             }
             SystemKind::Etcd => {
-                let binary = binaries.etcd.as_deref().context("there is an etcd binary")?;
+                let binary = binaries.etcd.as_deref().context("no etcd binary")?;
                 let cluster = EtcdCluster::start(binary).await?;
                 cluster.wait_serving().await?;
                 Self::Etcd(cluster)
@@ -89,7 +89,7 @@ impl System {
         }
     }
 
-    /// Where a node takes requests.
+    /// Returns a node's client address.
     pub(super) fn address(&self, index: usize) -> SocketAddr {
         match self {
             Self::Holdfast(cluster) => cluster.nodes()[index].addresses().api,
@@ -98,21 +98,21 @@ impl System {
     }
 
     /// A client with a connection of its own to a node.
-    pub(super) fn client(&self, index: usize) -> Result<Client> {
+    pub(super) fn client(&self, index: usize) -> Result<BenchClient> {
         let address = self.address(index);
         Ok(match self {
-            Self::Holdfast(_) => Client::Holdfast(HoldfastClient::new(address)?),
-            Self::Etcd(_) => Client::Etcd(Box::new(EtcdClient::new(address)?)),
+            Self::Holdfast(_) => BenchClient::Holdfast(HoldfastClient::new(address)?),
+            Self::Etcd(_) => BenchClient::Etcd(Box::new(EtcdClient::new(address)?)),
         })
     }
 
     /// Clients with a connection each.
-    pub(super) async fn clients(&self, number: usize, target: Target) -> Result<Vec<Client>> {
+    pub(super) async fn clients(&self, number: usize, target: TargetNodes) -> Result<Vec<BenchClient>> {
         let leader = self.leader().await?;
         (0..number)
             .map(|client| match target {
-                Target::Leader => self.client(leader),
-                Target::All => self.client(client % NODES),
+                TargetNodes::Leader => self.client(leader),
+                TargetNodes::All => self.client(client % NODES),
             })
             .collect()
     }
@@ -151,12 +151,12 @@ impl System {
         }
     }
 
-    /// What was counted until now.
-    pub(super) async fn counters(&self) -> Result<Counters> {
+    /// Reads the current counters.
+    pub(super) async fn counters(&self) -> Result<ResourceCounters> {
         let (log_syncs, log_entries, apply_seconds, hash_seconds) = match self {
             Self::Holdfast(cluster) => {
                 let (mut syncs, mut entries, mut applying, mut hashing) = (0.0, 0.0, 0.0, 0.0);
-                // A connection that idled since the last look may just be closed by the node.
+                // No pooling: the node may close an idle connection just as it is reused.
                 let http = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build()?;
                 for node in cluster.nodes() {
                     let metrics = Metrics::scrape(&http, &node.ops_url()).await?;
@@ -176,7 +176,7 @@ impl System {
             ),
         };
         let servers = self.pids().into_iter().map(process::cpu_seconds);
-        Ok(Counters {
+        Ok(ResourceCounters {
             servers_cpu_seconds: servers.collect::<Result<_>>()?,
             generator_cpu_seconds: process::cpu_seconds(std::process::id())?,
             log_syncs,
@@ -197,13 +197,13 @@ impl System {
     }
 }
 
-impl Counters {
-    /// Processor time of all servers since an earlier moment.
+impl ResourceCounters {
+    /// Returns the CPU time of all servers since an earlier sample.
     pub(super) fn servers_since(&self, earlier: &Self) -> f64 {
         self.each_since(earlier).sum()
     }
 
-    /// That of the busiest.
+    /// Returns the CPU time of the busiest server since an earlier sample.
     pub(super) fn busiest_since(&self, earlier: &Self) -> f64 {
         self.each_since(earlier).fold(0.0, f64::max)
     }

@@ -1,27 +1,27 @@
-//! A cluster that nobody uses.
+//! Resource usage of an idle cluster.
 
 use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::closed_loop::{Window, spent};
-use crate::figures::{Figure, Run};
+use crate::closed_loop::{Window, sample_counters};
+use crate::figures::{Figure, Measurement};
 use crate::system::System;
 
 const SETTLE: Duration = Duration::from_secs(5);
 const MEASURED: Duration = Duration::from_secs(60);
 
-/// Waits a minute.
-pub(super) async fn measure(system: &System) -> Result<Vec<Run>> {
+/// Measures for one minute.
+pub(super) async fn measure(system: &System) -> Result<Vec<Measurement>> {
     let window = Window::after(SETTLE, MEASURED);
-    let spent = spent(system, window).await?;
+    let samples = sample_counters(system, window).await?;
     let percent = |cpu_seconds: f64| 100.0 * cpu_seconds / window.seconds();
-    Ok(vec![Run {
+    Ok(vec![Measurement {
         case: "idle".to_owned(),
         system: system.kind(),
         figures: vec![
-            (Figure::ServersCpuPercent, percent(spent.after.servers_since(&spent.before))),
-            (Figure::NodeCpuPercent, percent(spent.after.busiest_since(&spent.before))),
+            (Figure::ServersCpuPercent, percent(samples.after.servers_since(&samples.before))),
+            (Figure::NodeCpuPercent, percent(samples.after.busiest_since(&samples.before))),
             (Figure::MemoryMb, system.memory_mb()?),
         ],
         succeeded: 1,

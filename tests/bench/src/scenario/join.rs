@@ -1,4 +1,4 @@
-//! A fourth node joins a cluster with many keys, by a snapshot: what those who write notice of it, and how long it takes.
+//! A fourth node joins a large cluster by snapshot. Measures the duration of the join and its effect on writes.
 
 use std::time::Duration;
 
@@ -9,38 +9,38 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::Client;
-use crate::closed_loop::{AsyncWork as _, Tally, Window, drive, run, spent};
-use crate::figures::{Figure, Run, count};
-use crate::options::{Options, Target};
-use crate::scenario::requests::{Mix, Requests};
+use crate::client::BenchClient;
+use crate::closed_loop::{Operation as _, RequestStats, Window, drive, measurement, sample_counters};
+use crate::figures::{Figure, Measurement, count};
+use crate::options::{BenchOptions, TargetNodes};
+use crate::scenario::requests::{RequestMix, Requests};
 use crate::scenario::{load, value};
 use crate::system::System;
 
-/// Keys that are there before: their snapshot takes more than a second on its way.
+/// The number of preloaded keys, enough for a snapshot transfer of more than a second.
 const KEYS: usize = 500_000;
 const LOADERS: usize = 8;
-/// Who writes while the log grows until it begins anew, so that the node has to get a snapshot.
+/// Clients that write until the log is purged, so that the new node needs a snapshot.
 const FILLERS: usize = 256;
 const FILL_STEP: Duration = Duration::from_secs(2);
 const FILL_STEPS_MAX: usize = 60;
-/// Who writes meanwhile.
+/// Clients that write during the join.
 const WRITERS: usize = 16;
 /// A join that takes longer has failed.
-const JOIN_MAX: Duration = Duration::from_secs(120);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Measures writes before and while the node joins.
-pub(super) async fn measure(system: &mut System, options: &Options) -> Result<Vec<Run>> {
+pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     load(system, KEYS, LOADERS).await?;
     fill_log(system).await?;
     let joining = cluster_of(system)?.start_another(&NodeOptions::default()).await?;
 
-    let clients = system.clients(WRITERS, Target::Leader).await?;
+    let clients = system.clients(WRITERS, TargetNodes::Leader).await?;
     let window = Window::after(options.warmup(), options.measured());
-    let (tally, spent) = tokio::try_join!(drive(clients, window, puts()), spent(system, window))?;
-    let quiet = run(format!("put, {WRITERS} clients"), system, window, tally, &spent);
+    let (stats, samples) = tokio::try_join!(drive(clients, window, puts()), sample_counters(system, window))?;
+    let quiet = measurement(format!("put, {WRITERS} clients"), system, window, stats, &samples);
 
-    let clients = system.clients(WRITERS, Target::Leader).await?;
+    let clients = system.clients(WRITERS, TargetNodes::Leader).await?;
     let joined = CancellationToken::new();
     let began = Instant::now();
     let join = async {
@@ -48,39 +48,39 @@ pub(super) async fn measure(system: &mut System, options: &Options) -> Result<Ve
         joined.cancel();
         added.map(|()| began.elapsed())
     };
-    let (took, tally) = tokio::join!(join, write_until(clients, joined.clone()));
-    let (took, mut tally) = (took.context("let the node join")?, tally?);
+    let (took, stats) = tokio::join!(join, write_until(clients, joined.clone()));
+    let (took, mut stats) = (took.context("let the node join")?, stats?);
     let installed = metric(cluster_of(system)?, joining, "holdfast_raft_snapshots_installed").await?;
     ensure!(0.5 < installed, "the node got no snapshot, only the log");
-    let [median, p99, worst] = tally.latencies.quantiles_ms([0.5, 0.99, 1.0]);
+    let [median, p99, worst] = stats.latencies.quantiles_ms([0.5, 0.99, 1.0]);
     let mut figures = vec![
-        (Figure::PerSecond, count(tally.latencies.len()) / took.as_secs_f64()),
+        (Figure::PerSecond, count(stats.latencies.len()) / took.as_secs_f64()),
         (Figure::MedianMs, median),
         (Figure::P99Ms, p99),
         (Figure::WorstMs, worst),
         (Figure::JoinSeconds, took.as_secs_f64()),
     ];
     figures.extend(quiet.figure(Figure::P99Ms).map(|before| (Figure::P99Growth, p99 / before)));
-    let (succeeded, Tally { latencies: _, failed, first_failure }) = (tally.latencies.len(), tally);
+    let (succeeded, RequestStats { latencies: _, failed, first_failure }) = (stats.latencies.len(), stats);
     let case = format!("put, {WRITERS} clients while a node joins {KEYS} keys");
-    Ok(vec![quiet, Run { case, system: system.kind(), figures, succeeded, failed, first_failure }])
+    Ok(vec![quiet, Measurement { case, system: system.kind(), figures, succeeded, failed, first_failure }])
 }
 
 fn cluster_of(system: &mut System) -> Result<&mut Cluster> {
     match system {
         System::Holdfast(cluster) => Ok(cluster),
-        System::Etcd(_) => bail!("only Holdfast is joined"),
+        System::Etcd(_) => bail!("the join scenario supports only Holdfast"),
     }
 }
 
 fn puts() -> Requests {
-    Requests { mix: Mix::Put, value: Bytes::copy_from_slice(value().as_bytes()) }
+    Requests { mix: RequestMix::Put, value: Bytes::copy_from_slice(value().as_bytes()) }
 }
 
-/// Writes until the leader has dropped the beginning of its log.
+/// Writes until the leader has purged the beginning of its log.
 async fn fill_log(system: &mut System) -> Result<()> {
     for _ in 0..FILL_STEPS_MAX {
-        let clients = system.clients(FILLERS, Target::Leader).await?;
+        let clients = system.clients(FILLERS, TargetNodes::Leader).await?;
         drive(clients, Window::after(Duration::ZERO, FILL_STEP), puts()).await?;
         let leader = system.leader().await?;
         if 0.5 < metric(cluster_of(system)?, leader, "holdfast_raft_purged_index").await? {
@@ -91,31 +91,31 @@ async fn fill_log(system: &mut System) -> Result<()> {
 }
 
 async fn metric(cluster: &Cluster, node: usize, name: &str) -> Result<f64> {
-    // A connection that idled since the last look may just be closed by the node.
+    // No pooling: the node may close an idle connection just as it is reused.
     let http = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build()?;
     let metrics = Metrics::scrape(&http, &cluster.nodes()[node].ops_url()).await?;
     metrics.value(name, &[]).with_context(|| format!("no metric {name}"))
 }
 
 /// Lets every client write until `stop`.
-async fn write_until(clients: Vec<Client>, stop: CancellationToken) -> Result<Tally> {
-    let window = Window::after(Duration::ZERO, JOIN_MAX);
+async fn write_until(clients: Vec<BenchClient>, stop: CancellationToken) -> Result<RequestStats> {
+    let window = Window::after(Duration::ZERO, JOIN_TIMEOUT);
     let mut running = JoinSet::new();
     for (number, mut client) in clients.into_iter().enumerate() {
         let (mut work, stop) = (puts(), stop.clone());
         running.spawn(async move {
-            let mut tally = Tally::default();
+            let mut stats = RequestStats::default();
             while !stop.is_cancelled() && Instant::now() < window.end {
                 let began = Instant::now();
                 let result = work.once(&mut client, number).await;
-                tally.count(window, began, result);
+                stats.count(window, began, result);
             }
-            tally
+            stats
         });
     }
-    let mut all = Tally::default();
-    while let Some(tally) = running.join_next().await {
-        all.add(tally?);
+    let mut all = RequestStats::default();
+    while let Some(stats) = running.join_next().await {
+        all.add(stats?);
     }
     Ok(all)
 }

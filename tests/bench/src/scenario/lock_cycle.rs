@@ -1,28 +1,28 @@
-//! Locks without contention: every client takes and releases one of its own.
+//! Uncontended locks: each client acquires and releases its own.
 
 use anyhow::Result;
 
-use crate::client::Client;
-use crate::closed_loop::{AsyncWork, Window, drive, run, spent};
-use crate::figures::Run;
-use crate::options::Options;
+use crate::client::BenchClient;
+use crate::closed_loop::{Operation, Window, drive, measurement, sample_counters};
+use crate::figures::Measurement;
+use crate::options::BenchOptions;
 use crate::system::System;
 
 /// Sessions outlive the measurement without being renewed.
 pub(super) const SESSION_SECONDS: u32 = 3_600;
 
 #[derive(Clone)]
-struct Cycle;
+struct LockCycle;
 
-impl AsyncWork for Cycle {
-    async fn once(&mut self, client: &mut Client, number: usize) -> Result<()> {
+impl Operation for LockCycle {
+    async fn once(&mut self, client: &mut BenchClient, number: usize) -> Result<()> {
         let held = client.lock(&format!("own-{number}")).await?;
         client.unlock(&held).await
     }
 }
 
 /// Measures acquire and release, as one operation, with each number of clients.
-pub(super) async fn measure(system: &System, options: &Options) -> Result<Vec<Run>> {
+pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     let mut runs = Vec::new();
     for number in &options.clients {
         let mut clients = system.clients(*number, options.target).await?;
@@ -30,8 +30,9 @@ pub(super) async fn measure(system: &System, options: &Options) -> Result<Vec<Ru
             client.open_session(SESSION_SECONDS).await?;
         }
         let window = Window::after(options.warmup(), options.measured());
-        let (tally, spent) = tokio::try_join!(drive(clients, window, Cycle), spent(system, window))?;
-        runs.push(run(format!("lock and unlock, {number} clients"), system, window, tally, &spent));
+        let (stats, samples) =
+            tokio::try_join!(drive(clients, window, LockCycle), sample_counters(system, window))?;
+        runs.push(measurement(format!("lock and unlock, {number} clients"), system, window, stats, &samples));
     }
     Ok(runs)
 }

@@ -1,30 +1,29 @@
-//! A million keys: what they take in memory and on the disk, and how long a cluster with them takes to start.
+//! Memory usage, disk usage and restart time of a cluster with a million keys.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tokio::time::Instant;
 
-use crate::figures::{Figure, Run, count};
-use crate::options::Options;
+use crate::figures::{Figure, Measurement, count};
+use crate::options::BenchOptions;
 use crate::scenario::{VALUE_BYTES, key, load};
 use crate::system::{NODES, System};
 
 const WRITERS: usize = 8;
-/// How long the cluster rests before its memory is read.
-const REST: Duration = Duration::from_secs(5);
-/// Between two attempts to read after a restart, and how long one may take.
-const ATTEMPT: Duration = Duration::from_millis(10);
-const ATTEMPT_MAX: Duration = Duration::from_secs(1);
-/// How long a restart may take.
-const RESTART_MAX: Duration = Duration::from_secs(120);
+/// The pause before memory usage is read.
+const PAUSE: Duration = Duration::from_secs(5);
+/// The pause between two read attempts after the restart.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Writes the keys, kills all nodes and starts them.
-pub(super) async fn measure(system: &mut System, options: &Options) -> Result<Vec<Run>> {
+pub(super) async fn measure(system: &mut System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     let began = Instant::now();
     load(system, options.keys, WRITERS).await?;
     let loading = began.elapsed();
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(PAUSE).await;
     let (memory, disk) = (system.memory_mb()?, system.disk_mb()?);
     for node in 0..NODES {
         system.kill(node)?;
@@ -36,8 +35,8 @@ pub(super) async fn measure(system: &mut System, options: &Options) -> Result<Ve
     wait_read(system, options.keys - 1).await?;
     let restart = began.elapsed();
     system.wait_serving().await?;
-    tokio::time::sleep(REST).await;
-    Ok(vec![Run {
+    tokio::time::sleep(PAUSE).await;
+    Ok(vec![Measurement {
         case: format!("{} keys", options.keys),
         system: system.kind(),
         figures: vec![
@@ -53,17 +52,17 @@ pub(super) async fn measure(system: &mut System, options: &Options) -> Result<Ve
     }])
 }
 
-/// Waits until some node answers a linearizable read.
+/// Waits until some node serves a linearizable read.
 async fn wait_read(system: &System, newest: usize) -> Result<()> {
     let began = Instant::now();
     for node in (0..NODES).cycle() {
         let mut client = system.client(node)?;
-        if let Ok(Ok(found)) = tokio::time::timeout(ATTEMPT_MAX, client.get(&key(newest))).await {
+        if let Ok(Ok(found)) = tokio::time::timeout(ATTEMPT_TIMEOUT, client.get(&key(newest))).await {
             ensure!(found.len() == VALUE_BYTES, "a value of {} bytes", found.len());
             break;
         }
-        ensure!(began.elapsed() < RESTART_MAX, "no read within {RESTART_MAX:?} of the start");
-        tokio::time::sleep(ATTEMPT).await;
+        ensure!(began.elapsed() < RESTART_TIMEOUT, "no read within {RESTART_TIMEOUT:?} of the start");
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
     Ok(())
 }

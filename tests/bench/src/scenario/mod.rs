@@ -1,4 +1,4 @@
-//! What is measured. Each scenario gets a fresh cluster for itself and returns its runs.
+//! The scenarios. Each one runs on a new cluster and returns its measurements.
 
 mod contended;
 mod failover;
@@ -10,23 +10,23 @@ mod million;
 mod overload;
 mod requests;
 mod sessions;
-mod watching;
+mod watchers;
 
 use std::sync::Arc;
 
 use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::figures::Run;
-use crate::options::{Options, SystemKind};
-use crate::scenario::requests::Mix;
+use crate::figures::Measurement;
+use crate::options::{BenchOptions, SystemKind};
+use crate::scenario::requests::RequestMix;
 use crate::system::System;
 
 /// The length of every value.
 pub(super) const VALUE_BYTES: usize = 256;
 /// The keys that reads and writes choose from.
 const KEYS: usize = 10_000;
-/// Keys in one transaction of a load.
+/// Keys per transaction when keys are preloaded.
 const TXN_KEYS: usize = 100;
 
 /// A scenario.
@@ -38,30 +38,30 @@ pub(super) enum Scenario {
     Get,
     /// As many reads as writes
     Mixed,
-    /// Each client takes and releases a lock of its own
+    /// Each client acquires and releases its own lock
     LockCycle,
-    /// Clients that all want the same lock
+    /// All clients contend for one lock
     Contended,
     /// One writer and a thousand watchers
     Watch,
-    /// Ten thousand sessions that renew themselves
+    /// Ten thousand sessions that only send keepalives
     Sessions,
-    /// From the kill of a leader to the first write
+    /// Time from killing the leader to the first write
     Failover,
     /// A million keys: memory, disk and restart
     Million,
-    /// Nothing happens
+    /// An idle cluster
     Idle,
-    /// Writes while others send rubbish, or nothing
+    /// Writes beside idle, slow and malformed connections
     Hostile,
-    /// Ten times as many clients as make sense, for a minute
+    /// Ten times the clients that saturate the cluster, for a minute
     Overload,
-    /// A fourth node joins half a million keys while clients write
+    /// A fourth node joins a cluster with half a million keys while clients write
     Join,
 }
 
 impl Scenario {
-    /// Whether one repeat is many measurements already, or too long for several.
+    /// Returns whether the scenario ignores `--repeats`, because it repeats itself or takes too long.
     pub(super) fn is_measured_once(self) -> bool {
         match self {
             Self::Failover | Self::Million | Self::Idle | Self::Overload | Self::Join => true,
@@ -76,21 +76,25 @@ impl Scenario {
         }
     }
 
-    /// Whether it makes sense for a system. Rubbish and refusals are told by HTTP, which etcd does not speak, and the harness
-    /// adds no members to it.
+    /// Returns whether the scenario applies to a system. The malformed requests and overload errors are specific to the REST
+    /// API, and the benchmark cannot add members to etcd.
     pub(super) fn is_for(self, system: SystemKind) -> bool {
         !matches!(self, Self::Hostile | Self::Overload | Self::Join) || system == SystemKind::Holdfast
     }
 
     /// Measures a fresh cluster.
-    pub(super) async fn measure(self, system: &mut System, options: &Options) -> Result<Vec<Run>> {
+    pub(super) async fn measure(
+        self,
+        system: &mut System,
+        options: &BenchOptions,
+    ) -> Result<Vec<Measurement>> {
         match self {
-            Self::Put => requests::measure(system, options, Mix::Put).await,
-            Self::Get => requests::measure(system, options, Mix::Get).await,
-            Self::Mixed => requests::measure(system, options, Mix::Both).await,
+            Self::Put => requests::measure(system, options, RequestMix::Put).await,
+            Self::Get => requests::measure(system, options, RequestMix::Get).await,
+            Self::Mixed => requests::measure(system, options, RequestMix::Both).await,
             Self::LockCycle => lock_cycle::measure(system, options).await,
             Self::Contended => contended::measure(system, options).await,
-            Self::Watch => watching::measure(system, options).await,
+            Self::Watch => watchers::measure(system, options).await,
             Self::Sessions => sessions::measure(system, options).await,
             Self::Failover => failover::measure(system, options).await,
             Self::Million => million::measure(system, options).await,
@@ -107,14 +111,14 @@ fn key(number: usize) -> String {
     format!("bench/{number:08}")
 }
 
-/// A value: text, so that every system can show it as it is.
+/// Returns a random value. It is text, so that neither system has to encode it.
 fn value() -> Arc<str> {
     use rand::Rng as _;
     let mut random = rand::rng();
     (0..VALUE_BYTES).map(|_| char::from(random.random_range(b'a'..=b'z'))).collect::<String>().into()
 }
 
-/// Writes the first keys, many at a time.
+/// Preloads keys, in transactions.
 async fn load(system: &System, keys: usize, writers: usize) -> Result<()> {
     let leader = system.leader().await?;
     let mut running = tokio::task::JoinSet::new();

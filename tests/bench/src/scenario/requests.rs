@@ -1,25 +1,25 @@
-//! Single reads and writes of keys that are there.
+//! Single reads and writes of existing keys.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use rand::Rng as _;
 
-use crate::client::Client;
-use crate::closed_loop::{AsyncWork, Window, drive, run, spent};
-use crate::figures::Run;
-use crate::options::Options;
+use crate::client::BenchClient;
+use crate::closed_loop::{Operation, Window, drive, measurement, sample_counters};
+use crate::figures::Measurement;
+use crate::options::BenchOptions;
 use crate::scenario::{KEYS, VALUE_BYTES, key, load, value};
 use crate::system::System;
 
-/// What the clients ask for.
+/// The kinds of requests that the clients send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mix {
+pub(super) enum RequestMix {
     Put,
     Get,
     Both,
 }
 
-impl Mix {
+impl RequestMix {
     fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -31,20 +31,20 @@ impl Mix {
 
 #[derive(Clone)]
 pub(super) struct Requests {
-    pub(super) mix: Mix,
+    pub(super) mix: RequestMix,
     pub(super) value: Bytes,
 }
 
-impl AsyncWork for Requests {
-    async fn once(&mut self, client: &mut Client, _number: usize) -> Result<()> {
+impl Operation for Requests {
+    async fn once(&mut self, client: &mut BenchClient, _number: usize) -> Result<()> {
         let (chosen, writes) = {
             let mut random = rand::rng();
             (random.random_range(0..KEYS), random.random())
         };
         let writes = match self.mix {
-            Mix::Put => true,
-            Mix::Get => false,
-            Mix::Both => writes,
+            RequestMix::Put => true,
+            RequestMix::Get => false,
+            RequestMix::Both => writes,
         };
         if writes {
             return client.put(&key(chosen), self.value.clone()).await;
@@ -56,15 +56,20 @@ impl AsyncWork for Requests {
 }
 
 /// Measures a mix with each number of clients.
-pub(super) async fn measure(system: &System, options: &Options, mix: Mix) -> Result<Vec<Run>> {
+pub(super) async fn measure(
+    system: &System,
+    options: &BenchOptions,
+    mix: RequestMix,
+) -> Result<Vec<Measurement>> {
     load(system, KEYS, 4).await?;
     let mut runs = Vec::new();
     for number in &options.clients {
         let clients = system.clients(*number, options.target).await?;
         let window = Window::after(options.warmup(), options.measured());
         let work = Requests { mix, value: Bytes::copy_from_slice(value().as_bytes()) };
-        let (tally, spent) = tokio::try_join!(drive(clients, window, work), spent(system, window))?;
-        runs.push(run(format!("{}, {number} clients", mix.name()), system, window, tally, &spent));
+        let (stats, samples) =
+            tokio::try_join!(drive(clients, window, work), sample_counters(system, window))?;
+        runs.push(measurement(format!("{}, {number} clients", mix.name()), system, window, stats, &samples));
     }
     Ok(runs)
 }

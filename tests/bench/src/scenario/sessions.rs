@@ -1,4 +1,4 @@
-//! Ten thousand sessions that renew themselves and do nothing else: what that costs.
+//! The cost of ten thousand sessions that only send keepalives.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,23 +7,23 @@ use anyhow::Result;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::client::Client;
-use crate::closed_loop::{Tally, Window, run, spent};
-use crate::figures::{Figure, Run};
-use crate::options::Options;
+use crate::client::BenchClient;
+use crate::closed_loop::{RequestStats, Window, measurement, sample_counters};
+use crate::figures::{Figure, Measurement};
+use crate::options::BenchOptions;
 use crate::system::System;
 
 const SESSIONS: usize = 10_000;
-/// Connections that they share, as those of 64 programs would.
+/// Connections that the sessions share, as if 64 programs held them.
 const CONNECTIONS: usize = 64;
 const TTL_SECONDS: u32 = 10;
-/// How often each renews itself.
-const RENEWAL: Duration = Duration::from_secs(3);
-/// The measurement is no shorter than this, or a session that expires would not be noticed.
+/// The interval between keepalives of one session.
+const RENEWAL_PERIOD: Duration = Duration::from_secs(3);
+/// A shorter measurement would miss sessions that expire.
 const MEASURED_MIN: Duration = Duration::from_secs(20);
 
 /// Opens the sessions, renews them and measures.
-pub(super) async fn measure(system: &System, options: &Options) -> Result<Vec<Run>> {
+pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<Vec<Measurement>> {
     let clients = system.clients(CONNECTIONS, options.target).await?;
     let mut opening = JoinSet::new();
     for (number, client) in clients.into_iter().enumerate() {
@@ -33,10 +33,10 @@ pub(super) async fn measure(system: &System, options: &Options) -> Result<Vec<Ru
     while let Some(opened) = opening.join_next().await {
         groups.push(opened??);
     }
-    let window = Window::after(RENEWAL, options.measured().max(MEASURED_MIN));
-    let (tally, spent) = tokio::try_join!(renew_all(groups, window), spent(system, window))?;
-    let mut run = run(format!("{SESSIONS} sessions"), system, window, tally, &spent);
-    let (before, after) = (&spent.before, &spent.after);
+    let window = Window::after(RENEWAL_PERIOD, options.measured().max(MEASURED_MIN));
+    let (stats, samples) = tokio::try_join!(renew_all(groups, window), sample_counters(system, window))?;
+    let mut run = measurement(format!("{SESSIONS} sessions"), system, window, stats, &samples);
+    let (before, after) = (&samples.before, &samples.after);
     let percent = |cpu_seconds: f64| 100.0 * cpu_seconds / window.seconds();
     run.figures.extend([
         (Figure::ServersCpuPercent, percent(after.servers_since(before))),
@@ -47,27 +47,27 @@ pub(super) async fn measure(system: &System, options: &Options) -> Result<Vec<Ru
     Ok(vec![run])
 }
 
-/// The sessions of one connection, the one that was renewed longest ago first.
-pub(super) struct Group {
-    pub(super) client: Client,
+/// The sessions of one connection, least recently renewed first.
+pub(super) struct SessionGroup {
+    pub(super) client: BenchClient,
     sessions: VecDeque<(Instant, String)>,
 }
 
-/// Opens sessions, and meanwhile renews those that are due: a slow machine must not lose the first before the last is open.
-pub(super) async fn open(client: Client, number: usize) -> Result<Group> {
-    let mut group = Group { client, sessions: VecDeque::with_capacity(number) };
+/// Opens sessions, and meanwhile renews those that are due: on a slow host the first could expire before the last is open.
+pub(super) async fn open(client: BenchClient, number: usize) -> Result<SessionGroup> {
+    let mut group = SessionGroup { client, sessions: VecDeque::with_capacity(number) };
     while group.sessions.len() < number {
         let began = Instant::now();
         let session = group.client.open_session(TTL_SECONDS).await?;
         group.sessions.push_back((began, session));
-        while group.sessions.front().is_some_and(|(renewed, _)| RENEWAL <= renewed.elapsed()) {
+        while group.sessions.front().is_some_and(|(renewed, _)| RENEWAL_PERIOD <= renewed.elapsed()) {
             group.renew_next().await?;
         }
     }
     Ok(group)
 }
 
-impl Group {
+impl SessionGroup {
     async fn renew_next(&mut self) -> Result<()> {
         let Some((_, session)) = self.sessions.pop_front() else { return Ok(()) };
         let began = Instant::now();
@@ -77,30 +77,31 @@ impl Group {
     }
 }
 
-async fn renew_all(groups: Vec<Group>, window: Window) -> Result<Tally> {
+async fn renew_all(groups: Vec<SessionGroup>, window: Window) -> Result<RequestStats> {
     let mut running = JoinSet::new();
     for group in groups {
         running.spawn(renew(group, window));
     }
-    let mut all = Tally::default();
-    while let Some(tally) = running.join_next().await {
-        all.add(tally?);
+    let mut all = RequestStats::default();
+    while let Some(stats) = running.join_next().await {
+        all.add(stats?);
     }
     Ok(all)
 }
 
-/// Renews the sessions of one connection in turn, spread evenly over the time in which each is due.
-pub(super) async fn renew(mut group: Group, window: Window) -> Tally {
-    let mut tally = Tally::default();
-    let share = u32::try_from(group.sessions.len()).map_or(RENEWAL, |sessions| RENEWAL / sessions.max(1));
+/// Renews the sessions of one connection in turn, spread evenly over the renewal period.
+pub(super) async fn renew(mut group: SessionGroup, window: Window) -> RequestStats {
+    let mut stats = RequestStats::default();
+    let share = u32::try_from(group.sessions.len())
+        .map_or(RENEWAL_PERIOD, |sessions| RENEWAL_PERIOD / sessions.max(1));
     let mut ticks = tokio::time::interval(share);
     loop {
         ticks.tick().await;
         let began = Instant::now();
         if window.end <= began {
-            return tally;
+            return stats;
         }
         let renewed = group.renew_next().await;
-        tally.count(window, began, renewed);
+        stats.count(window, began, renewed);
     }
 }
