@@ -5,7 +5,7 @@ use crate::tokens::{Token, tokens};
 
 /// Words that the code of a folder must not contain.
 struct Rule {
-    /// The folder that the rule is about; empty for the whole repository.
+    /// The folder that the rule is about.
     folder: &'static str,
     /// The modules (without `.rs`) and folders inside it that may.
     except: &'static [&'static str],
@@ -22,18 +22,6 @@ enum Names {
 
 const RULES: &[Rule] = &[
     Rule {
-        folder: "",
-        except: &["service/src/storage"],
-        names: Names::Words(&["rocksdb", "librocksdb_sys"]),
-        reason: "only storage names rocksdb",
-    },
-    Rule {
-        folder: "",
-        except: &["service/src/raft"],
-        names: Names::Words(&["openraft", "openraft_rt", "openraft_rt_tokio", "openraft_macros"]),
-        reason: "only raft names openraft",
-    },
-    Rule {
         folder: "service/core",
         except: &[],
         names: Names::Words(&[
@@ -48,34 +36,26 @@ const RULES: &[Rule] = &[
         reason: "core has no runtime, clock, randomness or unordered collection",
     },
     Rule {
-        folder: "service/src/raft",
+        folder: "service/node/src/gossip",
         except: &[],
-        names: Names::Modules(&["http", "watch", "gossip"]),
-        reason: "raft imports neither http, watch nor gossip; the composition root wires channels",
-    },
-    Rule {
-        folder: "service/src/gossip",
-        except: &[],
-        names: Names::Modules(&["http", "leases", "waits", "watch"]),
+        names: Names::Modules(&["leases", "service", "waits", "watch"]),
         reason: "gossip only tells: it ends no session, frees no lock and answers no client",
     },
     Rule {
         folder: "operator/src",
         except: &[
-            "operator/src/act",
             "operator/src/args",
             "operator/src/backup",
-            "operator/src/children",
+            "operator/src/cluster/children",
+            "operator/src/cluster/context",
+            "operator/src/cluster/controller",
+            "operator/src/cluster/execute",
+            "operator/src/cluster/observe",
+            "operator/src/cluster/reconcile",
             "operator/src/config",
-            "operator/src/controller",
-            "operator/src/first_cluster",
             "operator/src/kubernetes",
-            "operator/src/leadership",
             "operator/src/metrics",
-            "operator/src/observe",
-            "operator/src/ops",
             "operator/src/plugin",
-            "operator/src/reconcile",
             "operator/src/run",
         ],
         names: Names::Words(&["tokio", "Instant", "SystemTime", "rand", "HashMap", "HashSet"]),
@@ -83,9 +63,9 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folder: "service",
-        except: &["service/src/http", "service/api"],
+        except: &["service/rest", "service/api"],
         names: Names::Words(&["StatusCode"]),
-        reason: "only http and api know status codes",
+        reason: "only rest and api use HTTP status codes",
     },
 ];
 
@@ -94,7 +74,7 @@ pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
         let tokens = tokens(&file.text);
-        for rule in RULES.iter().filter(|rule| rule.covers(&file.path)) {
+        for rule in RULES.iter().filter(|rule| rule.covers(file)) {
             for token in rule.names.named_in(&tokens) {
                 found.push(format!("{}:{}: names {}: {}", file.path, token.line, token.text, rule.reason));
             }
@@ -103,15 +83,15 @@ pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     found
 }
 
-impl Rule {
-    fn covers(&self, path: &str) -> bool {
-        is_in(path, self.folder) && !self.except.iter().any(|folder| is_in(path, folder))
-    }
+/// The folders and modules that the rules name.
+pub(crate) fn paths() -> impl Iterator<Item = &'static str> {
+    RULES.iter().flat_map(|rule| rule.except.iter().copied().chain([rule.folder]))
 }
 
-/// Whether a file is in a folder, or is the module file that stands for it.
-fn is_in(path: &str, folder: &str) -> bool {
-    folder.is_empty() || path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/') || rest == ".rs")
+impl Rule {
+    fn covers(&self, file: &SourceFile) -> bool {
+        file.is_in(self.folder) && !self.except.iter().any(|folder| file.is_in(folder))
+    }
 }
 
 impl Names {
@@ -173,24 +153,6 @@ mod tests {
     }
 
     #[test]
-    fn rocksdb_is_named_by_storage_alone() {
-        let text = "use rocksdb::DB;";
-        assert_eq!(count("service/src/raft/log_store.rs", text), 1);
-        assert_eq!(count("service/src/storage_extra/mod.rs", text), 1);
-        assert_eq!(count("tests/src/lib.rs", text), 1);
-        assert_eq!(count("service/src/storage/mod.rs", text), 0);
-        assert_eq!(count("service/src/storage.rs", text), 0);
-        assert_eq!(count("service/src/node.rs", "// rocksdb\nlet a = \"rocksdb\";"), 0);
-    }
-
-    #[test]
-    fn openraft_is_named_by_raft_alone() {
-        assert_eq!(count("service/src/http/error.rs", "let e: openraft::error::Fatal = f();"), 1);
-        assert_eq!(count("service/src/storage/log.rs", "use openraft_rt_tokio::TokioRuntime;"), 1);
-        assert_eq!(count("service/src/raft/mod.rs", "use openraft::Raft;"), 0);
-    }
-
-    #[test]
     fn core_names_no_clock_runtime_randomness_or_unordered_map() {
         let sources = [
             "use std::time::Instant;",
@@ -198,8 +160,6 @@ mod tests {
             "use tokio::sync::mpsc;",
             "use rand::Rng;",
             "use std::collections::{BTreeMap, HashMap};",
-            "use openraft::Vote;",
-            "use rocksdb::DB;",
         ];
         for source in sources {
             assert_eq!(count("service/core/src/lock.rs", source), 1, "{source}");
@@ -212,43 +172,35 @@ mod tests {
     fn the_operator_decides_by_what_it_is_given() {
         for source in ["use std::time::Instant;", "let id: u64 = rand::random();", "use tokio::time::sleep;"]
         {
-            assert_eq!(count("operator/src/plan/mod.rs", source), 1, "{source}");
-            assert_eq!(count("operator/src/conditions.rs", source), 1, "{source}");
-            assert_eq!(count("operator/src/act/mod.rs", source), 0, "{source}");
+            assert_eq!(count("operator/src/cluster/plan/mod.rs", source), 1, "{source}");
+            assert_eq!(count("operator/src/cluster/observed.rs", source), 1, "{source}");
+            assert_eq!(count("operator/src/cluster/observe/mod.rs", source), 0, "{source}");
+            assert_eq!(count("operator/src/args.rs", source), 0, "{source}");
         }
     }
 
     #[test]
-    fn raft_does_not_import_what_sits_above_it() {
+    fn gossip_does_not_import_sessions_locks_or_watches() {
+        let gossip = "service/node/src/gossip/mod.rs";
         let sources = [
-            "use crate::http::Router;",
-            "use crate::{config, watch::Hub};",
-            "fn f() { super::super::gossip::start(); }",
-            "use crate::{a::{b, c}, gossip};",
+            "use crate::leases::Leases;",
+            "use crate::{config, watch::Feed};",
+            "fn f() { super::super::waits::start(); }",
+            "use crate::{a::{b, c}, service};",
         ];
         for source in sources {
-            assert_eq!(count("service/src/raft/mod.rs", source), 1, "{source}");
+            assert_eq!(count(gossip, source), 1, "{source}");
+            assert_eq!(count("service/node/src/lib.rs", source), 0, "{source}");
         }
-        assert_eq!(count("service/src/raft/mod.rs", "use tokio::sync::watch; use crate::{a::watch, b};"), 0);
-        assert_eq!(count("service/src/node.rs", "use crate::http::Router;"), 0);
+        assert_eq!(count(gossip, "use tokio::sync::watch; use crate::{a::watch, b};"), 0);
     }
 
     #[test]
-    fn gossip_does_not_import_what_it_must_not_decide() {
-        assert_eq!(count("service/src/gossip/line.rs", "use crate::leases::Leases;"), 1);
-        assert_eq!(
-            count("service/src/gossip/line.rs", "use tokio::sync::watch; use crate::raft::Handle;"),
-            0
-        );
-        assert_eq!(count("service/src/http/gossip.rs", "use crate::leases::Leases;"), 0);
-    }
-
-    #[test]
-    fn status_codes_are_known_to_http_and_api_alone() {
-        let text = "use axum::http::StatusCode;";
-        assert_eq!(count("service/src/raft/mod.rs", text), 1);
-        assert_eq!(count("service/core/src/lib.rs", text), 1);
-        assert_eq!(count("service/src/http/error.rs", text), 0);
+    fn only_rest_and_api_use_status_codes() {
+        let text = "use http::StatusCode;";
+        assert_eq!(count("service/node/src/lib.rs", text), 1);
+        assert_eq!(count("service/cli/src/lib.rs", text), 1);
+        assert_eq!(count("service/rest/src/error.rs", text), 0);
         assert_eq!(count("service/api/src/error.rs", text), 0);
         assert_eq!(count("tests/tests/cluster/main.rs", text), 0);
     }

@@ -208,7 +208,7 @@ mod tests {
         let page = format!("| bound | value | set by | at |\n|---|---|---|---|\n{rows}");
         violations(&[
             SourceFile::new("docs/limits.md", &page),
-            SourceFile::new("service/src/peer/limits.rs", LIMITS),
+            SourceFile::new("service/peer/src/limits.rs", LIMITS),
             SourceFile::new("service/src/args.rs", FLAGS),
         ])
     }
@@ -249,6 +249,6 @@ mod tests {
     #[test]
     fn a_limit_without_a_row_is_caught() {
         let without = ALL.replace("`limits::STALL`", "");
-        assert_eq!(check(&without), ["service/src/peer/limits.rs: STALL has no row in docs/limits.md"]);
+        assert_eq!(check(&without), ["service/peer/src/limits.rs: STALL has no row in docs/limits.md"]);
     }
 }

@@ -3,17 +3,26 @@
 use crate::repository::SourceFile;
 use crate::tokens::{Token, tokens};
 
-/// Where the configuration of a node is declared: a folder, or one module.
-const DECLARED_IN: [&str; 2] = ["service/src/config/", "service/src/config.rs"];
+/// The modules that declare the configuration of a node.
+pub(crate) const DECLARED_IN: [&str; 2] = ["service/node/src/config", "service/raft/src/config"];
 
-/// Where it must be read.
-const READ_IN: &str = "service/src/";
+/// The crates that run a node. A field of the same name in another crate does not count as a use.
+pub(crate) const READ_IN: [&str; 7] = [
+    "service/src",
+    "service/node",
+    "service/peer",
+    "service/raft",
+    "service/rest",
+    "service/runtime",
+    "service/storage",
+];
 
-/// The fields of configuration structs that no other file of the service reads as `.field`.
+/// The fields of configuration structs that no other file of those crates reads as `.field`.
 pub(crate) fn unread_fields(files: &[SourceFile]) -> Vec<String> {
-    let rust = || files.iter().filter(|file| file.is_rust() && file.path.starts_with(READ_IN));
+    let rust =
+        || files.iter().filter(|file| file.is_rust() && READ_IN.iter().any(|folder| file.is_in(folder)));
     let mut found = Vec::new();
-    for declaring in rust().filter(|file| DECLARED_IN.iter().any(|place| file.path.starts_with(place))) {
+    for declaring in rust().filter(|file| DECLARED_IN.iter().any(|module| file.is_in(module))) {
         let elsewhere: Vec<_> =
             rust().filter(|file| file.path != declaring.path).map(|file| tokens(&file.text)).collect();
         for field in fields(&tokens(&declaring.text)) {
@@ -60,19 +69,19 @@ mod tests {
     #[test]
     fn a_field_that_only_its_own_file_reads_is_caught() {
         let files = [
-            SourceFile::new("service/src/config/raft.rs", DECLARATION),
+            SourceFile::new("service/node/src/config/raft.rs", DECLARATION),
             SourceFile::new(
                 "service/src/node.rs",
                 "fn f(c: &RaftConfig) { g(c.heartbeat_ms); } // c.election_ms",
             ),
         ];
-        assert_eq!(unread_fields(&files), ["service/src/config/raft.rs:5: nothing reads election_ms"]);
+        assert_eq!(unread_fields(&files), ["service/node/src/config/raft.rs:5: nothing reads election_ms"]);
     }
 
     #[test]
     fn fields_that_another_file_reads_pass() {
         let files = [
-            SourceFile::new("service/src/config.rs", DECLARATION),
+            SourceFile::new("service/raft/src/config.rs", DECLARATION),
             SourceFile::new("service/src/node.rs", "f(c.heartbeat_ms, c.election_ms)"),
         ];
         assert_eq!(unread_fields(&files), Vec::<String>::new());

@@ -29,6 +29,19 @@ fn the_repository_has_files_to_check() {
     assert!(repository.package_graph.packages.len() >= 50, "the dependency graph is not the repository's");
 }
 
+/// A check whose path has moved would pass without checking anything.
+#[test]
+fn every_path_that_a_check_names_exists() {
+    let files = Repository::open().files;
+    let paths = architecture::paths()
+        .chain(configuration::DECLARED_IN)
+        .chain(configuration::READ_IN)
+        .chain(naming::EXCEPTIONS.iter().map(|(path, _)| *path))
+        .chain(vocabulary::SHIPPED.iter().copied());
+    let missing = paths.filter(|path| !files.iter().any(|file| file.path == *path || file.is_in(path)));
+    refuse(&missing.map(|path| format!("{path}: does not exist")).collect::<Vec<_>>());
+}
+
 #[test]
 fn every_folder_imports_only_what_it_may() {
     refuse(&architecture::violations(&Repository::open().files));
@@ -88,6 +101,11 @@ fn every_package_comes_from_the_registry_or_the_workspace() {
 #[test]
 fn the_packages_of_the_workspace_depend_in_one_direction() {
     refuse(&packages::wrong_direction(&Repository::open().package_graph));
+}
+
+#[test]
+fn storage_consensus_and_http_libraries_stay_in_their_layers() {
+    refuse(&packages::crossed_boundaries(&Repository::open().package_graph));
 }
 
 #[test]

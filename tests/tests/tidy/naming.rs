@@ -11,8 +11,8 @@ const EMPTY_WORDS: &[&str] =
 const EMPTY_NAMES: &[&str] = &["types", "handler2", "lib2"];
 
 /// Files that may have such a name, each with its reason.
-const EXCEPTIONS: &[(&str, &str)] =
-    &[("service/src/raft/types.rs", "it declares the type configuration that openraft is generic over")];
+pub(crate) const EXCEPTIONS: &[(&str, &str)] =
+    &[("service/raft/src/types.rs", "it declares the type configuration that openraft is generic over")];
 
 /// Files, folders of sources and inline modules whose name says nothing.
 pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn names_of_the_field_pass() {
         for path in
-            ["service/src/raft/types.rs", "a/src/content_types.rs", "a/src/lock.rs", "docs/common/notes.txt"]
+            ["service/raft/src/types.rs", "a/src/content_types.rs", "a/src/lock.rs", "docs/common/notes.txt"]
         {
             assert_eq!(violations(&[SourceFile::new(path, "mod tests { }")]), Vec::<String>::new(), "{path}");
         }

@@ -37,9 +37,57 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-crds", &[]),
     ("holdfast-core", &[]),
     ("holdfast-api", &[]),
-    ("holdfast", &["holdfast-core", "holdfast-api"]),
-    ("holdfast-operator", &["holdfast-crds", "holdfast-api"]),
+    ("holdfast-runtime", &["holdfast-api"]),
+    ("holdfast-storage", &["holdfast-core", "holdfast-runtime"]),
+    ("holdfast-peer", &["holdfast-core", "holdfast-runtime"]),
+    ("holdfast-raft", &["holdfast-storage", "holdfast-peer", "holdfast-core", "holdfast-runtime"]),
+    (
+        "holdfast-node",
+        &[
+            "holdfast-raft",
+            "holdfast-storage",
+            "holdfast-peer",
+            "holdfast-api",
+            "holdfast-core",
+            "holdfast-runtime",
+        ],
+    ),
+    // Front ends depend neither on each other nor on raft, storage or peer.
+    ("holdfast-rest", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
+    ("holdfast-cli", &["holdfast-api", "holdfast-core", "holdfast-runtime"]),
+    (
+        "holdfast",
+        &[
+            "holdfast-rest",
+            "holdfast-cli",
+            "holdfast-node",
+            "holdfast-raft",
+            "holdfast-storage",
+            "holdfast-peer",
+            "holdfast-api",
+            "holdfast-core",
+            "holdfast-runtime",
+        ],
+    ),
+    ("holdfast-operator", &["holdfast-crds", "holdfast-api", "holdfast-runtime"]),
     ("holdfast-tests", &["holdfast-api", "holdfast-crds", "holdfast-core"]),
+    ("holdfast-bench", &["holdfast-tests"]),
+];
+
+/// Libraries that only the listed packages of the workspace may depend on directly.
+const CONFINED: &[(&str, &[&str])] = &[
+    ("rocksdb", &["holdfast-storage"]),
+    ("openraft", &["holdfast-raft"]),
+    // The operator has its own server for probes and metrics.
+    ("axum", &["holdfast-rest", "holdfast-operator"]),
+];
+
+/// Packages of the workspace, and what they must not depend on even indirectly.
+const INDEPENDENT: &[(&str, &[&str])] = &[
+    ("holdfast-node", &["axum"]),
+    ("holdfast-cli", &["rocksdb"]),
+    ("holdfast-raft", &["holdfast-rest", "holdfast-cli"]),
+    ("holdfast-storage", &["holdfast-rest", "holdfast-cli"]),
 ];
 
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
@@ -91,6 +139,25 @@ pub(crate) fn wrong_direction(graph: &PackageGraph) -> Vec<String> {
         let inside = inside.filter(|name| *name != member.name);
         let wrong = inside.filter(|name| members.contains(name) && !allowed.contains(name));
         found.extend(wrong.map(|name| format!("{}: must not depend on {name}", member.name)));
+    }
+    found
+}
+
+/// Dependencies that break [`CONFINED`] or [`INDEPENDENT`].
+pub(crate) fn crossed_boundaries(graph: &PackageGraph) -> Vec<String> {
+    let mut found = Vec::new();
+    for member in graph.members() {
+        let name = member.name.as_str();
+        for (library, owners) in CONFINED.iter().filter(|(_, owners)| !owners.contains(&name)) {
+            if member.dependencies.iter().any(|dependency| dependency.name == *library) {
+                found.push(format!("{name}: only {} may depend on {library}", owners.join(" and ")));
+            }
+        }
+        for (_, forbidden) in INDEPENDENT.iter().filter(|(package, _)| *package == name) {
+            let reached = graph.transitive_dependencies(member);
+            let wrong = forbidden.iter().filter(|package| reached.contains(**package));
+            found.extend(wrong.map(|package| format!("{name}: has {package} in its dependency tree")));
+        }
     }
     found
 }
@@ -173,14 +240,16 @@ fn licence(rest: &mut &[&str]) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{banned, foreign, may_use, unlicensed, unpinned_openraft, wrong_direction};
+    use super::{
+        banned, crossed_boundaries, foreign, may_use, unlicensed, unpinned_openraft, wrong_direction,
+    };
     use crate::repository::PackageGraph;
     use serde_json::{Value, json};
 
     /// A package with nothing to object to, with some fields replaced.
     fn package(name: &str, fields: &Value) -> Value {
         let mut package = json!({
-            "name": name, "version": "1.0.0", "license": "MIT", "source": super::REGISTRY,
+            "id": name, "name": name, "version": "1.0.0", "license": "MIT", "source": super::REGISTRY,
             "manifest_path": format!("/registry/{name}/Cargo.toml"),
             "dependencies": [], "features": {}, "targets": [],
         });
@@ -196,7 +265,14 @@ mod tests {
     }
 
     fn graph(packages: &[Value]) -> PackageGraph {
-        serde_json::from_value(json!({"packages": packages, "workspace_root": "/repository"})).unwrap()
+        let node = |package: &Value| {
+            let dependencies = package["dependencies"].as_array().unwrap();
+            let ids: Vec<_> = dependencies.iter().map(|dependency| &dependency["name"]).collect();
+            json!({"id": package["id"], "dependencies": ids})
+        };
+        let resolve = json!({"nodes": packages.iter().map(node).collect::<Vec<_>>()});
+        let graph = json!({"packages": packages, "workspace_root": "/repository", "resolve": resolve});
+        serde_json::from_value(graph).unwrap()
     }
 
     fn dependency(name: &str, req: &str) -> Value {
@@ -260,6 +336,29 @@ mod tests {
         let service = member("holdfast", &json!([dependency("holdfast-api", "*")]), &json!({}));
         assert_eq!(wrong_direction(&graph(&[service, api])), Vec::<String>::new());
         assert_eq!(wrong_direction(&graph(&[member("holdfast-extra", &json!([]), &json!({}))])).len(), 1);
+    }
+
+    #[test]
+    fn a_confined_library_in_another_package_is_caught() {
+        let uses_rocksdb = |name| member(name, &json!([dependency("rocksdb", "*")]), &json!({}));
+        assert_eq!(
+            crossed_boundaries(&graph(&[uses_rocksdb("holdfast-storage"), uses_rocksdb("holdfast-raft")])),
+            ["holdfast-raft: only holdfast-storage may depend on rocksdb"]
+        );
+    }
+
+    #[test]
+    fn a_forbidden_indirect_dependency_is_caught() {
+        let node_with = |library| {
+            crossed_boundaries(&graph(&[
+                member("holdfast-node", &json!([dependency("a", "*")]), &json!({})),
+                package("a", &json!({"dependencies": [dependency(library, "*")]})),
+                package("axum", &json!({})),
+                package("serde", &json!({})),
+            ]))
+        };
+        assert_eq!(node_with("axum"), ["holdfast-node: has axum in its dependency tree"]);
+        assert_eq!(node_with("serde"), Vec::<String>::new());
     }
 
     #[test]

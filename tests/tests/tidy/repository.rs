@@ -3,6 +3,7 @@
 //! Only this module starts processes (`git`, `cargo`). Neither needs the network once the packages are fetched.
 
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,6 +22,11 @@ impl SourceFile {
         Self { path: path.to_owned(), text: text.to_owned() }
     }
 
+    /// Whether the file is below `folder`, or is the module file `folder.rs`.
+    pub(crate) fn is_in(&self, folder: &str) -> bool {
+        self.path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/') || rest == ".rs")
+    }
+
     /// Whether it is Rust.
     pub(crate) fn is_rust(&self) -> bool {
         Path::new(&self.path).extension().is_some_and(|extension| extension == "rs")
@@ -34,11 +40,26 @@ pub(crate) struct PackageGraph {
     pub(crate) packages: Vec<Package>,
     /// The root of the workspace.
     pub(crate) workspace_root: PathBuf,
+    resolve: Resolve,
+}
+
+/// The dependencies that are in effect, given the enabled features.
+#[derive(Debug, Clone, Deserialize)]
+struct Resolve {
+    nodes: Vec<ResolvedPackage>,
+}
+
+/// The id of a package, and the ids of its direct dependencies.
+#[derive(Debug, Clone, Deserialize)]
+struct ResolvedPackage {
+    id: String,
+    dependencies: Vec<String>,
 }
 
 /// One package of the graph.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Package {
+    id: String,
     pub(crate) name: String,
     pub(crate) version: String,
     /// An SPDX expression.
@@ -68,6 +89,18 @@ impl PackageGraph {
     /// The packages of this workspace. A path outside it is none of them.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Package> {
         self.packages.iter().filter(|package| self.is_member(package))
+    }
+
+    /// The names of the direct and indirect dependencies of a package.
+    pub(crate) fn transitive_dependencies(&self, package: &Package) -> BTreeSet<&str> {
+        let mut reached = BTreeSet::new();
+        let mut pending = vec![&package.id];
+        while let Some(id) = pending.pop() {
+            let nodes = self.resolve.nodes.iter().filter(|node| node.id == *id);
+            pending.extend(nodes.flat_map(|node| &node.dependencies).filter(|id| reached.insert(*id)));
+        }
+        let packages = self.packages.iter().filter(|package| reached.contains(&package.id));
+        packages.map(|package| package.name.as_str()).collect()
     }
 
     /// Whether a package is read from a path inside the workspace.

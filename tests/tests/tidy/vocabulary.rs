@@ -35,8 +35,8 @@ const GLOSSARY: &[(&str, &str)] = &[
 ];
 
 const DOCUMENTS: &[&str] = &["README.md", "docs/", "crds/yaml/", "helm/holdfast/"];
-const SHIPPED: &[&str] =
-    &["service/src/", "service/api/src/", "service/core/src/", "operator/src/", "crds/src/"];
+/// The folders whose crates are shipped.
+pub(crate) const SHIPPED: &[&str] = &["service", "operator", "crds"];
 /// Parts of the paths of code that only tests compile or run.
 const TEST_ONLY: &[&str] = &["test", "/model", "/fixtures", "/invariants", "seeded_bugs"];
 
@@ -56,11 +56,11 @@ pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
 
 /// The texts of a file that users read, with their line numbers.
 fn texts(file: &SourceFile) -> Vec<(usize, &str)> {
-    let is_in = |places: &[&str]| places.iter().any(|place| file.path.starts_with(place));
-    if is_in(DOCUMENTS) {
+    if DOCUMENTS.iter().any(|prefix| file.path.starts_with(prefix)) {
         return (1..).zip(file.text.lines()).collect();
     }
-    if !file.is_rust() || !is_in(SHIPPED) || TEST_ONLY.iter().any(|part| file.path.contains(part)) {
+    let is_shipped = SHIPPED.iter().any(|folder| file.is_in(folder)) && file.path.contains("/src/");
+    if !file.is_rust() || !is_shipped || TEST_ONLY.iter().any(|part| file.path.contains(part)) {
         return Vec::new();
     }
     let shipped = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
@@ -92,6 +92,7 @@ mod tests {
     fn a_private_word_in_a_page_or_a_message_is_caught() {
         assert_eq!(count("docs/page.txt", "Nobody is told.\nThe leader hands over."), 3);
         assert_eq!(count("service/src/node.rs", "warn!(\"no room: {answer}\");"), 1);
+        assert_eq!(count("service/raft/src/start.rs", "warn!(\"nobody leads\");"), 1);
     }
 
     #[test]
