@@ -1,30 +1,30 @@
-//! Which folder may name what. The rules are absences: the only folder that may break each is listed with it.
+//! Rules about the names that a folder may use, where crate boundaries cannot enforce them.
 
 use crate::repository::SourceFile;
 use crate::tokens::{Token, tokens};
 
-/// Words that the code of a folder must not contain.
-struct Rule {
-    /// The folder that the rule is about.
+/// Names that the code of a folder must not use.
+struct ImportRule {
+    /// The folder that the rule applies to.
     folder: &'static str,
-    /// The modules (without `.rs`) and folders inside it that may.
+    /// The modules (without `.rs`) and folders inside it that are exempt.
     except: &'static [&'static str],
-    names: Names,
+    names: Forbidden,
     reason: &'static str,
 }
 
-enum Names {
-    /// These identifiers, wherever they stand.
+enum Forbidden {
+    /// These identifiers, in any position.
     Words(&'static [&'static str]),
     /// Modules of the same crate, named by `crate::` or `super::`.
     Modules(&'static [&'static str]),
 }
 
-const RULES: &[Rule] = &[
-    Rule {
+const RULES: &[ImportRule] = &[
+    ImportRule {
         folder: "service/core",
         except: &[],
-        names: Names::Words(&[
+        names: Forbidden::Words(&[
             "tokio",
             "futures_util",
             "Instant",
@@ -35,13 +35,13 @@ const RULES: &[Rule] = &[
         ]),
         reason: "core has no runtime, clock, randomness or unordered collection",
     },
-    Rule {
+    ImportRule {
         folder: "service/node/src/gossip",
         except: &[],
-        names: Names::Modules(&["leases", "service", "waits", "watch"]),
-        reason: "gossip only tells: it ends no session, frees no lock and answers no client",
+        names: Forbidden::Modules(&["leases", "service", "waits", "watch"]),
+        reason: "gossip is advisory: it must not end sessions, release locks or serve clients",
     },
-    Rule {
+    ImportRule {
         folder: "operator/src",
         except: &[
             "operator/src/args",
@@ -58,18 +58,18 @@ const RULES: &[Rule] = &[
             "operator/src/plugin",
             "operator/src/run",
         ],
-        names: Names::Words(&["tokio", "Instant", "SystemTime", "rand", "HashMap", "HashSet"]),
+        names: Forbidden::Words(&["tokio", "Instant", "SystemTime", "rand", "HashMap", "HashSet"]),
         reason: "the operator decides without a runtime, clock, randomness or unordered collection",
     },
-    Rule {
+    ImportRule {
         folder: "service",
         except: &["service/rest", "service/api"],
-        names: Names::Words(&["StatusCode"]),
+        names: Forbidden::Words(&["StatusCode"]),
         reason: "only rest and api use HTTP status codes",
     },
 ];
 
-/// Every name in a folder that must not name it.
+/// Every use of a name that a rule forbids.
 pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
@@ -88,13 +88,13 @@ pub(crate) fn paths() -> impl Iterator<Item = &'static str> {
     RULES.iter().flat_map(|rule| rule.except.iter().copied().chain([rule.folder]))
 }
 
-impl Rule {
+impl ImportRule {
     fn covers(&self, file: &SourceFile) -> bool {
         file.is_in(self.folder) && !self.except.iter().any(|folder| file.is_in(folder))
     }
 }
 
-impl Names {
+impl Forbidden {
     fn named_in<'a>(&self, tokens: &[Token<'a>]) -> Vec<Token<'a>> {
         match self {
             Self::Words(words) => {
@@ -113,7 +113,7 @@ fn crate_path_heads<'a>(tokens: &[Token<'a>]) -> Vec<Token<'a>> {
     let mut heads = Vec::new();
     for (at, pair) in tokens.windows(2).enumerate() {
         let starts_path = matches!(pair[0].text, "crate" | "super") && pair[1].text == "::";
-        // `pub(crate) ::x` is not written by anyone, and rustfmt keeps the parenthesis apart.
+        // `pub(crate) ::x` does not match, because `)` follows `crate`.
         if starts_path {
             heads.extend(segment_heads(&tokens[at + 2..]));
         }
@@ -121,7 +121,7 @@ fn crate_path_heads<'a>(tokens: &[Token<'a>]) -> Vec<Token<'a>> {
     heads
 }
 
-/// The segments that a path tail names first: itself, or each alternative of a brace group.
+/// The first segment of a path, or of each path in a brace group.
 fn segment_heads<'a>(tail: &[Token<'a>]) -> Vec<Token<'a>> {
     let Some(first) = tail.first() else { return Vec::new() };
     if first.text != "{" {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operator_decides_by_what_it_is_given() {
+    fn the_operators_planning_code_is_deterministic() {
         for source in ["use std::time::Instant;", "let id: u64 = rand::random();", "use tokio::time::sleep;"]
         {
             assert_eq!(count("operator/src/cluster/plan/mod.rs", source), 1, "{source}");

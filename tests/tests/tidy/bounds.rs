@@ -1,12 +1,11 @@
-//! The tables of bounds in the limits page say what the source says: every value is that of the constant or flag
-//! that its row names, and no limit is left out.
+//! The limits page matches the source: each value equals the constant or flag that its row names, and each constant of a
+//! `limits.rs` has a row.
 
 use crate::repository::SourceFile;
 
-/// The page.
 const PAGE: &str = "docs/limits.md";
 
-/// A bound as the page or the source gives it.
+/// The value of a limit, from the page or the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bound {
     Count(u64),
@@ -15,14 +14,14 @@ enum Bound {
 }
 
 /// A row of a table.
-struct Row<'a> {
+struct TableRow<'a> {
     line: usize,
     value: &'a str,
     /// The constants and flags that set it.
     set_by: Vec<&'a str>,
 }
 
-/// A constant with a number.
+/// A numeric or `Duration` constant.
 struct Constant<'a> {
     file: &'a SourceFile,
     name: &'a str,
@@ -40,21 +39,21 @@ pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     let rows = rows(&page.text);
     let mut found = Vec::new();
     for row in &rows {
-        for place in &row.set_by {
-            if let Err(why) = check(row, place, &constants, files) {
-                found.push(format!("{PAGE}:{}: {place}: {why}", row.line));
+        for source in &row.set_by {
+            if let Err(why) = check(row, source, &constants, files) {
+                found.push(format!("{PAGE}:{}: {source}: {why}", row.line));
             }
         }
     }
     let limits = constants.iter().filter(|constant| constant.file.path.ends_with("/limits.rs"));
-    let left_out = limits
-        .filter(|constant| !rows.iter().flat_map(|row| &row.set_by).any(|place| names(place, constant)));
-    found.extend(left_out.map(|c| format!("{}: {} has no row in {PAGE}", c.file.path, c.name)));
+    let unlisted = limits
+        .filter(|constant| !rows.iter().flat_map(|row| &row.set_by).any(|source| names(source, constant)));
+    found.extend(unlisted.map(|c| format!("{}: {} has no row in {PAGE}", c.file.path, c.name)));
     found
 }
 
-/// The rows that have four cells, the lines between heading and body left out.
-fn rows(page: &str) -> Vec<Row<'_>> {
+/// The rows with four cells, except headers and separators.
+fn rows(page: &str) -> Vec<TableRow<'_>> {
     let cells = (1..).zip(page.lines()).filter_map(|(line, text)| {
         let row = text.strip_prefix('|')?.strip_suffix('|')?;
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
@@ -65,11 +64,11 @@ fn rows(page: &str) -> Vec<Row<'_>> {
             _ => None,
         }
     });
-    cells.map(|(line, value, set_by)| Row { line, value, set_by: places(set_by) }).collect()
+    cells.map(|(line, value, set_by)| TableRow { line, value, set_by: sources(set_by) }).collect()
 }
 
 /// The constants and flags among the code spans of a cell.
-fn places(cell: &str) -> Vec<&str> {
+fn sources(cell: &str) -> Vec<&str> {
     let spans = cell.split('`').skip(1).step_by(2);
     let is_constant = |span: &str| {
         span.rsplit_once("::")
@@ -78,12 +77,18 @@ fn places(cell: &str) -> Vec<&str> {
     spans.filter(|span| is_constant(span) || span.starts_with("--")).collect()
 }
 
-fn check(row: &Row<'_>, place: &str, constants: &[Constant<'_>], files: &[SourceFile]) -> Result<(), String> {
-    let told = told(row.value).ok_or_else(|| format!("{:?} is not a number with a unit", row.value))?;
-    let set = match place.strip_prefix("--") {
+fn check(
+    row: &TableRow<'_>,
+    source: &str,
+    constants: &[Constant<'_>],
+    files: &[SourceFile],
+) -> Result<(), String> {
+    let documented =
+        documented(row.value).ok_or_else(|| format!("{:?} is not a number with a unit", row.value))?;
+    let set = match source.strip_prefix("--") {
         Some(flag) => default_of(flag, files),
         None => {
-            let named: Vec<&Constant<'_>> = constants.iter().filter(|c| names(place, c)).collect();
+            let named: Vec<&Constant<'_>> = constants.iter().filter(|c| names(source, c)).collect();
             match named.as_slice() {
                 [one] => bound_of(one, constants),
                 [] => return Err("there is no such constant".to_owned()),
@@ -92,14 +97,14 @@ fn check(row: &Row<'_>, place: &str, constants: &[Constant<'_>], files: &[Source
         }
     };
     match set {
-        Some(set) if set == told => Ok(()),
-        Some(set) => Err(format!("the page says {told:?}, the source {set:?}")),
+        Some(set) if set == documented => Ok(()),
+        Some(set) => Err(format!("the page says {documented:?}, the source {set:?}")),
         None => Err("its value cannot be read".to_owned()),
     }
 }
 
-/// A number with an optional unit, such as `4,096`, `1 MiB` or `24 h`.
-fn told(text: &str) -> Option<Bound> {
+/// Parses a number with an optional unit, such as `4,096`, `1 MiB` or `24 h`.
+fn documented(text: &str) -> Option<Bound> {
     let (number, unit) = text.split_once(' ').unwrap_or((text, ""));
     let number: u64 = number.replace(',', "").parse().ok()?;
     Some(match unit {
@@ -117,7 +122,7 @@ fn told(text: &str) -> Option<Bound> {
     })
 }
 
-/// The constants of a file, each on a line of its own.
+/// The constants of a file that are declared on one line.
 fn constants(file: &SourceFile) -> impl Iterator<Item = Constant<'_>> {
     file.text.lines().filter_map(move |line| {
         let (before, rest) = line.trim_start().split_once("const ")?;
@@ -133,9 +138,9 @@ fn constants(file: &SourceFile) -> impl Iterator<Item = Constant<'_>> {
     })
 }
 
-/// Whether a path such as `core::limits::KEY_BYTES_MAX` names this constant: it ends the path of its module.
-fn names(place: &str, constant: &Constant<'_>) -> bool {
-    let Some((module, name)) = place.rsplit_once("::") else { return false };
+/// Whether a path such as `core::limits::KEY_BYTES_MAX` is a suffix of this constant's path.
+fn names(source: &str, constant: &Constant<'_>) -> bool {
+    let Some((module, name)) = source.rsplit_once("::") else { return false };
     let path = constant.file.path.trim_end_matches(".rs").replace("/src/", "/");
     let path = path.trim_end_matches("/mod").trim_end_matches("/lib").replace('/', "::");
     name == constant.name && format!("::{path}").ends_with(&format!("::{module}"))
@@ -153,7 +158,7 @@ fn bound_of(constant: &Constant<'_>, constants: &[Constant<'_>]) -> Option<Bound
     })
 }
 
-/// The value of what limits are written as; milliseconds for a duration.
+/// Evaluates the kinds of expressions that limits use. A duration is returned in milliseconds.
 fn evaluate(expression: &str, file: &SourceFile, constants: &[Constant<'_>]) -> Option<u64> {
     let expression = expression.trim();
     for (operator, apply) in [
@@ -179,7 +184,7 @@ fn evaluate(expression: &str, file: &SourceFile, constants: &[Constant<'_>]) -> 
     })
 }
 
-/// The default that a flag's help names.
+/// The default value in a flag's help text.
 fn default_of(flag: &str, files: &[SourceFile]) -> Option<Bound> {
     let attribute = format!("long = \"{flag}\"");
     files.iter().filter(|file| file.is_rust() && file.path != "tests/tests/tidy/bounds.rs").find_map(|file| {
@@ -221,7 +226,7 @@ mod tests {
         | f | as long as it takes | | |\n";
 
     #[test]
-    fn a_page_that_says_what_the_source_says_is_fine() {
+    fn a_page_that_matches_the_source_passes() {
         assert_eq!(check(ALL), Vec::<String>::new());
     }
 
@@ -240,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_constant_or_flag_that_is_not_there_is_caught() {
+    fn a_missing_constant_or_flag_is_caught() {
         assert_eq!(check(&format!("{ALL}| g | 1 s | `limits::GONE` | |\n")).len(), 1);
         assert_eq!(check(&format!("{ALL}| g | 1 s | `other::STALL` | |\n")).len(), 1);
         assert_eq!(check(&format!("{ALL}| g | 1 s | `--no-such-flag` | |\n")).len(), 1);

@@ -1,4 +1,4 @@
-//! A setting that no code reads is a lie to whoever sets it.
+//! Every setting of a node is read by some code, so that none is accepted and then ignored.
 
 use crate::repository::SourceFile;
 use crate::tokens::{Token, tokens};

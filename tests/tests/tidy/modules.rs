@@ -1,5 +1,5 @@
-//! Which files the compiler reads: every Rust file is reached from a crate root by `mod` lines, and every `mod`
-//! line leads to a tracked file. A file that nobody compiles looks like code and is none.
+//! Every Rust file is reachable from a crate root through `mod` declarations, so the compiler checks it, and every
+//! declaration leads to a tracked file.
 
 use crate::repository::SourceFile;
 use crate::tokens::{Token, tokens};
@@ -14,9 +14,9 @@ pub(crate) fn violations(files: &[SourceFile], crate_roots: &[String]) -> Vec<St
         .collect();
     let mut found = Vec::new();
     let mut reached = BTreeSet::new();
-    let mut waiting: Vec<(String, String)> =
+    let mut pending: Vec<(String, String)> =
         crate_roots.iter().map(|root| (root.clone(), parent(root).to_owned())).collect();
-    while let Some((path, folder)) = waiting.pop() {
+    while let Some((path, folder)) = pending.pop() {
         let Some(text) = texts.get(path.as_str()) else {
             found.push(format!("{path}: a crate root that is not tracked"));
             continue;
@@ -32,7 +32,7 @@ pub(crate) fn violations(files: &[SourceFile], crate_roots: &[String]) -> Vec<St
             let stem = format!("{folder}/{module}");
             let candidates = [format!("{stem}.rs"), format!("{stem}/mod.rs")];
             match candidates.into_iter().find(|candidate| texts.contains_key(candidate.as_str())) {
-                Some(file) => waiting.push((file, stem)),
+                Some(file) => pending.push((file, stem)),
                 None => found.push(format!("{path}: mod {module}: its file is not tracked")),
             }
         }
@@ -42,17 +42,18 @@ pub(crate) fn violations(files: &[SourceFile], crate_roots: &[String]) -> Vec<St
     found
 }
 
-/// Rust files that do not open with what they own.
+/// Rust files that do not start with module docs.
 pub(crate) fn undocumented(files: &[SourceFile]) -> Vec<String> {
-    let silent = files.iter().filter(|file| file.is_rust() && !file.text.trim_start().starts_with("//!"));
-    silent.map(|file| format!("{}: does not open with `//!`", file.path)).collect()
+    let undocumented =
+        files.iter().filter(|file| file.is_rust() && !file.text.trim_start().starts_with("//!"));
+    undocumented.map(|file| format!("{}: does not open with `//!`", file.path)).collect()
 }
 
-/// The modules in files of their own that a source declares, each as a path below the source's folder:
+/// The out-of-line modules that a source declares, each as a path below the source's folder:
 /// `mod a { mod b; }` is `a/b`.
 fn declared_modules(tokens: &[Token<'_>]) -> Vec<String> {
     let mut declared = Vec::new();
-    // One entry per open brace: the name of the inline module that it opens, if it does.
+    // One entry per open brace: the name of the inline module that it opens, if any.
     let mut braces: Vec<Option<&str>> = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         match token.text {

@@ -1,33 +1,33 @@
-//! Names that say nothing. What has no better name than these has no place of its own.
+//! Rejects names such as `utils`, which do not say what a file or module contains.
 
 use crate::repository::SourceFile;
 use crate::tokens::tokens;
 
-/// Never a name, nor the last word of one.
-const EMPTY_WORDS: &[&str] =
+/// Forbidden as a name and as the last word of one.
+const MEANINGLESS_SUFFIXES: &[&str] =
     &["util", "utils", "helper", "helpers", "common", "misc", "manager", "managers", "stuff"];
 
-/// Never a whole name; as a last word they can mean something.
-const EMPTY_NAMES: &[&str] = &["types", "handler2", "lib2"];
+/// Forbidden only as a whole name.
+const MEANINGLESS_NAMES: &[&str] = &["types", "handler2", "lib2"];
 
 /// Files that may have such a name, each with its reason.
 pub(crate) const EXCEPTIONS: &[(&str, &str)] =
     &[("service/raft/src/types.rs", "it declares the type configuration that openraft is generic over")];
 
-/// Files, folders of sources and inline modules whose name says nothing.
+/// Files, folders of sources and inline modules with a meaningless name.
 pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
         if !EXCEPTIONS.iter().any(|(path, _)| *path == file.path) {
             let segments = file.path.trim_end_matches(".rs").split('/');
             found.extend(
-                segments.filter(|name| says_nothing(name)).map(|name| format!("{}: {name}", file.path)),
+                segments.filter(|name| is_meaningless(name)).map(|name| format!("{}: {name}", file.path)),
             );
         }
         let tokens = tokens(&file.text);
         for three in tokens.windows(3) {
             // A module in a file of its own is judged by that file's path.
-            if three[0].text == "mod" && three[2].text == "{" && says_nothing(three[1].text) {
+            if three[0].text == "mod" && three[2].text == "{" && is_meaningless(three[1].text) {
                 found.push(format!("{}:{}: mod {}", file.path, three[1].line, three[1].text));
             }
         }
@@ -35,9 +35,9 @@ pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     found
 }
 
-fn says_nothing(name: &str) -> bool {
+fn is_meaningless(name: &str) -> bool {
     let last_word = name.rsplit(['_', '-']).next().unwrap_or(name);
-    EMPTY_NAMES.contains(&name) || EMPTY_WORDS.contains(&last_word)
+    MEANINGLESS_NAMES.contains(&name) || MEANINGLESS_SUFFIXES.contains(&last_word)
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_field_pass() {
+    fn meaningful_names_pass() {
         for path in
             ["service/raft/src/types.rs", "a/src/content_types.rs", "a/src/lock.rs", "docs/common/notes.txt"]
         {

@@ -1,10 +1,9 @@
-//! What the project is built from: licences, bans, sources, pins, and the direction between its own packages.
-//! All of it is read from the dependency graph of `Cargo.lock`.
+//! Checks of the dependency graph: licences, banned packages, sources, pinned versions and the layers of the workspace.
 
 use crate::repository::{Package, PackageGraph};
 use std::collections::BTreeSet;
 
-/// Licences under which the project may contain a package. Each asks for no more than its notice.
+/// The allowed licences. Each requires only that its notice is kept.
 const LICENCES: &[&str] = &[
     "Apache-2.0",
     "Apache-2.0 WITH LLVM-exception",
@@ -28,7 +27,7 @@ const BANNED: &[(&str, &str)] = &[
     ("bincode", "unmaintained; records on disk and frames are postcard"),
 ];
 
-/// Packages that the workspace must not name itself, though others may bring them.
+/// Packages that the workspace must not depend on directly.
 const BANNED_DIRECTLY: &[(&str, &str)] =
     &[("chrono", "jiff is the calendar library"), ("time", "jiff is the calendar library")];
 
@@ -100,7 +99,7 @@ pub(crate) fn unlicensed(graph: &PackageGraph) -> Vec<String> {
     refused.map(|package| format!("{}: licence {:?}", label(package), package.license)).collect()
 }
 
-/// Packages that have no place in the graph, or not in a manifest of the workspace.
+/// Packages that break [`BANNED`] or [`BANNED_DIRECTLY`].
 pub(crate) fn banned(graph: &PackageGraph) -> Vec<String> {
     let mut found = Vec::new();
     for (name, reason) in BANNED {
@@ -131,11 +130,11 @@ pub(crate) fn wrong_direction(graph: &PackageGraph) -> Vec<String> {
     let mut found = Vec::new();
     for member in graph.members() {
         let Some((_, allowed)) = DIRECTION.iter().find(|(name, _)| *name == member.name) else {
-            found.push(format!("{}: has no place among the layers", member.name));
+            found.push(format!("{}: is missing from the table of layers", member.name));
             continue;
         };
         let inside = member.dependencies.iter().map(|dependency| dependency.name.as_str());
-        // A package's own tests may ask it for its testing feature.
+        // A package's own tests may depend on it to enable its `testing` feature.
         let inside = inside.filter(|name| *name != member.name);
         let wrong = inside.filter(|name| members.contains(name) && !allowed.contains(name));
         found.extend(wrong.map(|name| format!("{}: must not depend on {name}", member.name)));
@@ -202,7 +201,7 @@ fn may_use(expression: &str) -> bool {
     alternatives(&mut rest).unwrap_or(false) && rest.is_empty()
 }
 
-/// `None` is an expression that cannot be read, which is refused.
+/// Returns `None` for a malformed expression, which is rejected.
 fn alternatives(rest: &mut &[&str]) -> Option<bool> {
     let mut met = conjunction(rest)?;
     while let Some(remaining) = rest.strip_prefix(&["OR"]) {
@@ -246,7 +245,7 @@ mod tests {
     use crate::repository::PackageGraph;
     use serde_json::{Value, json};
 
-    /// A package with nothing to object to, with some fields replaced.
+    /// A package that passes all checks, with some fields replaced.
     fn package(name: &str, fields: &Value) -> Value {
         let mut package = json!({
             "id": name, "name": name, "version": "1.0.0", "license": "MIT", "source": super::REGISTRY,
@@ -280,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn licence_expressions_are_read_as_spdx_means_them() {
+    fn licence_expressions_follow_spdx() {
         for met in
             ["MIT", "GPL-3.0 OR MIT", "MIT/GPL-3.0", "(MIT OR GPL-3.0) AND ISC", "GPL-3.0 OR (MIT AND ISC)"]
         {

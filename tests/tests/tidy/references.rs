@@ -1,16 +1,16 @@
-//! Nothing refers to what a reader cannot open: a document that is not in the repository, a folder of somebody's
-//! machine, or the private names of a place where the code was written.
+//! No file refers to something that a reader cannot open: an untracked document, a folder on a developer's machine, or a
+//! private name of a development environment.
 
 use crate::repository::SourceFile;
 use std::collections::BTreeSet;
 
-/// This file holds what it forbids.
+/// This file is exempt: it contains the patterns that it forbids.
 const OWN_PATH: &str = "tests/tests/tidy/references.rs";
 
-/// Where a person's or a build machine's files are.
+/// Folders that are specific to one user or build machine.
 const PRIVATE_FOLDERS: &[&str] = &["/work/", "/home/", "/root/"];
 
-/// [`digest`]s of two neighbouring words, in small letters: the list must not publish what it keeps out.
+/// [`digest`]s of lowercase word pairs. They are hashed so that this list does not publish them.
 pub(crate) const PRIVATE_NAMES: &[u64] = &[
     0x0968_61cf_ec10_33e1,
     0x0c91_c64e_1f87_a116,
@@ -27,7 +27,7 @@ pub(crate) fn violations(files: &[SourceFile], private_names: &[u64]) -> Vec<Str
     for file in files.iter().filter(|file| file.path != OWN_PATH) {
         for (number, line) in (1..).zip(file.text.lines()) {
             let documents = documents(line).filter(|document| !tracked.contains(file_name(document)));
-            let folders = PRIVATE_FOLDERS.iter().copied().filter(|folder| names_folder(line, folder));
+            let folders = PRIVATE_FOLDERS.iter().copied().filter(|folder| mentions_folder(line, folder));
             let names = private_pairs(line, private_names);
             let references = documents.chain(folders).map(str::to_owned).chain(names);
             found.extend(references.map(|reference| format!("{}:{number}: names {reference}", file.path)));
@@ -36,15 +36,15 @@ pub(crate) fn violations(files: &[SourceFile], private_names: &[u64]) -> Vec<Str
     found
 }
 
-/// The Markdown documents that a line names. One with an address is on the web, not here.
+/// The Markdown documents that a line names, except URLs.
 fn documents(line: &str) -> impl Iterator<Item = &str> {
     let words = line.split(|c: char| !(c.is_alphanumeric() || "/._-:{}*".contains(c)));
     let words = words.filter(|word| !word.contains("://")).map(|word| word.trim_end_matches(['.', ':']));
     words.filter(|word| word.strip_suffix(".md").is_some_and(|stem| stem.ends_with(char::is_alphanumeric)))
 }
 
-/// Whether a path that begins with this folder is named; `a/work/b` is another path.
-fn names_folder(line: &str, folder: &str) -> bool {
+/// Whether a line has an absolute path in this folder; `a/work/b` does not count.
+fn mentions_folder(line: &str, folder: &str) -> bool {
     line.match_indices(folder).any(|(at, _)| {
         let before = line[..at].chars().next_back();
         before.is_none_or(|c| !c.is_alphanumeric() && !"._-/}$*".contains(c))

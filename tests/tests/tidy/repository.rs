@@ -17,7 +17,7 @@ pub(crate) struct SourceFile {
 }
 
 impl SourceFile {
-    /// A file made of its parts, as the samples of the checks are.
+    /// Creates a file from its path and text.
     pub(crate) fn new(path: &str, text: &str) -> Self {
         Self { path: path.to_owned(), text: text.to_owned() }
     }
@@ -27,13 +27,13 @@ impl SourceFile {
         self.path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/') || rest == ".rs")
     }
 
-    /// Whether it is Rust.
+    /// Whether it is a Rust source file.
     pub(crate) fn is_rust(&self) -> bool {
         Path::new(&self.path).extension().is_some_and(|extension| extension == "rs")
     }
 }
 
-/// What `cargo metadata` says, as far as the checks read it.
+/// The parts of the output of `cargo metadata` that the checks use.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct PackageGraph {
     /// All packages of the lock file, those of other platforms included.
@@ -68,7 +68,7 @@ pub(crate) struct Package {
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
     pub(crate) dependencies: Vec<Dependency>,
-    pub(crate) targets: Vec<Target>,
+    pub(crate) targets: Vec<BuildTarget>,
 }
 
 /// One line of a `[dependencies]` table.
@@ -81,12 +81,12 @@ pub(crate) struct Dependency {
 
 /// One crate that a package builds.
 #[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Target {
+pub(crate) struct BuildTarget {
     pub(crate) src_path: PathBuf,
 }
 
 impl PackageGraph {
-    /// The packages of this workspace. A path outside it is none of them.
+    /// The packages of this workspace. Path dependencies outside it do not count.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Package> {
         self.packages.iter().filter(|package| self.is_member(package))
     }

@@ -1,8 +1,8 @@
-//! Rust source as a list of words and signs, without comments and without what string literals hold.
+//! A Rust tokenizer that drops comments and the contents of literals.
 //!
-//! Enough of the grammar to see paths and module declarations; a parser would be a dependency for little more.
+//! The checks need only paths and declarations, which does not justify a dependency on a parser.
 
-/// One word (identifier, keyword, number) or one sign. `::` is a single sign; a literal is `""`.
+/// An identifier, keyword, number or punctuation mark. `::` is one token, and every literal is `""`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Token<'a> {
     /// The text of the token.
@@ -38,7 +38,7 @@ fn scan<'a>(source: &'a str, pick: fn(&'a str, Option<&'a str>) -> Option<&'a st
     found
 }
 
-/// The length of what begins `rest`, and its token unless it is blank or a comment.
+/// The length of the first element of `rest`, and its token unless it is whitespace or a comment.
 fn next_token(rest: &str, first: char) -> (usize, Option<&str>) {
     if first.is_whitespace() {
         return (first.len_utf8(), None);
@@ -89,7 +89,7 @@ fn block_comment_length(rest: &str) -> usize {
     at
 }
 
-/// The length of the string or character literal that begins `rest`, if one does. A lifetime is none.
+/// The length of the string or character literal that begins `rest`, if one does. A lifetime is not a literal.
 fn literal_length(rest: &str) -> Option<usize> {
     let prefix = ["br", "cr", "b", "c", "r", ""].into_iter().find(|prefix| {
         let after = rest.strip_prefix(prefix);
@@ -117,14 +117,14 @@ fn opens_raw(body: &str) -> bool {
     body.trim_start_matches('#').starts_with('"')
 }
 
-/// The length of a literal with both its quotes; a backslash hides the character after it.
+/// The length of a literal with both its quotes; a backslash escapes the character after it.
 fn quoted_length(body: &str, quote: char) -> usize {
-    let mut hidden = false;
+    let mut escaped = false;
     for (at, c) in body.char_indices().skip(1) {
-        if hidden {
-            hidden = false;
+        if escaped {
+            escaped = false;
         } else if c == '\\' {
-            hidden = true;
+            escaped = true;
         } else if c == quote {
             return at + c.len_utf8();
         }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_what_literals_hold_are_left_out() {
+    fn comments_and_literal_contents_are_dropped() {
         assert_eq!(texts("a // b\n/* c /* d */ e */ f"), ["a", "f"]);
         assert_eq!(texts(r###"x("b \" c", r#"d " e"#, b"f", 'g', '\'', b'"') h"###).last(), Some(&"h"));
         assert!(!texts(r###"x(r#"d " e"#)"###).contains(&"d"));

@@ -1,7 +1,7 @@
-//! What users read uses the terms of Raft, etcd and Kubernetes, and no private paraphrase of them.
+//! User-facing text uses the terms of Raft, etcd and Kubernetes.
 //!
-//! Checked are the documentation, the chart, and the string literals of shipped code. Help texts and schema descriptions are
-//! doc comments, and are checked through the pages that are generated from them.
+//! The check covers the documentation, the chart, and the string literals of shipped code. Help texts and schema descriptions
+//! are doc comments, and are checked through the pages that are generated from them.
 
 use crate::repository::SourceFile;
 use crate::tokens::literals;
