@@ -379,6 +379,64 @@ pub struct TransferView {
     pub term: u64,
 }
 
+/// The cluster level, and the level that each member supports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct LevelView {
+    /// Level of the cluster, as far as the responding node has applied the Raft log.
+    pub level: u32,
+    /// All members, learners and observers included.
+    pub members: Vec<MemberLevelView>,
+}
+
+impl LevelView {
+    /// Creates a view from its fields.
+    #[must_use]
+    pub const fn new(level: u32, members: Vec<MemberLevelView>) -> Self {
+        Self { level, members }
+    }
+}
+
+/// The version of a member, and the highest cluster level that it supports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct MemberLevelView {
+    /// Node id.
+    pub id: NodeId,
+    /// Human-readable node name.
+    pub name: String,
+    /// Holdfast version of the member. Absent if the member did not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// Highest cluster level that the member supports. Absent if the member did not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supported_level: Option<u32>,
+}
+
+impl MemberLevelView {
+    /// Creates a view from its fields.
+    #[must_use]
+    pub const fn new(
+        id: NodeId,
+        name: String,
+        version: Option<String>,
+        supported_level: Option<u32>,
+    ) -> Self {
+        Self { id, name, version, supported_level }
+    }
+}
+
+/// Request to raise the cluster level.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RaiseLevelRequest {
+    /// The new level. Every member must support it, and it cannot be lowered again.
+    pub level: u32,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,12 +1,13 @@
 //! `holdfast cluster`: forms a cluster of running nodes, shows it and changes its members, over the client alone.
 
 use clap::{Args, Subcommand};
+use holdfast_api::client::ClientError;
 use holdfast_api::cluster::{
-    BootstrapRequest, ClusterView, DiskRoom, DiskView, MemberRole, MemberView, MembershipView, NodeId,
-    PromoteRequest, TransferRequest,
+    BootstrapRequest, ClusterView, DiskRoom, DiskView, LevelView, MemberRole, MemberView, MembershipView,
+    NodeId, PromoteRequest, TransferRequest,
 };
-use holdfast_api::duration;
 use holdfast_api::gossip::{GossipNode, GossipView};
+use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::health;
@@ -38,10 +39,11 @@ enum Command {
         #[arg(long, value_name = "ID")]
         cluster_id: Option<String>,
     },
-    /// Show the leader and each member's role, health and lag
+    /// Show the leader, the cluster level, and each member's role, health, lag and version
     ///
     /// LAG is the number of log entries that a member is behind the leader. HEALTH and LAG come
-    /// from the leader, and are shown as - when it cannot be reached.
+    /// from the leader, and are shown as - when it cannot be reached. LEVEL is the highest cluster
+    /// level that a member supports.
     ///
     /// Exits with 0 whenever a node responds, even without a quorum. In scripts, use
     /// `holdfast cluster health`.
@@ -134,6 +136,18 @@ enum Command {
         #[arg(long, value_name = "ID|NAME")]
         to: Option<String>,
     },
+    /// Raise the cluster level permanently
+    ///
+    /// Every member must support the level: see LEVEL in `holdfast cluster status`. Afterwards,
+    /// builds that do not support it can neither start on a member's data nor join. The level
+    /// also rises by itself when a request first needs it.
+    #[command(after_help = "Example:
+  holdfast cluster raise-level 2")]
+    RaiseLevel {
+        /// New cluster level
+        #[arg(value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
+        level: u32,
+    },
     /// Replace a member's diverged or corrupt state with the leader's
     ///
     /// The member keeps its ID, its log and its vote. The cluster stays available during the
@@ -182,6 +196,7 @@ pub async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> {
         Command::Remove { member } => remove(&cluster, &member, output).await,
         Command::Transfer { to } => transfer(&cluster, to.as_deref(), output).await,
         Command::SetAddress { nodes } => cluster.set_addresses(&nodes, output).await,
+        Command::RaiseLevel { level } => raise_level(&cluster, level, output).await,
         Command::Rebuild { member } => rebuild(&cluster, &member, output).await,
     }
 }
@@ -200,17 +215,30 @@ async fn bootstrap(cluster: &Cluster, cluster_id: Option<String>, output: Format
     })
 }
 
+/// The output of `cluster status`.
+#[derive(serde::Serialize)]
+struct StatusOutput {
+    #[serde(flatten)]
+    view: ClusterView,
+    /// Absent if the node does not report levels, as one of the first release does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    levels: Option<LevelView>,
+}
+
 async fn status(cluster: &Cluster, output: Format) -> Result<(), Fatal> {
-    let view = cluster.view_with_health().await?;
+    let client = cluster.status_client();
+    let (view, levels) = tokio::join!(cluster.view_with_health(), client.cluster_level());
+    let view = view?;
+    let levels = levels.ok().map(|levels| levels.value).filter(|_| !view.members.is_empty());
     match (health::outage(&view), output) {
         (Some(outage), Format::Table) => output::line(&format!("{outage}\n"))?,
         (Some(outage), Format::Json | Format::Yaml) => output::warning(&outage),
         (None, _) => {}
     }
-    output::answer(output, &view, show_status)
+    output::answer(output, &StatusOutput { view, levels }, show_status)
 }
 
-fn show_status(view: &ClusterView) -> Result<(), Fatal> {
+fn show_status(StatusOutput { view, levels }: &StatusOutput) -> Result<(), Fatal> {
     let leader = match view.leader {
         Some(leader) => {
             let name =
@@ -223,6 +251,9 @@ fn show_status(view: &ClusterView) -> Result<(), Fatal> {
     output::line(&format!("phase     {}, reported by {} ({})", word(&view.phase), view.name, view.node_id))?;
     output::line(&format!("leader    {leader}"))?;
     output::line(&format!("term      {}", view.term))?;
+    if let Some(levels) = levels {
+        output::line(&format!("level     {}", levels.level))?;
+    }
     output::line(&format!("revision  {}\n", view.revision))?;
     if view.members.is_empty() {
         return output::line(
@@ -230,7 +261,7 @@ fn show_status(view: &ClusterView) -> Result<(), Fatal> {
              or add the node to an existing one with `holdfast cluster add`.",
         );
     }
-    show_members(&view.members, view.leader)?;
+    show_members(&view.members, view.leader, levels.as_ref())?;
     if view.members.iter().any(|member| Some(member.id) == view.leader && member.health.is_none()) {
         output::line(
             "\nHEALTH and LAG are unknown: the leader did not report them at its ADDRESS. `holdfast cluster \
@@ -252,10 +283,16 @@ fn show_status(view: &ClusterView) -> Result<(), Fatal> {
     Ok(())
 }
 
-fn show_members(members: &[MemberView], leader: Option<NodeId>) -> Result<(), Fatal> {
+fn show_members(
+    members: &[MemberView],
+    leader: Option<NodeId>,
+    levels: Option<&LevelView>,
+) -> Result<(), Fatal> {
     let unknown = || "-".to_owned();
     let row = |member: &MemberView| {
         let role = if Some(member.id) == leader { "leader".to_owned() } else { word(&member.role) };
+        let report = levels.and_then(|levels| levels.members.iter().find(|report| report.id == member.id));
+        let version = report.and_then(|report| report.version.clone()).or_else(|| member.version.clone());
         vec![
             member.id.to_string(),
             member.name.clone(),
@@ -263,10 +300,12 @@ fn show_members(members: &[MemberView], leader: Option<NodeId>) -> Result<(), Fa
             member.health.as_ref().map_or_else(unknown, word),
             member.lag.map_or_else(unknown, |lag| lag.to_string()),
             member.api.clone(),
+            version.unwrap_or_else(unknown),
+            report.and_then(|report| report.supported_level).map_or_else(unknown, |level| level.to_string()),
         ]
     };
     let rows: Vec<Vec<String>> = members.iter().map(row).collect();
-    output::table(&["ID", "NAME", "ROLE", "HEALTH", "LAG", "ADDRESS"], &rows)
+    output::table(&["ID", "NAME", "ROLE", "HEALTH", "LAG", "ADDRESS", "VERSION", "LEVEL"], &rows)
 }
 
 async fn gossip(cluster: &Cluster, output: Format) -> Result<(), Fatal> {
@@ -383,6 +422,27 @@ async fn transfer(cluster: &Cluster, to: Option<&str>, output: Format) -> Result
     output::answer(output, &handed, |handed| {
         let name = view.members.iter().find(|member| member.id == handed.leader).map_or("?", |m| &m.name);
         output::line(&format!("{name} ({}) is the leader in term {}", handed.leader, handed.term))
+    })
+}
+
+async fn raise_level(cluster: &Cluster, level: u32, output: Format) -> Result<(), Fatal> {
+    let what = format!("raise the cluster level to {level}");
+    let raised = cluster.client().raise_cluster_level(level).await.map_err(|error| {
+        let why = if let ClientError::Problem(problem) = &error
+            && error.code() == Some(ErrorCode::NotCaughtUp)
+        {
+            problem.detail.as_str()
+        } else if error.code() == Some(ErrorCode::RouteNotFound) {
+            "the node or its leader runs the first release, which supports only level 1"
+        } else {
+            return cluster.failed(&what, &error);
+        };
+        let advice =
+            "upgrade, start or remove the members that lack the level; `holdfast cluster status` shows them";
+        cluster.refused(ExitReason::Conflict, &what, why, advice)
+    })?;
+    output::answer(output, &raised.value, |raised| {
+        output::line(&format!("the cluster level is {}", raised.level))
     })
 }
 

@@ -48,6 +48,7 @@ mod error;
 mod guard;
 mod hedge;
 mod lease;
+mod level;
 mod locks;
 mod pool;
 mod session;
