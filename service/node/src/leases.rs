@@ -344,6 +344,7 @@ impl Leases {
                 | ProposeError::NoQuorum
                 | ProposeError::Overloaded
                 | ProposeError::DiskReserve
+                | ProposeError::LevelUnsupported(_)
                 | ProposeError::TooLarge { .. }),
             ) => {
                 tracing::debug!(%error, "expiry proposal rejected");

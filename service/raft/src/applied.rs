@@ -1,6 +1,6 @@
 //! What a node has applied, and what happened in it: the only ways by which the state machine speaks to the rest.
 
-use holdfast_core::domain::Event;
+use holdfast_core::domain::{Event, Level};
 use holdfast_core::{LeaderId, LogTime, Revision};
 
 /// How far a node has applied the log.
@@ -14,6 +14,8 @@ pub struct AppliedMark {
     pub revision: Revision,
     /// The replicated clock there.
     pub time: LogTime,
+    /// The cluster level there.
+    pub level: Level,
     /// When this node applied it, or loaded it from disk.
     pub at: Option<std::time::Instant>,
 }

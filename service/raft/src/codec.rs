@@ -10,18 +10,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
+use holdfast_core::domain::{Level, Proposal};
 use holdfast_core::{Member, NodeId, Suffrage};
 use holdfast_storage::record::{HEADER_LEN, Kind, RecordError};
 use openraft::raft::{StreamAppendError, TransferLeaderError};
 
+use crate::level::supported_level;
 use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, Entry, LeaderId, LogId, Membership, Payload, ProposalBytes,
     SnapshotMeta, SnapshotResponse, StoredMembership, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
 };
 
-/// A row of the log.
-pub const ENTRY: Kind = Kind { what: "log entry", version: 1 };
+/// A row of the log. Its version is the cluster level of its entry: a build that lacks the level refuses to open the log,
+/// from the moment at which the entry is in it.
+pub(crate) const ENTRY: Kind = Kind { what: "log entry", version: 1 };
+
+/// Returns the kind of the newest log rows that this process reads.
+pub(crate) fn newest_entry_kind() -> Kind {
+    ENTRY.with_version(supported_level().format())
+}
+
+/// Returns the cluster level that an entry needs. A malformed proposal is reported when it is applied.
+pub(crate) fn entry_level(entry: &Entry) -> Level {
+    match &entry.payload {
+        Payload::Normal(ProposalBytes(proposal)) => Proposal::level_of(proposal).unwrap_or(Level::FIRST),
+        Payload::Blank | Payload::Membership(_) => Level::FIRST,
+    }
+}
 
 /// A type with a form of its own on disk or wire.
 pub(crate) trait Encoded: Sized {
@@ -295,7 +311,7 @@ pub(crate) fn encode_entry(key: &[u8], entry: &Entry) -> Bytes {
         let body = write_entry_head(entry, out);
         out.put_slice(&body);
     };
-    ENTRY.seal(key, write).into()
+    ENTRY.with_version(entry_level(entry).min(supported_level()).format()).seal(key, write).into()
 }
 
 /// The inverse of [`encode_entry`]. The proposal shares the row's memory.
@@ -304,7 +320,7 @@ pub(crate) fn encode_entry(key: &[u8], entry: &Entry) -> Bytes {
 /// [`RecordError`] with the `index`; also when the row holds an entry of another index.
 pub(crate) fn decode_entry(key: &[u8], index: u64, row: &Bytes) -> Result<Entry, RecordError> {
     let damaged = ENTRY.damaged(Some(index));
-    let payload = match ENTRY.open(key, row) {
+    let payload = match newest_entry_kind().open(key, row) {
         Ok(payload) => payload,
         Err(RecordError::Damaged { .. }) => return Err(damaged),
         Err(newer @ RecordError::Newer { .. }) => return Err(newer),

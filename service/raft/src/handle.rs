@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use holdfast_core::domain::{Applied, Command, Fault, LEVEL, Proposal, ReplayKey, View};
+use holdfast_core::domain::{Applied, Command, Fault, Level, Proposal, ReplayKey, View};
 use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -20,6 +20,7 @@ use crate::agreement::Agreement;
 use crate::applied::AppliedMark;
 use crate::counters::{IncomingBytes, RaftCounters};
 use crate::disk::Disks;
+use crate::level::{LevelUnsupported, Levels, level_of};
 use crate::log_store::LogStore;
 use crate::proposer::{Proposer, Turn};
 use crate::rounds::Rounds;
@@ -63,6 +64,9 @@ pub enum ProposeError {
         /// The bound.
         bytes_max: usize,
     },
+    /// It needs a cluster level that some members lack. It was never handed to the log: certainly not applied.
+    #[error(transparent)]
+    LevelUnsupported(#[from] LevelUnsupported),
     /// It may or may not be applied, now or later.
     #[error("{reason}")]
     Unknown {
@@ -185,6 +189,7 @@ pub(super) struct Inner {
     leader_heard: Mutex<Option<Instant>>,
     pub(super) counters: Arc<RaftCounters>,
     agreement: Agreement,
+    pub(super) levels: Arc<Levels>,
 }
 
 /// What a handle is made of.
@@ -196,6 +201,7 @@ pub(super) struct HandleParts {
     pub(super) state: StateHandle,
     pub(super) counters: Arc<RaftCounters>,
     pub(super) agreement: Agreement,
+    pub(super) levels: Arc<Levels>,
     pub(super) status: watch::Receiver<Arc<Status>>,
     pub(super) applied: watch::Receiver<AppliedMark>,
     pub(super) rounds: Rounds<Leading>,
@@ -221,6 +227,7 @@ impl Handle {
             state,
             counters,
             agreement,
+            levels,
             status,
             applied,
             rounds,
@@ -249,6 +256,7 @@ impl Handle {
                 leader_heard: Mutex::default(),
                 counters,
                 agreement,
+                levels,
             }),
         }
     }
@@ -324,7 +332,8 @@ impl Handle {
         }
     }
 
-    /// Puts a command into the log and waits until it is durable on a majority and applied here.
+    /// Puts a command into the log and waits until it is durable on a majority and applied here. First raises the cluster
+    /// level, if the command needs a higher one.
     ///
     /// # Errors
     /// [`ProposeError`] tells whether the command can still happen.
@@ -337,13 +346,21 @@ impl Handle {
         if self.lacks_room_for(&command) {
             return Err(ProposeError::DiskReserve);
         }
+        let level = level_of(&command);
+        if Level::FIRST < level {
+            match Box::pin(self.raise_level(level)).await {
+                // Only the outcome of the raise is unknown. The command itself was not proposed.
+                Err(ProposeError::Unknown { .. }) => return Err(ProposeError::NoQuorum),
+                raised => raised?,
+            }
+        }
         let turn = turn_of(&command);
         let permit = self.inner.in_flight.try_acquire().or_else(|full| match turn {
             Turn::First => self.inner.reserve.try_acquire(),
             Turn::InOrder => Err(full),
         });
         let Ok(permit) = permit else { return Err(ProposeError::Overloaded) };
-        let proposal = Proposal { level: LEVEL, time: self.time_of(leader), replay, command };
+        let proposal = Proposal { level, time: self.time_of(leader), replay, command };
         let bytes = proposal.encode();
         if limits::ENTRY_BYTES_MAX < bytes.len() {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max: limits::ENTRY_BYTES_MAX });

@@ -11,14 +11,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use holdfast_core::domain::{Lineage, Machine};
+use holdfast_core::domain::Lineage;
 use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
 
 use crate::recent::Recent;
 use crate::start::StartError;
-use crate::state_machine::{applied_row, put_applied_row};
+use crate::state_machine::{applied_row, load_machine, put_applied_row};
 use crate::tables::{self, LiveReader};
 use crate::types::{Membership, SnapshotMeta, StoredMembership, log_id};
 
@@ -27,8 +27,7 @@ use crate::types::{Membership, SnapshotMeta, StoredMembership, log_id};
 /// # Errors
 /// When it cannot be read.
 pub fn revision_of(state: &StateDb) -> io::Result<Revision> {
-    let machine = Machine::load(&LiveReader::new(state, &Recent::default())).map_err(io::Error::other)?;
-    Ok(machine.meta().revision)
+    Ok(load_machine(state)?.meta().revision)
 }
 
 /// Makes the rows of a backup what the first entry of another history leaves of them.
@@ -40,7 +39,7 @@ pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
     while more {
         let recent = Recent::default();
         let reader = LiveReader::new(state, &recent);
-        let mut machine = Machine::load(&reader).map_err(io::Error::other)?;
+        let mut machine = load_machine(state)?;
         let mut batch = machine.batch(&reader);
         more = batch.restore(lineage).map_err(io::Error::other)?;
         state.write(tables::rows(batch.finish()))?;

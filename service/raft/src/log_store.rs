@@ -26,6 +26,7 @@ use openraft::{OptionalSend, RaftLogReader};
 use tokio::sync::{oneshot, watch};
 
 use crate::codec::{self, Encoded};
+use crate::level::supported_level;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 /// One read for replication or apply holds no more than this and one entry: a request's entry is at most 2 MiB itself.
@@ -43,7 +44,7 @@ impl LogStore {
     /// # Errors
     /// [`LogOpenError`], which names what is damaged.
     pub(crate) fn open(path: &Path) -> Result<Self, LogOpenError> {
-        let store = Self { db: Arc::new(LogDb::open(path, codec::ENTRY)?) };
+        let store = Self { db: Arc::new(LogDb::open(path, codec::newest_entry_kind())?) };
         let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
         store.meta::<Vote>(MetaRow::Vote)?.map_err(damaged)?;
         for row in [MetaRow::Committed, MetaRow::Purged] {
@@ -302,6 +303,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let first = *first.get_or_insert(index);
             if index != first.saturating_add(expected) {
                 let error = self.db.not_next(first.saturating_add(expected), index);
+                done(Err(error.clone()));
+                return Err(error.into());
+            }
+            // A node that cannot apply an entry must not help to commit it.
+            if let Err(fault) = codec::entry_level(&entry).check(supported_level()) {
+                let (path, detail) = (self.db.path().to_owned(), format!("{fault}; upgrade this node"));
+                let error = StorageError::Failed { action: "append to the Raft log", path, detail };
+                let error = self.sticky_error().fail(error);
                 done(Err(error.clone()));
                 return Err(error.into());
             }

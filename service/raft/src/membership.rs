@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::ReadError;
 use crate::handle::{Handle, IN_FLIGHT_MAX};
+use crate::level::{LevelUnsupported, raft_leader_id};
 use crate::state_machine::leader_of;
 use crate::status::{Role, Status};
 use crate::types::{LogId, TypeConfig};
@@ -56,6 +57,9 @@ pub enum MembershipError {
     /// The member was not found at its new address alone.
     #[error("{0}; nothing was changed")]
     Unverified(String),
+    /// The node to add lacks the cluster's level, or did not report its own.
+    #[error(transparent)]
+    LevelUnsupported(#[from] LevelUnsupported),
     /// It may or may not happen.
     #[error("{reason}")]
     Unknown {
@@ -209,6 +213,16 @@ impl Handle {
     ) -> Result<(), MembershipError> {
         let (status, from) = self.permitted(|status, members| check(step, expected, status, members)).await?;
         let change = change(&status);
+        let mut preconditions =
+            vec![Precondition::LastMembershipLogId { last_membership_log_id: Some(from) }];
+        let mut level_guard = None;
+        if let ChangeMembers::AddNodes(nodes) = &change {
+            level_guard = Some(self.check_joining(nodes).await?);
+            // Another leader could raise the level.
+            let leader = status.leading.ok_or(MembershipError::NotLeading)?;
+            preconditions
+                .push(Precondition::CommittedLeaderId { committed_leader_id: raft_leader_id(leader) });
+        }
         if seeded_bugs::active(SeededBug::ChangeStopsWrites) {
             let all = u32::try_from(IN_FLIGHT_MAX).unwrap_or(u32::MAX);
             let _all = self.inner.in_flight.acquire_many(all).await;
@@ -218,8 +232,7 @@ impl Handle {
         let changing = tokio::spawn({
             let raft = self.raft.clone();
             async move {
-                let preconditions =
-                    [Precondition::LastMembershipLogId { last_membership_log_id: Some(from) }];
+                let _level_guard = level_guard;
                 raft.change_membership_if(change, false, preconditions).await
             }
         });
@@ -250,7 +263,10 @@ impl Handle {
         expected: &str,
     ) -> MembershipError {
         match error {
-            ClientWriteError::ForwardToLeader(_) => {
+            ClientWriteError::ForwardToLeader(_)
+            | ClientWriteError::PreconditionFailed(PreconditionFailed::CommittedLeaderIdMismatch {
+                ..
+            }) => {
                 let membership =
                     self.raft.with_raft_state(|state| *state.membership_state.effective().log_id()).await;
                 if membership.is_ok_and(|id| id == Some(from)) {

@@ -21,6 +21,7 @@ use crate::arrivals::Arrivals;
 use crate::codec;
 use crate::disk::FULL_PAUSE;
 use crate::forward::{self, ForwardHandler, KIND_FORWARD};
+use crate::level::{KIND_LEVEL, supported_level};
 use crate::locations::KIND_LOCATIONS;
 use crate::log_regression::LogRegressionCheck;
 use crate::network::{
@@ -107,6 +108,7 @@ impl RaftPeers {
             KIND_REACH => answer(&self.handle.reachable(codec::decode(&[], payload)?).await),
             KIND_LOCATIONS => answer(&self.handle.exchange_locations(codec::decode(&[], payload)?)),
             KIND_ADVERTISED => answer(&self.handle.advertised()),
+            KIND_LEVEL => answer(&supported_level()),
             KIND_DISK => answer(&self.handle.disk_report()),
             KIND_TESTIMONY => answer(&self.handle.agreement().witness.says().1),
             KIND_REBUILD if self.handle.status().leading.is_some() => refuse(&"cannot rebuild the leader"),

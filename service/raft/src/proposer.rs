@@ -220,7 +220,10 @@ async fn make_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
     }
 }
 
-fn outcome(result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>) -> Result<Applied, ProposeError> {
+/// Converts the result of a Raft write.
+pub(super) fn outcome(
+    result: Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>,
+) -> Result<Applied, ProposeError> {
     let unknown = |reason: String| Err(ProposeError::Unknown { reason });
     match result {
         Ok(Ok(written)) => match written.response {

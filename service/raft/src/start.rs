@@ -8,7 +8,7 @@ use holdfast_core::{LeaderId, NodeId, Term};
 use holdfast_peer::PeerPool;
 use holdfast_storage::data_dir::{DataDir, OpenError};
 use holdfast_storage::log_db::LogOpenError;
-use holdfast_storage::record::Finding;
+use holdfast_storage::record::{Finding, RecordError};
 use holdfast_storage::snapshot_store::{SnapshotError, SnapshotStore};
 use holdfast_storage::state_db::{StateDb, StateHandle};
 use holdfast_storage::sticky_error::StorageError;
@@ -25,6 +25,7 @@ use crate::applied::{AppliedMark, NOTICES_MAX, Notice};
 use crate::catching_up::CatchingUp;
 use crate::counters::RaftCounters;
 use crate::handle::{Handle, HandleParts, confirm};
+use crate::level::{Levels, supported_level};
 use crate::log_store::LogStore;
 use crate::membership::log_id_text;
 use crate::network::Network;
@@ -35,7 +36,7 @@ use crate::state_machine::{StateMachine, StateMachineParts};
 use crate::status::{Membership, Role, Status};
 use crate::types::{LogId, StoredMembership, TypeConfig, Vote};
 use crate::witness::Witness;
-use crate::{HoldfastRaft, ReadError, heartbeats};
+use crate::{HoldfastRaft, ReadError, codec, heartbeats};
 
 /// How long a follower may take to install a snapshot, in milliseconds.
 const INSTALL_SNAPSHOT_MS: u64 = 300_000;
@@ -63,6 +64,9 @@ pub enum StartError {
     /// The snapshots.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
+    /// The log holds an entry of a cluster level that this build does not support.
+    #[error("cannot open the Raft log: {0}")]
+    Level(Fault),
     /// The state machine cannot read its own state.
     #[error("cannot load the state: {0}")]
     Load(std::io::Error),
@@ -77,6 +81,7 @@ impl StartError {
         match self {
             Self::Log(error) => error.finding(),
             Self::State(error) => error.finding(),
+            Self::Level(_) => Finding::Newer,
             Self::Load(error) => finding_of_load(error),
             // The consensus library passes on only the words, also where it applies entries again.
             Self::Consensus(text) => Finding::of_text(text),
@@ -108,7 +113,7 @@ pub struct Started {
     pub notices: mpsc::Receiver<Notice>,
     /// This node's snapshots, for those that are received.
     pub snapshots: Arc<SnapshotStore>,
-    /// Keeps the status up to date and sends the heartbeats; ends with the consensus.
+    /// Keeps the status up to date, sends the heartbeats and polls the members' levels; ends with the consensus.
     pub watcher: JoinHandle<()>,
     /// Confirms the leadership for reads; ends with the last [`Handle`].
     pub rounds: JoinHandle<()>,
@@ -193,8 +198,10 @@ pub async fn start(
         watch_status(raft.clone(), applied_watch.clone(), withdrawn, status, Arc::clone(&counters));
     let interval = std::time::Duration::from_millis(settings.heartbeat_ms);
     let beating = heartbeats::send(raft.clone(), status_watch.clone(), interval);
+    let levels = Arc::new(Levels::default());
+    let polling = Arc::clone(&levels).run(pool.clone(), status_watch.clone());
     let watcher = tokio::spawn(async {
-        tokio::join!(watching, beating);
+        tokio::join!(watching, beating, polling);
     });
     let (rounds, asked) = Rounds::new();
     let confirming = raft.clone();
@@ -214,6 +221,7 @@ pub async fn start(
         state,
         counters,
         agreement,
+        levels,
         status: status_watch,
         applied: applied_watch,
         rounds,
@@ -241,7 +249,14 @@ struct Opened {
 }
 
 fn open(data: &DataDir) -> Result<Opened, StartError> {
-    let log = LogStore::open(&data.log_dir())?;
+    let log = LogStore::open(&data.log_dir()).map_err(|error| match error {
+        LogOpenError::Rows(StorageError::Record {
+            source: RecordError::Newer { what, found, .. }, ..
+        }) if what == codec::ENTRY.what => {
+            StartError::Level(Fault::LevelTooHigh { needed: found.into(), known: supported_level().0 })
+        }
+        LogOpenError::Absent { .. } | LogOpenError::Files(_) | LogOpenError::Rows(_) => error.into(),
+    })?;
     let state = StateHandle::new(StateDb::open(&data.current_state_dir()?)?);
     let (snapshots, unreadable) = SnapshotStore::open(&data.snapshots_dir())?;
     for error in unreadable {

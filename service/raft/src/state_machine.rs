@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::{FutureExt, Stream, StreamExt};
-use holdfast_core::domain::{Event, Machine, Proposal};
+use holdfast_core::domain::{Event, Machine, Proposal, Recount, Table};
 use holdfast_core::{LeaderId, NodeId, Term};
 use holdfast_runtime::seeded_bugs::{self, SeededBug, active};
 use holdfast_storage::data_dir::DataDir;
@@ -27,6 +27,7 @@ use crate::applied::{AppliedMark, Notice};
 use crate::catching_up::CatchingUp;
 use crate::codec;
 use crate::counters::RaftCounters;
+use crate::level::supported_level;
 use crate::log_store::LogStore;
 use crate::recent::Recent;
 use crate::snapshot::{SnapshotBuilder, SnapshotFiles, SnapshotSource, forget_surpassed, meta_of, stored};
@@ -102,7 +103,7 @@ impl StateMachine {
             applied,
             notices,
         } = parts;
-        let machine = load_machine(&state)?;
+        let machine = load_machine(&state.current())?;
         let mut loaded = Self {
             flushed: log.flushed(),
             state,
@@ -144,6 +145,7 @@ impl StateMachine {
             index: self.last_applied.map(|id| id.index()),
             revision: meta.revision,
             time: meta.time,
+            level: meta.level,
             at: Some(std::time::Instant::now()),
         });
     }
@@ -211,7 +213,8 @@ impl StateMachine {
                     Response::Nothing
                 }
                 Payload::Normal(bytes) => {
-                    let proposal = Proposal::decode(&bytes.0).map_err(io::Error::other)?;
+                    let proposal =
+                        Proposal::decode_up_to(&bytes.0, supported_level()).map_err(io::Error::other)?;
                     let mut applied =
                         batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
                     events.append(&mut applied.events);
@@ -250,12 +253,33 @@ impl StateMachine {
     }
 }
 
-fn load_machine(state: &StateHandle) -> io::Result<Machine> {
-    let state = state.current();
+/// Loads the core's state machine, unless a newer build wrote the state.
+pub(super) fn load_machine(state: &StateDb) -> io::Result<Machine> {
+    let recent = Recent::default();
     let mut machine =
-        Machine::load(&LiveReader::new(&state, &Recent::default())).map_err(io::Error::other)?;
+        Machine::load_up_to(&LiveReader::new(state, &recent), supported_level()).map_err(io::Error::other)?;
+    check_no_newer_table(state)?;
     machine.seed_bugs(core_bugs());
     Ok(machine)
+}
+
+/// Fails if the state has a table that this build does not know. The integrity scan would report it as damage.
+fn check_no_newer_table(state: &StateDb) -> Result<(), StorageError> {
+    let known = Table::ALL[Table::ALL.len() - 1].number();
+    for (key, value) in state.range(&[known + 1], &[RAFT_ROWS], 1)? {
+        let mut recount = Recount::default();
+        recount.add(key[0], &key[1..], &value);
+        if recount.is_newer() {
+            let detail =
+                format!("table {} is newer than {known}, the last table that this build knows", key[0]);
+            return Err(StorageError::Failed {
+                action: "load the state",
+                path: state.path().to_owned(),
+                detail,
+            });
+        }
+    }
+    Ok(())
 }
 
 /// The leadership that made an entry.
@@ -311,13 +335,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (installed, snapshot) = tokio::task::spawn_blocking(move || {
             let snapshot = match files {
                 SnapshotFiles::Kept(snapshot) => snapshot,
-                SnapshotFiles::Received(incoming) => store.accept(incoming)?,
+                SnapshotFiles::Received(incoming) => store.accept(incoming).map_err(io::Error::other)?,
             };
-            SnapshotStore::install(&snapshot, &data).map(|state| (state, snapshot))
+            let state = SnapshotStore::install(&snapshot, &data, |state| load_machine(state).map(drop));
+            state.map(|state| (state, snapshot)).map_err(io::Error::other)
         })
         .await
-        .map_err(io::Error::other)?
-        .map_err(io::Error::other)?;
+        .map_err(io::Error::other)??;
         let contained = meta_of(snapshot.meta())?;
         if contained != *meta {
             return Err(io::Error::other("snapshot contents do not match the metadata from the sender"));
@@ -325,7 +349,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.witness.forget();
         self.state.replace(installed);
         self.recent = Recent::default();
-        self.machine = load_machine(&self.state)?;
+        self.machine = load_machine(&self.state.current())?;
         self.read_applied()?;
         self.counters.snapshot_installed();
         tracing::info!(last = self.last_applied.map(|id| id.index()), "installed snapshot");

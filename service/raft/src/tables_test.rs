@@ -86,7 +86,7 @@ fn both_stores_hold_equal_bytes_after_any_batches_and_after_a_snapshot() {
         // The second half goes to the state that a snapshot of the first was installed as, and to the original.
         let (store, _) = SnapshotStore::open(&data.snapshots_dir()).unwrap();
         let snapshot = store.build(&state, |_| Ok(bytes::Bytes::new())).unwrap();
-        let installed = SnapshotStore::install(&snapshot, &data).unwrap();
+        let installed = SnapshotStore::install(&snapshot, &data, |_| Ok(())).unwrap();
         assert_eq!(disk_rows(&installed), disk_rows(&state), "seed {seed}: the snapshot");
         let original = apply_to_disk(&state, seed, half, &log[half..]);
         let restored = apply_to_disk(&installed, seed, half, &log[half..]);

@@ -381,6 +381,9 @@ fn membership_problem(failure: MembershipError, replayable: bool) -> ApiError {
         }
         MembershipError::OtherMember(_) => ApiError::new(ErrorCode::MembershipChanged, detail),
         MembershipError::PartlyConnected(_) => ApiError::new(ErrorCode::NotCaughtUp, detail),
+        MembershipError::LevelUnsupported(_) => {
+            invalid_field("/id", format!("{detail}; nothing was changed"))
+        }
         MembershipError::Unverified(_) => invalid_field("/peer", detail),
         MembershipError::Unknown { reason } => error::outcome_unknown(reason, replayable),
         MembershipError::Refused(refusal) => ApiError::new(refusal_code(&refusal), detail),

@@ -152,6 +152,9 @@ pub(crate) fn from_propose(error: ProposeError, replayable: bool) -> ApiError {
             "disk reserve reached on the leader, or too few voters have free space to form a quorum; \
              nothing was changed; reads, releases and deletes still work",
         ),
+        ProposeError::LevelUnsupported(why) => {
+            ApiError::new(ErrorCode::NotCaughtUp, format!("{why}; nothing was changed"))
+        }
         ProposeError::TooLarge { bytes, bytes_max } => ApiError::new(
             ErrorCode::TooLarge,
             format!("the request needs a Raft log entry of {bytes} bytes; the limit is {bytes_max}"),

@@ -50,10 +50,12 @@ pub enum SeededBug {
     LeadershipUnconfirmed,
     /// The compaction task panics once its node leads.
     TaskPanics,
+    /// Not a bug but a later release: the node supports one more cluster level, which a put of a key below `next-level/` needs.
+    NextLevel,
 }
 
 impl SeededBug {
-    const ALL: [Self; 21] = [
+    const ALL: [Self; 22] = [
         Self::VoteNotFsynced,
         Self::AnswerBeforeFsync,
         Self::SessionCheckDropped,
@@ -75,6 +77,7 @@ impl SeededBug {
         Self::RestoreKeepsRevision,
         Self::LeadershipUnconfirmed,
         Self::TaskPanics,
+        Self::NextLevel,
     ];
 
     /// The value of `HOLDFAST_SEEDED_BUG` that chooses it.
@@ -101,6 +104,7 @@ impl SeededBug {
             Self::RestoreKeepsRevision => "restore-keeps-revision",
             Self::LeadershipUnconfirmed => "leadership-unconfirmed",
             Self::TaskPanics => "task-panics",
+            Self::NextLevel => "next-level",
         }
     }
 

@@ -1,4 +1,4 @@
-//! What `holdfast --version` says: the version, and the newest format of everything that this program reads.
+//! The output of `holdfast --version`: the version, the supported cluster level, and the newest formats that this build reads.
 
 use std::sync::LazyLock;
 
@@ -6,7 +6,7 @@ use holdfast_cli::config::EXPORT_VERSION;
 use holdfast_core::domain::{PROPOSAL_FORMAT, ROW_FORMAT};
 use holdfast_node::backup::FORMAT;
 use holdfast_peer::PROTOCOL_VERSION;
-use holdfast_raft::LOG_ENTRY_RECORD;
+use holdfast_raft::supported_level;
 use holdfast_storage::data_dir::IDENTITY_RECORD;
 use holdfast_storage::snapshot_store::MANIFEST_RECORD;
 
@@ -21,7 +21,7 @@ fn text() -> String {
     let formats = [
         ("data directory", u64::from(IDENTITY_RECORD.version)),
         ("state rows", u64::from(ROW_FORMAT)),
-        ("log entries", u64::from(LOG_ENTRY_RECORD.version)),
+        ("log entries", u64::from(supported_level().format())),
         ("proposals", u64::from(PROPOSAL_FORMAT)),
         ("snapshots", u64::from(MANIFEST_RECORD.version)),
         ("peer protocol", u64::from(PROTOCOL_VERSION)),
@@ -30,7 +30,11 @@ fn text() -> String {
     ];
     let version = env!("CARGO_PKG_VERSION");
     let lines = formats.map(|(what, newest)| format!("\n  {what:<16}{newest}"));
-    format!("{version}\nnewest supported format versions:{}", lines.concat())
+    let level = supported_level().0;
+    format!(
+        "{version}\nhighest supported cluster level: {level}\nnewest supported format versions:{}",
+        lines.concat()
+    )
 }
 
 #[cfg(test)]

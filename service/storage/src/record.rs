@@ -85,7 +85,9 @@ impl std::fmt::Display for At {
     }
 }
 
-/// A kind of record: its name for messages and the newest version this build writes and reads.
+/// A kind of record. Reading accepts every version up to `version`; writing uses `version`.
+///
+/// Where older builds must read what this one writes, write with [`Kind::with_version`].
 #[derive(Debug, Clone, Copy)]
 pub struct Kind {
     /// What a message calls it, such as "log entry".
@@ -95,6 +97,12 @@ pub struct Kind {
 }
 
 impl Kind {
+    /// Returns the same kind of record with another version.
+    #[must_use]
+    pub const fn with_version(self, version: u8) -> Self {
+        Self { version, ..self }
+    }
+
     /// The envelope around a payload that `write` appends. `key` is the row's key, or empty on a wire.
     pub fn seal(self, key: &[u8], write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
         let mut record = vec![0; HEADER_LEN];

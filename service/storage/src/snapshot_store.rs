@@ -334,13 +334,21 @@ impl SnapshotStore {
         self.finish(work, &Manifest { meta: meta.into(), files }.encode())
     }
 
-    /// Verifies `snapshot`, opens a copy of it and makes that the live state of `data`, durably. The caller then gives
-    /// it to [`crate::state_db::StateHandle::replace`]. Truncations of the log must be synced before. Blocks.
+    /// Verifies `snapshot`, opens a copy of it and, if `check` accepts the copy, durably makes it the live state of `data`. The
+    /// caller then passes it to [`crate::state_db::StateHandle::replace`]. Log truncations must be synced first. Blocks.
     ///
     /// # Errors
-    /// [`SnapshotError::Switch`] is fatal; after any other the state before is still the live one.
-    pub fn install(snapshot: &Snapshot, data: &DataDir) -> Result<StateDb, SnapshotError> {
+    /// [`SnapshotError::Switch`] is fatal. After any other error, the previous state is still the live one.
+    pub fn install(
+        snapshot: &Snapshot,
+        data: &DataDir,
+        check: impl FnOnce(&StateDb) -> io::Result<()>,
+    ) -> Result<StateDb, SnapshotError> {
         let state = Self::unpack(snapshot, data)?;
+        if let Err(source) = check(&state) {
+            state.retire();
+            return Err(io_error("install the snapshot", snapshot.path(), source));
+        }
         data.switch_state(state.path())?;
         Ok(state)
     }

@@ -32,6 +32,7 @@ impl<'a, T: Tables> Batch<'a, T> {
     /// # Errors
     /// [`Fault`] when the store cannot go on. The batch must then be dropped: it may hold half of the entry.
     pub fn apply(&mut self, leader: LeaderId, proposal: &Proposal) -> Result<Applied, Fault> {
+        proposal.level.check(self.machine.supported)?;
         self.entry().run(leader, proposal)
     }
 
@@ -73,7 +74,7 @@ impl<'a, T: Tables> Batch<'a, T> {
     #[must_use]
     pub fn finish(mut self) -> Changes {
         if self.meta != self.machine.meta {
-            self.rows.put(Table::Meta, key::META.to_vec(), &self.meta);
+            self.rows.put_meta(&self.meta);
         }
         self.machine.meta = self.meta;
         self.machine.oldest = self.oldest;

@@ -4,23 +4,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use crate::domain::Settings;
+use crate::domain::{Level, Settings};
 use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, Revision, SessionId,
 };
 
-/// Behaviour that every member must know before an entry may use it. A node that meets a higher level stops
-/// before applying.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Level(pub u32);
-
-/// The level that this build writes and the highest that it applies.
-pub const LEVEL: Level = Level(1);
-
 /// What a leader puts into the log for one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// The level needed to apply it.
+    /// The cluster level needed to apply it. It is the first field in every format, so any build can read it.
     pub level: Level,
     /// The leader's reading of the replicated clock. Apply takes the larger of this and its own.
     pub time: LogTime,

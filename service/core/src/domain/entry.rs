@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::domain::machine::{Oldest, SeededBugs};
 use crate::domain::overlay::Overlay;
 use crate::domain::{
-    Applied, Change, Command, Event, Fault, LEVEL, LockRef, Meta, Outcome, Proposal, Rejection, Settings,
-    Success, Tables,
+    Applied, Change, Command, Event, Fault, LockRef, Meta, Outcome, Proposal, Rejection, Settings, Success,
+    Tables,
 };
 use crate::{LeaderId, NamespaceName, Revision};
 
@@ -32,9 +32,6 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// happens in every entry of a founded store, whatever becomes of its command.
     pub(crate) fn run(mut self, leader: LeaderId, proposal: &Proposal) -> Result<Applied, Fault> {
         let Proposal { level, time, replay, command } = proposal;
-        if LEVEL < *level {
-            return Err(Fault::LevelTooHigh { needed: level.0, known: LEVEL.0 });
-        }
         if !self.meta.is_founded() && !matches!(command, Command::Found { .. }) {
             return Ok(self.finish(Err(Rejection::NotFounded)));
         }

@@ -4,7 +4,7 @@ use crate::LogTime;
 use crate::domain::batch::Batch;
 use crate::domain::fronts::Fronts;
 use crate::domain::overlay::Overlay;
-use crate::domain::{Fault, Meta, Table, Tables, key, record};
+use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, key, record};
 
 /// Applies entries. Owns nothing but the decoded [`Meta`] row and bounds derived from the tables; all state is in the
 /// tables, so a machine is loaded again whenever they are exchanged.
@@ -14,6 +14,8 @@ pub struct Machine {
     pub(crate) oldest: Oldest,
     pub(crate) fronts: Fronts,
     pub(crate) bugs: SeededBugs,
+    /// The highest level that this machine applies.
+    pub(crate) supported: Level,
 }
 
 /// Times before which an index has no row, so that most entries need not look. They are derived from the tables and
@@ -71,10 +73,23 @@ impl Machine {
     /// The machine of these tables. Empty tables are a store without identity, at revision 0.
     ///
     /// # Errors
-    /// [`Fault`] when the tables cannot be read.
+    /// [`Fault`] when the tables cannot be read, or their level is above [`LEVEL`].
     pub fn load(tables: &impl Tables) -> Result<Self, Fault> {
+        Self::load_up_to(tables, LEVEL)
+    }
+
+    /// [`Machine::load`] for a node that supports the levels up to `supported`.
+    ///
+    /// # Errors
+    /// As [`Machine::load`].
+    pub fn load_up_to(tables: &impl Tables, supported: Level) -> Result<Self, Fault> {
+        let row = tables.get(Table::Meta, key::META)?;
+        if let Some([format, ..]) = row.as_deref() {
+            Level(u32::from(*format)).check(supported)?;
+        }
         Ok(Self {
-            meta: record::read(tables, Table::Meta, key::META)?.unwrap_or_default(),
+            meta: row.map(|row| record::open(Table::Meta, key::META, &row)).transpose()?.unwrap_or_default(),
+            supported,
             oldest: Oldest::UNKNOWN,
             fronts: Fronts::default(),
             bugs: SeededBugs::default(),

@@ -20,7 +20,7 @@ pub struct Meta {
     pub changes_from: Revision,
     /// Changes of locks and sessions up to this revision are not watched any more.
     pub events_compacted_revision: Revision,
-    /// The highest level that an entry needed.
+    /// The cluster level: the highest level of any applied proposal.
     pub level: Level,
     /// The cluster's identity; none until the store is founded.
     pub cluster_id: Option<String>,

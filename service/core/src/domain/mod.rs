@@ -11,6 +11,7 @@
 
 mod command;
 mod event;
+mod level;
 mod outcome;
 mod proposal;
 mod settings;
@@ -51,10 +52,11 @@ mod record;
 pub use batch::Batch;
 pub use command::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison, DeleteConfig, Expire,
-    Guard, IfHeld, KeyTest, LEVEL, Level, LockKind, LockMode, LockRef, Precondition, Proclaim, Proposal,
-    PutConfig, ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
+    Guard, IfHeld, KeyTest, LockKind, LockMode, LockRef, Precondition, Proclaim, Proposal, PutConfig,
+    ReplayKey, RollbackConfig, SessionRef, SessionSpec, Txn, TxnOp, WaitRef,
 };
 pub use event::{Change, Event};
+pub use level::{LEVEL, Level};
 pub use machine::Machine;
 pub use machine::SeededBugs;
 pub use meta::{Counters, Meta};

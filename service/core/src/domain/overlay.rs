@@ -49,6 +49,14 @@ impl<'a, T: Tables> Overlay<'a, T> {
         self.change(table, key, Some(value));
     }
 
+    /// Writes the meta row, whose format byte is the cluster's level.
+    pub(crate) fn put_meta(&mut self, meta: &crate::domain::Meta) {
+        let key = crate::domain::key::META;
+        let value = self.sealer.seal_as(meta.level.format(), Table::Meta, key, meta);
+        self.fronts.written(Table::Meta, key);
+        self.change(Table::Meta, key.to_vec(), Some(value));
+    }
+
     /// Deletes a row.
     pub(crate) fn delete(&mut self, table: Table, key: Vec<u8>) {
         self.change(table, key, None);

@@ -3,10 +3,13 @@
 
 use bytes::Bytes;
 
-use crate::domain::Proposal;
+use crate::domain::{Fault, Level, Proposal};
 
-/// The format that this build writes, and the newest that it reads.
+/// The newest format that this build reads.
 pub const FORMAT: u8 = 1;
+/// The format of the first cluster level, and the oldest that this build reads. Only a proposal of a higher level may be
+/// written in a newer one.
+const FORMAT_FIRST: u8 = 1;
 
 /// Why bytes are not a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +32,7 @@ impl Proposal {
     /// The bytes of this proposal.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let bytes = postcard::to_extend(self, vec![FORMAT]).expect("a proposal holds only plain data");
+        let bytes = postcard::to_extend(self, vec![FORMAT_FIRST]).expect("a proposal holds only plain data");
         Bytes::from(bytes)
     }
 
@@ -38,11 +41,35 @@ impl Proposal {
     /// # Errors
     /// [`ProposalError`] when the bytes are of a newer format or damaged.
     pub fn decode(bytes: &[u8]) -> Result<Self, ProposalError> {
-        let (format, body) = bytes.split_first().ok_or(ProposalError::Empty)?;
-        if *format != FORMAT {
-            return Err(ProposalError::NewerFormat { found: *format });
-        }
-        let (proposal, rest) = postcard::take_from_bytes(body).map_err(|_| ProposalError::Malformed)?;
+        let (proposal, rest) =
+            postcard::take_from_bytes(body_of(bytes)?).map_err(|_| ProposalError::Malformed)?;
         if rest.is_empty() { Ok(proposal) } else { Err(ProposalError::Malformed) }
+    }
+
+    /// Returns the level of an encoded proposal without decoding its command.
+    ///
+    /// # Errors
+    /// [`ProposalError`] when the bytes are of a newer format or damaged.
+    pub fn level_of(bytes: &[u8]) -> Result<Level, ProposalError> {
+        let (level, _) = postcard::take_from_bytes(body_of(bytes)?).map_err(|_| ProposalError::Malformed)?;
+        Ok(level)
+    }
+
+    /// Decodes a proposal of at most the level `supported`. The command of a higher level may be unknown to this build.
+    ///
+    /// # Errors
+    /// [`Fault::LevelTooHigh`], or [`Fault::Proposal`] as for [`Proposal::decode`].
+    pub fn decode_up_to(bytes: &[u8], supported: Level) -> Result<Self, Fault> {
+        Self::level_of(bytes)?.check(supported)?;
+        Ok(Self::decode(bytes)?)
+    }
+}
+
+/// Returns what follows the format byte, if this build reads that format.
+fn body_of(bytes: &[u8]) -> Result<&[u8], ProposalError> {
+    match bytes.split_first().ok_or(ProposalError::Empty)? {
+        (&found, _) if FORMAT < found => Err(ProposalError::NewerFormat { found }),
+        (&found, _) if found < FORMAT_FIRST => Err(ProposalError::Malformed),
+        (_, body) => Ok(body),
     }
 }

@@ -7,8 +7,11 @@ use serde::de::DeserializeOwned;
 use crate::domain::key::KeyRange;
 use crate::domain::{Fault, Row, Table, Tables};
 
-/// The format that this build writes, and the newest that it reads.
+/// The newest format that this build reads, along with all older ones. The meta row is the exception: its format is the
+/// cluster's level, which [`Machine::load`](crate::domain::Machine::load) checks.
 pub const FORMAT: u8 = 1;
+/// The format of the first cluster level. Only a cluster of a higher level may write a newer one.
+const FORMAT_FIRST: u8 = 1;
 
 /// The format byte and the checksum.
 const HEADER_BYTES: usize = 5;
@@ -22,11 +25,22 @@ pub(crate) struct Sealer {
 impl Sealer {
     /// The bytes of a record at its place: format, CRC-32C (little-endian), postcard payload.
     pub(crate) fn seal<R: Serialize>(&mut self, table: Table, key: &[u8], record: &R) -> Vec<u8> {
+        self.seal_as(FORMAT_FIRST, table, key, record)
+    }
+
+    /// [`Self::seal`] with the given format byte.
+    pub(crate) fn seal_as<R: Serialize>(
+        &mut self,
+        format: u8,
+        table: Table,
+        key: &[u8],
+        record: &R,
+    ) -> Vec<u8> {
         let mut bytes = std::mem::take(&mut self.growing);
         bytes.clear();
-        bytes.extend_from_slice(&[FORMAT, 0, 0, 0, 0]);
+        bytes.extend_from_slice(&[format, 0, 0, 0, 0]);
         let mut bytes = postcard::to_extend(record, bytes).expect("a record holds only plain data");
-        let checksum = checksum(table, key, FORMAT, &bytes[HEADER_BYTES..]);
+        let checksum = checksum(table, key, format, &bytes[HEADER_BYTES..]);
         bytes[1..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
         let sealed = bytes.as_slice().to_vec();
         self.growing = bytes;
@@ -44,7 +58,7 @@ pub(crate) fn seal<R: Serialize>(table: Table, key: &[u8], record: &R) -> Vec<u8
 pub(crate) fn open<R: DeserializeOwned>(table: Table, key: &[u8], bytes: &[u8]) -> Result<R, Fault> {
     let damaged = |what| Fault::damaged(table, key, what);
     let (format, rest) = bytes.split_first().ok_or_else(|| damaged("it is empty"))?;
-    if FORMAT < *format {
+    if FORMAT < *format && table != Table::Meta {
         return Err(Fault::NewerFormat { table, found: *format, known: FORMAT });
     }
     let (stored, payload) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is too short"))?;
@@ -71,6 +85,14 @@ pub(crate) fn actual_checksum(table: Table, key: &[u8], bytes: &[u8]) -> (u32, b
     };
     let actual = checksum(table, key, *format, payload);
     (actual, carried_checksum(bytes) == actual)
+}
+
+/// Whether a row is intact, but of a table or format that this build does not know. `number` is that of its table.
+pub(crate) fn is_newer(number: u8, key: &[u8], bytes: &[u8]) -> bool {
+    let Some(([format, ..], payload)) = bytes.split_first_chunk::<HEADER_BYTES>() else { return false };
+    let is_unknown = Table::of_number(number).is_none_or(|table| FORMAT < *format && table != Table::Meta);
+    let covered = [&[number][..], key, &[*format], payload];
+    is_unknown && covered.into_iter().fold(0, crc32c::crc32c_append) == carried_checksum(bytes)
 }
 
 /// A place in the tables, as a number. The checksum of a row begins with it.

@@ -18,7 +18,7 @@ use crate::domain::batch::Batch;
 use crate::domain::entry::Entry;
 use crate::domain::key::{KeyRange, KeyReader};
 use crate::domain::session::Session;
-use crate::domain::{EndReason, Fault, LEVEL, Table, Tables, key, record};
+use crate::domain::{EndReason, Fault, Table, Tables, key, record};
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
 use crate::{NodeId, Revision};
 
@@ -72,9 +72,7 @@ impl<T: Tables> Batch<'_, T> {
     /// # Panics
     /// When the history begins below the backup.
     pub fn restore(&mut self, lineage: &Lineage) -> Result<bool, Fault> {
-        if LEVEL < self.meta.level {
-            return Err(Fault::LevelTooHigh { needed: self.meta.level.0, known: LEVEL.0 });
-        }
+        self.meta.level.check(self.machine.supported)?;
         assert!(
             self.meta.revision <= lineage.revision,
             "the restored revision is lower than the backup's revision"

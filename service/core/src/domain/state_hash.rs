@@ -119,11 +119,13 @@ impl StateHash {
 pub struct Recount {
     rows: u64,
     damaged: u64,
+    newer: bool,
 }
 
 impl Recount {
     /// Takes in a row of the table that has this number on disk.
     pub fn add(&mut self, number: u8, key: &[u8], value: &[u8]) {
+        self.newer |= record::is_newer(number, key, value);
         let Some(table) = Table::of_number(number) else {
             self.damaged += 1;
             return;
@@ -142,6 +144,13 @@ impl Recount {
     #[must_use]
     pub const fn hash(&self) -> StateHash {
         StateHash { rows: self.rows, written: 0 }
+    }
+
+    /// Whether a newer build wrote one of the rows: it is intact, but of an unknown table or format. Check this before
+    /// [`Self::is_damaged`].
+    #[must_use]
+    pub const fn is_newer(&self) -> bool {
+        self.newer
     }
 
     /// Whether one of them is of no known table, or carries another checksum than its own.

@@ -182,11 +182,8 @@ pub enum Fault {
     /// A proposal is damaged or written in a newer format.
     #[error("cannot decode the proposal in a Raft log entry: {0}")]
     Proposal(#[from] crate::domain::ProposalError),
-    /// The entry needs behaviour that this build does not have.
-    #[error(
-        "the log entry requires feature level {needed}, which is newer than {known}, the highest this \
-         build supports"
-    )]
+    /// The entry or the state is of a cluster level that this build does not support.
+    #[error("cluster level {needed} is newer than {known}, the highest level that this build supports")]
     LevelTooHigh {
         /// What it needs.
         needed: u32,

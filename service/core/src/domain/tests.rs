@@ -5,6 +5,7 @@ mod config;
 mod expiry;
 mod golden;
 mod invariants;
+mod levels;
 mod locks;
 mod namespaces;
 mod order;

@@ -15,15 +15,14 @@
 //! in its checksum, so that none can stand for another. What a later version adds to the JSON, this one leaves out.
 
 use holdfast_core::NodeId;
-use holdfast_core::domain::LEVEL;
-use holdfast_raft::Export;
+use holdfast_raft::{Export, supported_level};
 use holdfast_storage::data_dir::{IDENTITY_RECORD, LAYOUT_OLDEST};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::unpack::Fault;
 
-/// The format that this build writes, and the newest that it reads.
+/// The format that this build writes. It also reads all older ones.
 pub const FORMAT: u32 = 1;
 /// What every backup begins with, of whatever format.
 pub(super) const FIRST_LINE: &[u8] = b"holdfast backup\n";
@@ -161,10 +160,13 @@ impl Manifest {
     /// Whether this version can go on with the rows.
     ///
     /// # Errors
-    /// [`Fault::Newer`] and [`Fault::Older`].
+    /// [`Fault::Level`], [`Fault::Newer`] and [`Fault::Older`].
     pub fn check_readable(&self) -> Result<(), Fault> {
         let version = || self.version.clone();
-        if IDENTITY_RECORD.version < self.layout || LEVEL.0 < self.level {
+        if supported_level().0 < self.level {
+            return Err(Fault::Level { version: version(), level: self.level });
+        }
+        if IDENTITY_RECORD.version < self.layout {
             return Err(Fault::Newer { version: version() });
         }
         if self.layout < LAYOUT_OLDEST {

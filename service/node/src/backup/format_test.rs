@@ -110,7 +110,11 @@ fn every_other_byte_is_noticed_and_named() {
             let named = match fault {
                 Fault::Foreign => 0,
                 Fault::Damaged { at, .. } => usize::try_from(at).unwrap(),
-                Fault::CutOff { .. } | Fault::Trailing { .. } | Fault::Newer { .. } | Fault::Older { .. } => {
+                Fault::CutOff { .. }
+                | Fault::Trailing { .. }
+                | Fault::Newer { .. }
+                | Fault::Level { .. }
+                | Fault::Older { .. } => {
                     panic!("byte {at}: {fault}")
                 }
             };
@@ -190,6 +194,11 @@ fn a_backup_of_a_newer_version_is_refused_by_name() {
     assert_eq!(fault, Fault::Newer { version: "9.0.0".to_owned() });
     let newer = Manifest { layout: u8::MAX, ..manifest() };
     assert_eq!(newer.check_readable(), Err(Fault::Newer { version: "0.1.0".to_owned() }));
+    let raised = Manifest { level: 200, ..manifest() };
+    assert_eq!(raised.check_readable(), Err(Fault::Level { version: "0.1.0".to_owned(), level: 200 }));
+    let row = [&[1][..], &crc32c::crc32c(b"\xee\x01").to_le_bytes()].concat();
+    let newer_table = unpack(&pack([ROWS[0], (b"\xee", &row)]), usize::MAX).unwrap_err();
+    assert_eq!(newer_table, Fault::Newer { version: "0.1.0".to_owned() });
     let older = Manifest { layout: 0, ..manifest() };
     assert_eq!(older.check_readable(), Err(Fault::Older { version: "0.1.0".to_owned() }));
 }

@@ -96,6 +96,13 @@ pub enum RestoreError {
     Rows(io::Error),
 }
 
+impl RestoreError {
+    /// Whether the backup needs a newer build.
+    pub const fn is_newer(&self) -> bool {
+        matches!(self, Self::Backup(Fault::Newer { .. } | Fault::Level { .. }))
+    }
+}
+
 /// Restores a backup. `tell` hears what is being done and how many bytes of the backup it has passed. Blocks.
 ///
 /// # Errors

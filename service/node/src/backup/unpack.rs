@@ -54,6 +54,18 @@ pub enum Fault {
         /// The version that made it.
         version: String,
     },
+    /// It is of a cluster level that this build does not support.
+    #[error(
+        "backup was created by holdfast {version} at cluster level {level}, and this build supports only level {}; use \
+         holdfast {version} or later",
+        holdfast_raft::supported_level().0
+    )]
+    Level {
+        /// The version that made it.
+        version: String,
+        /// The level of its cluster.
+        level: u32,
+    },
     /// A version made it that is too old.
     #[error(
         "backup was created by holdfast {version}, a pre-release build whose format is no longer supported"
@@ -266,9 +278,15 @@ impl Unpacker {
             self.last_key.clear();
             self.last_key.extend_from_slice(key);
         }
-        // Of what this version does not read it cannot tell.
-        let is_readable = self.manifest.as_ref().is_some_and(|manifest| manifest.check_readable().is_ok());
-        if is_readable && recount.is_damaged() {
+        // This build cannot judge the rows of a backup that it cannot restore.
+        let Some(manifest) = self.manifest.as_ref().filter(|manifest| manifest.check_readable().is_ok())
+        else {
+            return Ok(());
+        };
+        if recount.is_newer() {
+            return Err(Fault::Newer { version: manifest.version.clone() });
+        }
+        if recount.is_damaged() {
             return Err(self.damaged(HEAD_BYTES, "a row was already damaged when the backup was created"));
         }
         Ok(())

@@ -112,7 +112,7 @@ impl StateMachine {
         self.witness.forget();
         self.state.replace(state);
         self.recent = Recent::default();
-        self.machine = load_machine(&self.state)?;
+        self.machine = load_machine(&self.state.current())?;
         self.read_applied()
     }
 

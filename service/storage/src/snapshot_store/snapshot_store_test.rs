@@ -141,7 +141,7 @@ fn a_received_snapshot_is_installed_durably_and_serves_others() {
 
     let reader = follower.state.current();
     let old = reader.path().to_owned();
-    let state = SnapshotStore::install(&received, &follower.data).unwrap();
+    let state = SnapshotStore::install(&received, &follower.data, |_| Ok(())).unwrap();
     assert_eq!(state.path(), follower.data.current_state_dir().unwrap(), "the pointer is switched");
     follower.state.replace(state);
     assert_eq!((&*follower.value(), &*value_of(&reader)), ("leader's", "follower's"));
@@ -155,7 +155,7 @@ fn a_received_snapshot_is_installed_durably_and_serves_others() {
     let incoming = third.store.receive(received.manifest().clone()).unwrap();
     send(&received, &incoming);
     let received = third.store.accept(incoming).unwrap();
-    third.state.replace(SnapshotStore::install(&received, &third.data).unwrap());
+    third.state.replace(SnapshotStore::install(&received, &third.data, |_| Ok(())).unwrap());
     assert_eq!(third.value(), "leader's");
 }
 
@@ -165,7 +165,7 @@ fn the_installed_state_is_there_after_a_crash() {
     node.write("snapshot");
     let snapshot = node.build();
     node.write("later");
-    let state = SnapshotStore::install(&snapshot, &node.data).unwrap();
+    let state = SnapshotStore::install(&snapshot, &node.data, |_| Ok(())).unwrap();
     let Node { _dir, data, state: old, store } = node;
     let root = data.root().to_owned();
     drop((state, old, store, data, snapshot));
@@ -198,7 +198,7 @@ fn no_damaged_byte_of_any_file_is_installed() {
             assert_eq!(refused, damaged != intact, "{} of {} bytes", path.display(), damaged.len());
         }
         fs::write(&path, longer).unwrap();
-        assert!(SnapshotStore::install(&snapshot, &node.data).is_err(), "{}", path.display());
+        assert!(SnapshotStore::install(&snapshot, &node.data, |_| Ok(())).is_err(), "{}", path.display());
         assert!(node.store.newest_valid().0.is_none());
         fs::remove_file(&path).unwrap();
         assert!(snapshot.verify().is_err(), "{} removed", path.display());

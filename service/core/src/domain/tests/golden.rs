@@ -25,7 +25,7 @@ use crate::domain::session_claims::SessionClaims;
 use crate::domain::tombstone::{ClaimTombstone, KeptBy, SessionTombstone};
 use crate::domain::{
     Acquire, AcquireSet, Change, ClaimOwner, Command, Compact, Compare, Comparison, ConfigItem, Counters,
-    DeleteConfig, EndReason, Expire, Guard, Holder, IfHeld, KeyTest, LEVEL, LockKind, LockMode, LockRef,
+    DeleteConfig, EndReason, Expire, Guard, Holder, IfHeld, KeyTest, Level, LockKind, LockMode, LockRef,
     Meta, Outcome, Precondition, Proclaim, Proposal, ProposalError, PutConfig, Rejection, RollbackConfig,
     SessionSpec, Settings, StuckWait, Success, Table, Txn, TxnOp, TxnResult, record,
 };
@@ -406,7 +406,7 @@ fn add_records(lines: &mut Lines) {
         compacted_revision: rev(200),
         changes_from: rev(199),
         events_compacted_revision: rev(250),
-        level: LEVEL,
+        level: Level::FIRST,
         cluster_id: Some("c1".to_owned()),
         history_id: 7,
         settings: Settings::default(),
@@ -603,7 +603,7 @@ fn proposals() -> Vec<Proposal> {
     let time = LogTime::from_ms(70_000);
     let proposal = |(at, command)| {
         let replay = (at == 1).then(|| scope(9));
-        Proposal { level: LEVEL, time, replay, command }
+        Proposal { level: Level::FIRST, time, replay, command }
     };
     commands().into_iter().enumerate().map(proposal).collect()
 }

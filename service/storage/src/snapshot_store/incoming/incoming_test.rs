@@ -74,7 +74,7 @@ fn only_files_that_are_wrong_are_sent_again() {
     let incoming = follower.store.receive(sent.manifest().clone()).unwrap();
     fs::copy(sent.file_path(largest), dir.join(&largest.name)).unwrap();
     let received = follower.store.accept(incoming).unwrap();
-    follower.state.replace(SnapshotStore::install(&received, &follower.data).unwrap());
+    follower.state.replace(SnapshotStore::install(&received, &follower.data, |_| Ok(())).unwrap());
     assert_eq!(follower.value(), "value");
 }
 
