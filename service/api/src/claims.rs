@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_reason_reads_back_from_its_text_and_its_json() {
+    fn every_reason_round_trips_through_text_and_json() {
         for reason in EndReason::ALL {
             assert_eq!(reason.as_str().parse(), Ok(reason));
             assert_eq!(serde_json::to_string(&reason).unwrap(), format!("\"{reason}\""));

@@ -12,7 +12,7 @@ use rustix::fs::{Advice, CWD, FlockOperation, OFlags, RenameFlags};
 use rustix::io::Errno;
 
 /// Why a file is not replaced.
-const TAKEN: &str = "the file already exists; use --force to replace it";
+const ALREADY_EXISTS: &str = "the file already exists; use --force to replace it";
 
 /// A temporary file, `<target>.partial`, that [`keep`](Self::keep) renames to its target. It is deleted if it
 /// is dropped before then.
@@ -33,11 +33,11 @@ impl Draft {
     /// [`ErrorKind::AlreadyExists`] if the target exists and `replace` is false, if the target is not a
     /// regular file or symbolic link, or if another process is writing the temporary file.
     pub fn begin(target: &Path, replace: bool) -> io::Result<Self> {
-        check_free(target, replace)?;
+        check_target(target, replace)?;
         let mut path = OsString::from(target);
         path.push(".partial");
         let path = PathBuf::from(path);
-        let file = open_alone(&path)?;
+        let file = open_exclusive(&path)?;
         Ok(Self { file, path, target: target.to_owned(), replace, kept: false })
     }
 
@@ -73,16 +73,16 @@ impl Draft {
             match rustix::fs::renameat_with(CWD, &self.path, CWD, &self.target, RenameFlags::NOREPLACE) {
                 // Not every file system looks and renames in one step.
                 Err(Errno::INVAL | Errno::NOSYS) => {
-                    check_free(&self.target, false)?;
+                    check_target(&self.target, false)?;
                     fs::rename(&self.path, &self.target)?;
                 }
-                Err(Errno::EXIST) => return Err(refused(TAKEN)),
+                Err(Errno::EXIST) => return Err(already_exists(ALREADY_EXISTS)),
                 renamed => renamed?,
             }
         }
         self.kept = true;
-        let folder = self.target.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+        let directory = self.target.parent().filter(|directory| !directory.as_os_str().is_empty());
+        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
     }
 }
 
@@ -95,23 +95,23 @@ impl Drop for Draft {
     }
 }
 
-fn check_free(target: &Path, replace: bool) -> io::Result<()> {
+fn check_target(target: &Path, replace: bool) -> io::Result<()> {
     match fs::symlink_metadata(target) {
-        Ok(_) if !replace => Err(refused(TAKEN)),
-        Ok(there) if !there.is_file() && !there.is_symlink() => {
-            Err(refused("the path exists and is not a regular file"))
+        Ok(_) if !replace => Err(already_exists(ALREADY_EXISTS)),
+        Ok(existing) if !existing.is_file() && !existing.is_symlink() => {
+            Err(already_exists("the path exists and is not a regular file"))
         }
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-fn refused(why: &str) -> io::Error {
+fn already_exists(why: &str) -> io::Error {
     io::Error::new(ErrorKind::AlreadyExists, why)
 }
 
 /// An empty file that no other process writes.
-fn open_alone(path: &Path) -> io::Result<File> {
+fn open_exclusive(path: &Path) -> io::Result<File> {
     loop {
         let mut options = OpenOptions::new();
         // What a link leads to is somebody else's file, and would never be found under this name.
@@ -119,13 +119,15 @@ fn open_alone(path: &Path) -> io::Result<File> {
         let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => return Err(refused("another backup is being written to this path")),
+            Err(Errno::WOULDBLOCK) => {
+                return Err(already_exists("another backup is being written to this path"));
+            }
             Err(error) => return Err(error.into()),
         }
         // Whoever had it before may have given it its name meanwhile.
-        let is_there = fs::symlink_metadata(path)
+        let is_same_file = fs::symlink_metadata(path)
             .is_ok_and(|now| Some(now.ino()) == file.metadata().ok().map(|own| own.ino()));
-        if is_there {
+        if is_same_file {
             file.set_len(0)?;
             return Ok(file);
         }
@@ -140,7 +142,7 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     #[test]
-    fn a_file_has_its_name_only_when_it_is_whole() {
+    fn the_target_appears_only_when_it_is_complete() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("backup");
         let mut draft = Draft::begin(&path, false).unwrap();
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_replaced_only_on_demand_and_anything_else_never() {
+    fn only_regular_files_are_replaced_and_only_on_request() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("backup");
         fs::write(&path, "old").unwrap();

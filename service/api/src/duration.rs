@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_a_number_and_a_unit() {
+    fn a_duration_is_a_number_and_a_unit() {
         assert_eq!(parse("15s"), Ok(Duration::from_secs(15)));
         assert_eq!(parse("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse("2m"), Ok(Duration::from_secs(120)));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_refused() {
+    fn malformed_durations_are_rejected() {
         for text in ["", "s", "-1s", "1,500ms", "1:30:00", "30s1m", "1..5s", "1 s", "1d", "1S", "10s5"] {
             assert_eq!(parse(text), Err(DurationError::Malformed), "{text:?}");
         }
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_is_shown_in_two_units_at_most() {
+    fn a_duration_is_formatted_with_at_most_two_units() {
         for (millis, text) in [
             (0, "0ms"),
             (999, "999ms"),

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::value::{Base64, BothForms, ValueJson};
+use crate::config::value::{Base64, ConflictingValueFields, ValueJson};
 use crate::locks::{HolderView, QueuedView};
 
 /// An election, with its leader and waiting candidates. An election that was never used is reported as having
@@ -65,7 +65,7 @@ struct PublishedJson {
 }
 
 #[cfg(feature = "schema")]
-crate::schema::written_as!(Published, PublishedJson);
+crate::schema::same_schema_as!(Published, PublishedJson);
 
 impl From<Published> for PublishedJson {
     fn from(published: Published) -> Self {
@@ -76,7 +76,7 @@ impl From<Published> for PublishedJson {
 }
 
 impl TryFrom<PublishedJson> for Published {
-    type Error = BothForms;
+    type Error = ConflictingValueFields;
 
     fn try_from(json: PublishedJson) -> Result<Self, Self::Error> {
         let PublishedJson { value, value_base64, content_type, revision } = json;

@@ -695,7 +695,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_reads_back_from_its_text_and_its_json() {
+    fn every_code_round_trips_through_text_and_json() {
         for code in ErrorCode::ALL {
             assert_eq!(code.as_str().parse(), Ok(code));
             let json = serde_json::to_string(&code).unwrap();
@@ -713,7 +713,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_504_leaves_the_effect_open() {
+    fn only_a_504_has_an_unknown_outcome() {
         for code in ErrorCode::ALL {
             let expected = if code.status() == 504 { Applied::Unknown } else { Applied::No };
             assert_eq!(code.applied(), expected, "{code}");
@@ -738,7 +738,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_a_newer_server_adds_are_ignored() {
+    fn fields_that_a_newer_server_adds_are_ignored() {
         let mut json = serde_json::to_value(Problem::new(ErrorCode::LockHeld, "held")).unwrap();
         json["something_else"] = serde_json::json!({"a": 1});
         let problem: Problem = serde_json::from_value(json).unwrap();

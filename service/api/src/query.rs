@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn consistency_reads_back_from_its_text() {
+    fn consistency_round_trips_through_text() {
         for consistency in [Consistency::Linearizable, Consistency::Stale] {
             assert_eq!(consistency.as_str().parse(), Ok(consistency));
         }

@@ -14,7 +14,7 @@ use crate::config::{CompareOp, TxnCompare};
 use crate::watch::EventId;
 
 /// Gives a type the schema of the type that serde reads and writes in its place.
-macro_rules! written_as {
+macro_rules! same_schema_as {
     ($type:ty, $json:ty) => {
         impl utoipa::PartialSchema for $type {
             fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::schema::Schema> {
@@ -33,7 +33,7 @@ macro_rules! written_as {
         }
     };
 }
-pub(crate) use written_as;
+pub(crate) use same_schema_as;
 
 fn text(description: &str, pattern: &str) -> ObjectBuilder {
     ObjectBuilder::new().schema_type(Type::String).description(Some(description)).pattern(Some(pattern))
@@ -64,19 +64,19 @@ impl PartialSchema for TxnCompare {
     fn schema() -> RefOr<Schema> {
         let number = || ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(0));
         let any_op = || RefOr::Ref(Ref::from_schema_name(CompareOp::name()));
-        let numbers = of_key(
+        let numbers = key_condition(
             "Compares a revision or the version of a key. For a missing key, these are all 0.",
             &["mod_revision", "create_revision", "version"],
             any_op(),
         );
         let numbers = numbers.property("value", number()).required("value");
         let about = "Compares the value of a key byte by byte. Always false for a missing key.";
-        let value = || of_key(about, &["value"], any_op());
+        let value = || key_condition(about, &["value"], any_op());
         let as_text = value().property("value", ObjectBuilder::new().schema_type(Type::String));
         let base64 = ObjectBuilder::new().schema_type(Type::String).content_encoding("base64");
         let as_bytes = value().property("value_base64", base64).required("value_base64");
         let either = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["=", "!="]));
-        let exists = of_key("Checks whether a key exists.", &["exists"], either.into());
+        let exists = key_condition("Checks whether a key exists.", &["exists"], either.into());
         let exists = exists.property("value", ObjectBuilder::new().schema_type(Type::Boolean));
         let held = ObjectBuilder::new()
             .description(Some("Checks that a lock is held with exactly this fencing token."))
@@ -98,7 +98,7 @@ impl PartialSchema for TxnCompare {
 }
 
 /// A condition on a key, without what it is compared with.
-fn of_key(about: &str, targets: &[&str], op: RefOr<Schema>) -> ObjectBuilder {
+fn key_condition(about: &str, targets: &[&str], op: RefOr<Schema>) -> ObjectBuilder {
     let target = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(targets.iter().copied()));
     ObjectBuilder::new()
         .description(Some(about))

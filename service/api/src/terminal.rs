@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_cannot_drive_the_terminal() {
+    fn control_characters_are_escaped() {
         assert_eq!(printable("a\u{1b}[2Jb\nc"), "a\\u{1b}[2Jb\\nc");
         assert_eq!(printable("größe"), "größe");
     }

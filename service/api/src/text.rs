@@ -171,7 +171,7 @@ mod tests {
     /// U+010A, U+0A01 and U+0D0A contain the bytes of line ends in UTF-16.
     const TEXT: &str = "größe: 🔒\n\n\u{10a}\u{a01}\u{d0a}\u{100}\u{a01}\nend\n";
 
-    fn refusal(source: impl Read, bytes_max: u64) -> String {
+    fn message(source: impl Read, bytes_max: u64) -> String {
         read(source, bytes_max).unwrap_err().to_string()
     }
 
@@ -197,17 +197,17 @@ mod tests {
     #[test]
     fn other_encodings_are_refused_except_in_comments() {
         let second = "line 2 is not UTF-8 or UTF-16 text; save the file as UTF-8";
-        assert_eq!(refusal(&b"a\nM\xfcller\n"[..], 100), second);
-        assert_eq!(refusal(&b"a\0\n\0b"[..], 100), second);
-        assert!(refusal(&b"\xff\xfe\0\0a\0\0\0"[..], 100).starts_with("line 1 is not UTF-8"), "UTF-32");
-        assert!(refusal(&b"\x1f\x8b\x08"[..], 100).contains("gunzip"));
+        assert_eq!(message(&b"a\nM\xfcller\n"[..], 100), second);
+        assert_eq!(message(&b"a\0\n\0b"[..], 100), second);
+        assert!(message(&b"\xff\xfe\0\0a\0\0\0"[..], 100).starts_with("line 1 is not UTF-8"), "UTF-32");
+        assert!(message(&b"\x1f\x8b\x08"[..], 100).contains("gunzip"));
         assert_eq!(first_entry(&b"# M\xfcller\ntoken"[..]).unwrap().as_deref(), Some("token"));
     }
 
     #[test]
     fn endless_input_is_refused() {
-        assert_eq!(refusal(io::repeat(b'\n'), 100), "file is larger than 100 bytes");
-        assert_eq!(refusal(io::repeat(b'x'), u64::MAX), "line 1 is longer than 16777216 bytes");
+        assert_eq!(message(io::repeat(b'\n'), 100), "file is larger than 100 bytes");
+        assert_eq!(message(io::repeat(b'x'), u64::MAX), "line 1 is longer than 16777216 bytes");
     }
 
     #[test]

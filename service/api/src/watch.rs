@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_id_reads_back_and_has_one_spelling() {
+    fn an_event_id_round_trips_and_has_one_spelling() {
         for id in [
             EventId { history_id: 0, revision: 0 },
             EventId { history_id: 0x1f_03a9, revision: 812 },
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_may_carry_bytes_that_are_no_text() {
+    fn a_change_may_carry_a_binary_value() {
         let json = r#"{"op":"put","key":"a","value_base64":"/wA=","content_type":"x/y","create_revision":1,"mod_revision":1,"version":1}"#;
         let change: Change = serde_json::from_str(json).unwrap();
         assert_eq!((change.key(), change.op()), ("a", "put"));

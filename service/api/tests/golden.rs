@@ -181,7 +181,7 @@ fn cluster() -> ClusterView {
 }
 
 #[test]
-fn problems_are_as_written() {
+fn problems_match_the_golden_files() {
     check("problem", &Problem::new(ErrorCode::NamespaceNotFound, "no namespace \"blue\""));
     let everything = Problem::new(ErrorCode::OutcomeUnknown, "the leader went away")
         .with_pointer("/ttl_ms")
@@ -199,13 +199,13 @@ fn problems_are_as_written() {
 }
 
 #[test]
-fn every_code_has_the_status_effect_and_advice_that_is_written() {
+fn error_codes_match_the_golden_file() {
     let codes: Vec<Problem> = ErrorCode::ALL.into_iter().map(|code| Problem::new(code, "")).collect();
     check("problem_codes", &codes);
 }
 
 #[test]
-fn namespaces_are_as_written() {
+fn namespaces_match_the_golden_files() {
     let namespace = NamespaceView { name: text("default"), create_revision: 1 };
     check("namespace", &namespace);
     let list = NamespaceList { items: vec![namespace], revision: 812, next_cursor: Some(text("ZGVm")) };
@@ -213,7 +213,7 @@ fn namespaces_are_as_written() {
 }
 
 #[test]
-fn sessions_are_as_written() {
+fn sessions_match_the_golden_files() {
     let request = SessionRequest {
         ttl_ms: Some(15_000),
         name: Some(text("nightly")),
@@ -230,7 +230,7 @@ fn sessions_are_as_written() {
 }
 
 #[test]
-fn claims_are_as_written() {
+fn claims_match_the_golden_files() {
     let request = ClaimRequest {
         session: Some(text("s-1")),
         ttl_ms: None,
@@ -266,7 +266,7 @@ fn claims_are_as_written() {
 }
 
 #[test]
-fn locks_are_as_written() {
+fn locks_match_the_golden_files() {
     check("lock", &lock());
     let idle = LockView {
         mode: None,
@@ -323,7 +323,7 @@ fn write() -> ConfigWrite {
 }
 
 #[test]
-fn config_is_as_written() {
+fn config_items_match_the_golden_files() {
     check("config_item", &text_item());
     check("config_item_bytes", &owned_bytes_item());
     check(
@@ -333,7 +333,7 @@ fn config_is_as_written() {
 }
 
 #[test]
-fn the_past_of_config_is_as_written() {
+fn config_history_matches_the_golden_files() {
     let deleted = DeletedVersion { mod_revision: 11, age_ms: 40, expired: true };
     let written = |item, age_ms| ConfigVersion::Written(Box::new(WrittenVersion { item, age_ms }));
     let history = ConfigHistory {
@@ -408,7 +408,7 @@ fn txn() -> TxnRequest {
 }
 
 #[test]
-fn transactions_are_as_written() {
+fn transactions_match_the_golden_files() {
     check("txn_request", &txn());
     check("txn_request_empty", &TxnRequest::default());
     let results = vec![
@@ -421,7 +421,7 @@ fn transactions_are_as_written() {
 }
 
 #[test]
-fn changes_of_config_are_as_written() {
+fn config_events_match_the_golden_files() {
     let deletion = |key: &str| Deletion { key: text(key), mod_revision: 12 };
     let changes = vec![
         Change::Put(text_item()),
@@ -438,7 +438,7 @@ fn changes_of_config_are_as_written() {
 }
 
 #[test]
-fn events_of_locks_are_as_written() {
+fn lock_events_match_the_golden_files() {
     let (claim, session) = (|| text("worker-1"), || text("c-812"));
     let changes = vec![
         LockChange::Queued { claim: claim(), session: session(), mode: ClaimMode::Permits, permits: Some(2) },
@@ -473,7 +473,7 @@ fn events_of_locks_are_as_written() {
 }
 
 #[test]
-fn events_of_sessions_are_as_written() {
+fn session_events_match_the_golden_files() {
     let (namespace, claim) = (|| text("default"), || text("worker-1"));
     let lock = || ContestName::Lock(text("jobs/nightly"));
     let changes = vec![
@@ -506,7 +506,7 @@ fn events_of_sessions_are_as_written() {
 }
 
 #[test]
-fn lock_sets_are_as_written() {
+fn lock_sets_match_the_golden_files() {
     let lock = |name, mode, permits, of| SetLock { name: text(name), mode, permits, of };
     let locks = vec![
         lock("a", None, None, None),
@@ -540,7 +540,7 @@ fn lock_sets_are_as_written() {
 }
 
 #[test]
-fn elections_are_as_written() {
+fn elections_match_the_golden_files() {
     let LockView { namespace, name, queue, last_token, .. } = lock();
     let led = ElectionView {
         namespace,
@@ -564,7 +564,7 @@ fn elections_are_as_written() {
 }
 
 #[test]
-fn the_cluster_is_as_written() {
+fn cluster_views_match_the_golden_files() {
     check("cluster", &cluster());
     let waiting = ClusterView {
         cluster_id: None,
@@ -595,7 +595,7 @@ fn the_cluster_is_as_written() {
 }
 
 #[test]
-fn membership_calls_are_as_written() {
+fn membership_calls_match_the_golden_files() {
     let membership_log_id = text("3-0011223344556677-7");
     check("bootstrap_request", &BootstrapRequest { node_id: N1, cluster_id: Some(text("7f3a")) });
     let formed =
@@ -630,7 +630,7 @@ fn membership_calls_are_as_written() {
 }
 
 #[test]
-fn what_gossip_knows_is_as_written() {
+fn the_gossip_view_matches_the_golden_file() {
     let leader = NodeRecord {
         api: text("127.0.0.1:7700"),
         peer: text("127.0.0.1:7701"),
@@ -681,7 +681,7 @@ fn what_gossip_knows_is_as_written() {
 }
 
 #[test]
-fn query_parameters_are_as_written() {
+fn query_parameters_match_the_golden_files() {
     let read =
         ReadQuery { consistency: Some(Consistency::Stale), min_revision: Some(7), at_revision: Some(5) };
     check("read_query", &read);
@@ -720,7 +720,7 @@ fn query_parameters_are_as_written() {
 }
 
 #[test]
-fn requests_refuse_fields_that_they_do_not_know() {
+fn requests_reject_unknown_fields() {
     fn refuses<T: DeserializeOwned + Debug>(value: &impl Serialize) {
         let mut json = serde_json::to_value(value).unwrap();
         json["surprise"] = 1.into();

@@ -109,8 +109,9 @@ pub async fn run(args: ElectArgs, target: &Target) -> Result<ExitCode, Fatal> {
 }
 
 async fn leader(target: &Target, name: &str) -> Result<(), Fatal> {
-    let view =
-        look(target, name, None).await.map_err(|error| target.failed(&look_at(target, name), &error))?;
+    let view = read_election(target, name, None)
+        .await
+        .map_err(|error| target.failed(&operation(target, name), &error))?;
     output::answer(target.output, &view, |view| match &view.leader {
         Some(leader) => {
             output::table(&["LEADER", "TOKEN", "HELD", "SESSION", "CANDIDATE"], &[row(leader)])?;
@@ -129,7 +130,7 @@ async fn leader(target: &Target, name: &str) -> Result<(), Fatal> {
         (waiting, None) => format!("no leader; candidates waiting: {waiting}"),
     };
     let advice = "wait for a leader with --watch, or campaign with `holdfast elect run NAME -- CMD`";
-    Err(target.refused(ExitReason::NotFound, &look_at(target, name), &why, advice))
+    Err(target.refused(ExitReason::NotFound, &operation(target, name), &why, advice))
 }
 
 /// A published value for people.
@@ -152,12 +153,16 @@ fn row(leader: &HolderView) -> Vec<String> {
     ]
 }
 
-fn look_at(target: &Target, name: &str) -> String {
+fn operation(target: &Target, name: &str) -> String {
     format!("get the leader of election {name} in namespace {}", target.namespace)
 }
 
 /// The election, as it is at this revision or later.
-async fn look(target: &Target, name: &str, min_revision: Option<u64>) -> Result<ElectionView, ClientError> {
+async fn read_election(
+    target: &Target,
+    name: &str,
+    min_revision: Option<u64>,
+) -> Result<ElectionView, ClientError> {
     let query = ReadQuery { min_revision, ..ReadQuery::default() };
     Ok(target.client().get_election(&target.namespace, name, &query).await?.value)
 }
@@ -205,15 +210,15 @@ async fn next_view(
             Ok(WatchItem::State(state)) => break state.revision,
             Ok(WatchItem::Change(event)) => break event.revision,
             Ok(WatchItem::Progress(_)) => {}
-            Err(error) => return Err(target.watch_failed(&look_at(target, name), error)),
+            Err(error) => return Err(target.watch_failed(&operation(target, name), error)),
         }
     };
     loop {
-        match look(target, name, Some(revision)).await {
+        match read_election(target, name, Some(revision)).await {
             Ok(view) => return Ok(view),
             // The watch goes on through a time without a majority, and so does this.
             Err(error) if error.is_retryable() => {}
-            Err(error) => return Err(target.failed(&look_at(target, name), &error)),
+            Err(error) => return Err(target.failed(&operation(target, name), &error)),
         }
     }
 }

@@ -10,8 +10,8 @@ use holdfast_runtime::exit::ExitReason;
 /// The exit codes of client commands, for the help.
 pub fn exit_codes() -> String {
     let mut text = "Exit codes:\n  0  success\n".to_owned();
-    for ending in ExitReason::OF_CLIENT_COMMANDS {
-        text.push_str(&format!("  {}  {}\n", ending.code(), meaning(ending)));
+    for exit_reason in ExitReason::OF_CLIENT_COMMANDS {
+        text.push_str(&format!("  {}  {}\n", exit_reason.code(), meaning(exit_reason)));
     }
     text.push_str(
         "\n`lock run` and `elect run` exit with the code of the command they run, or with 120 to 127.\n\
@@ -22,8 +22,8 @@ pub fn exit_codes() -> String {
 }
 
 /// What an exit code tells a script. Only client commands end in these ways.
-const fn meaning(ending: ExitReason) -> &'static str {
-    match ending {
+const fn meaning(exit_reason: ExitReason) -> &'static str {
+    match exit_reason {
         ExitReason::Refused => {
             "negative result (`config diff`, `cluster health`), or an error not listed below"
         }
@@ -48,10 +48,10 @@ const fn meaning(ending: ExitReason) -> &'static str {
 }
 
 /// How a client command ends after this.
-pub fn ending(error: &ClientError) -> ExitReason {
+pub fn exit_reason(error: &ClientError) -> ExitReason {
     match error {
         ClientError::Problem(problem) => {
-            problem.known_code().map_or_else(|| exit_reason_of_status(problem.status()), ending_of)
+            problem.known_code().map_or_else(|| exit_reason_of_status(problem.status()), exit_reason_of)
         }
         // What answers is not this service, so the service was not reached.
         ClientError::OutcomeUnknown { .. }
@@ -74,7 +74,7 @@ const fn exit_reason_of_status(status: u16) -> ExitReason {
 }
 
 /// How a client command ends that was refused with this code.
-const fn ending_of(code: ErrorCode) -> ExitReason {
+const fn exit_reason_of(code: ErrorCode) -> ExitReason {
     match code {
         ErrorCode::InvalidJson
         | ErrorCode::InvalidField
@@ -127,7 +127,7 @@ const fn ending_of(code: ErrorCode) -> ExitReason {
 }
 
 /// What happened, with what the service told beside its message.
-pub fn account(error: &ClientError) -> String {
+pub fn describe(error: &ClientError) -> String {
     let mut text = error.to_string();
     match error {
         ClientError::Problem(problem) => {
@@ -145,7 +145,7 @@ pub fn account(error: &ClientError) -> String {
 }
 
 /// Describes a failed attempt briefly, without the URL of the request.
-pub(crate) fn of_attempt(attempt: &AttemptError) -> String {
+pub(crate) fn describe_attempt(attempt: &AttemptError) -> String {
     match (attempt, root_cause(attempt)) {
         (AttemptError::Connect(_), Some(cause)) => format!("cannot connect: {cause}"),
         (AttemptError::NoAnswer(_), Some(cause)) => format!("no response: {cause}"),
@@ -291,10 +291,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_ends_with_a_documented_exit_code() {
+    fn every_error_code_has_a_documented_exit_code() {
         let text = exit_codes();
         for code in ErrorCode::ALL {
-            let exit_code = ending(&Problem::new(code, "x").into()).code();
+            let exit_code = exit_reason(&Problem::new(code, "x").into()).code();
             assert!((1..=7).contains(&exit_code), "{code}: {exit_code}");
             assert!(text.contains(&format!("\n  {exit_code}  ")), "{code}: {text}");
         }
@@ -307,14 +307,14 @@ mod tests {
             let mut json = serde_json::json!(Problem::new(ErrorCode::LockHeld, "x"));
             (json["code"], json["status"]) = ("brand-new".into(), status.into());
             let error = serde_json::from_value::<Problem>(json).unwrap().into();
-            assert_eq!(ending(&error).code(), exit_code, "{status}");
-            assert!(account(&error).contains("(brand-new)"));
+            assert_eq!(exit_reason(&error).code(), exit_code, "{status}");
+            assert!(describe(&error).contains("(brand-new)"));
         }
     }
 
     #[test]
-    fn a_held_lock_is_told_apart_from_an_absent_thing_and_a_broken_condition() {
-        let exit_code = |code| ending(&Problem::new(code, "x").into()).code();
+    fn each_class_of_error_has_its_own_exit_code() {
+        let exit_code = |code| exit_reason(&Problem::new(code, "x").into()).code();
         assert_eq!(exit_code(ErrorCode::LockHeld), 7);
         assert_eq!(exit_code(ErrorCode::KeyNotFound), 3);
         assert_eq!(exit_code(ErrorCode::RevisionMismatch), 4);

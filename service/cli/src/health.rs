@@ -13,7 +13,7 @@ use crate::output::{self, Format};
 
 /// The output of `cluster health`.
 #[derive(Debug, Serialize)]
-struct Report {
+struct HealthOutput {
     /// `healthy`, `degraded` or `unavailable`.
     status: &'static str,
     problems: Vec<String>,
@@ -25,15 +25,15 @@ struct Report {
 /// [`Fatal`] unless the cluster is healthy.
 pub(crate) async fn run(cluster: &Cluster, format: Format) -> Result<(), Fatal> {
     let (report, outcome) = match problems(cluster).await {
-        Ok(problems) if problems.is_empty() => (Report { status: "healthy", problems }, Ok(())),
+        Ok(problems) if problems.is_empty() => (HealthOutput { status: "healthy", problems }, Ok(())),
         Ok(problems) => {
             let reason = "the cluster has a quorum but is degraded\n  \
                           next:  `holdfast cluster status` and `holdfast cluster gossip` show each member";
-            (Report { status: "degraded", problems }, Err(Fatal::new(ExitReason::Refused, reason)))
+            (HealthOutput { status: "degraded", problems }, Err(Fatal::new(ExitReason::Refused, reason)))
         }
         Err(fatal) => {
             let problems = fatal.reason.lines().take(1).map(str::to_owned).collect();
-            (Report { status: "unavailable", problems }, Err(fatal))
+            (HealthOutput { status: "unavailable", problems }, Err(fatal))
         }
     };
     let printed = output::answer(format, &report, |report| {

@@ -16,15 +16,15 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use crate::target::Endpoints;
 
 /// How long a look may take before it is given up.
-const LOOK_DEADLINE: Duration = Duration::from_secs(5);
+const STATUS_DEADLINE: Duration = Duration::from_secs(5);
 /// How long the leader itself is asked; without its view there is still that of the node that answered.
 const LEADER_DEADLINE: Duration = Duration::from_secs(2);
 /// How long the joining node is asked how far it is; it may just restart.
 const PROGRESS_DEADLINE: Duration = Duration::from_secs(1);
 /// Pause between two looks at a node that is catching up.
-const JOIN_LOOK_PERIOD: Duration = Duration::from_millis(50);
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long nothing may change while a node joins.
-const JOIN_PATIENCE: Duration = Duration::from_secs(60);
+const JOIN_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a joining node is to become.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Cluster {
 
     /// Returns the client for status requests, whose default timeout is shorter.
     pub(crate) fn status_client(&self) -> Client {
-        self.endpoints.client_with_default_timeout(LOOK_DEADLINE)
+        self.endpoints.client_with_default_timeout(STATUS_DEADLINE)
     }
 
     /// As [`Endpoints::failed`].
@@ -111,8 +111,8 @@ impl Cluster {
     }
 
     /// As [`Endpoints::refused`].
-    pub fn refused(&self, ending: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
-        self.endpoints.refused(ending, what, why, advice)
+    pub fn refused(&self, exit_reason: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
+        self.endpoints.refused(exit_reason, what, why, advice)
     }
 
     /// The cluster as the endpoint that answers sees it.
@@ -120,8 +120,8 @@ impl Cluster {
     /// # Errors
     /// [`Fatal`] when none answers.
     pub async fn view(&self) -> Result<ClusterView, Fatal> {
-        let answer = self.status_client().cluster().await;
-        Ok(answer.map_err(|error| self.failed("get the cluster status", &error))?.value)
+        let response = self.status_client().cluster().await;
+        Ok(response.map_err(|error| self.failed("get the cluster status", &error))?.value)
     }
 
     /// The same, with the members as the leader sees them if it can be asked: only it knows how they do.
@@ -192,7 +192,7 @@ impl Cluster {
     }
 
     /// The snapshot that the node behind these endpoints receives, if it says so.
-    async fn arriving_snapshot(&self) -> Option<SnapshotProgress> {
+    async fn incoming_snapshot(&self) -> Option<SnapshotProgress> {
         let view = self.client().with_deadline(PROGRESS_DEADLINE).cluster().await;
         view.ok()?.value.snapshot_progress
     }
@@ -207,11 +207,11 @@ impl Cluster {
         joining: &Self,
         node: &NodeView,
         goal: Goal,
-        mut tell: impl FnMut(&Joining),
+        mut on_progress: impl FnMut(&Joining),
     ) -> Result<MembershipView, Fatal> {
         let what = format!("add {} ({}, {})", node.name, node.id, node.api);
-        let mut seen = None;
-        let mut seen_at = Instant::now();
+        let mut reported = None;
+        let mut reported_at = Instant::now();
         loop {
             let (view, expected) = self.membership(&what).await?;
             if view.removed.contains(&node.id) {
@@ -246,21 +246,21 @@ impl Cluster {
             match step {
                 None => return Ok(MembershipView { membership_log_id: expected, members: view.members }),
                 Some(Ok(_)) => {}
-                Some(Err(error)) if goal == Goal::Voter && passes(&error) => {}
+                Some(Err(error)) if goal == Goal::Voter && is_transient(&error) => {}
                 Some(Err(error)) => return Err(self.failed(&what, &error)),
             }
-            let snapshot = if member.is_some() { joining.arriving_snapshot().await } else { None };
+            let snapshot = if member.is_some() { joining.incoming_snapshot().await } else { None };
             let now = Joining::of(node, member, snapshot);
-            if seen.as_ref() != Some(&now) {
-                tell(&now);
-                (seen, seen_at) = (Some(now), Instant::now());
-            } else if JOIN_PATIENCE <= seen_at.elapsed() {
-                let why = format!("no progress for {} s: {now}", JOIN_PATIENCE.as_secs());
+            if reported.as_ref() != Some(&now) {
+                on_progress(&now);
+                (reported, reported_at) = (Some(now), Instant::now());
+            } else if JOIN_STALL_TIMEOUT <= reported_at.elapsed() {
+                let why = format!("no progress for {} s: {now}", JOIN_STALL_TIMEOUT.as_secs());
                 let advice = "check the node's log: it and the leader must be able to reach each other's \
                               peer address; run this command again to resume";
                 return Err(self.refused(ExitReason::Unavailable, &what, &why, advice));
             }
-            tokio::time::sleep(JOIN_LOOK_PERIOD).await;
+            tokio::time::sleep(JOIN_POLL_INTERVAL).await;
         }
     }
 }
@@ -290,7 +290,7 @@ fn join_request(node: &NodeView, goal: Goal, expected_membership_log_id: String)
 }
 
 /// Whether another look may find the step done or possible.
-fn passes(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     let passing = [ErrorCode::ChangeInFlight, ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged];
     error.code().is_some_and(|code| passing.contains(&code))
 }
@@ -304,7 +304,7 @@ mod tests {
     use super::{Joining, SnapshotProgress};
 
     #[test]
-    fn a_joining_node_tells_of_its_snapshot_in_ten_steps_and_then_of_the_log() {
+    fn join_progress_shows_the_snapshot_in_ten_steps_and_then_the_lag() {
         let joining = |snapshot: Option<(u64, u64)>, lag| Joining {
             name: "n3".to_owned(),
             is_member: true,

@@ -10,7 +10,7 @@ use holdfast_runtime::exit::Fatal;
 use crate::names;
 
 /// One page of a list.
-pub(crate) trait Page {
+pub(crate) trait ListPage {
     /// What is listed.
     type Item;
 
@@ -18,7 +18,7 @@ pub(crate) trait Page {
     fn parts(&mut self) -> (&mut Vec<Self::Item>, &mut Option<String>);
 }
 
-impl Page for NamespaceList {
+impl ListPage for NamespaceList {
     type Item = NamespaceView;
 
     fn parts(&mut self) -> (&mut Vec<NamespaceView>, &mut Option<String>) {
@@ -26,7 +26,7 @@ impl Page for NamespaceList {
     }
 }
 
-impl Page for LockList {
+impl ListPage for LockList {
     type Item = LockView;
 
     fn parts(&mut self) -> (&mut Vec<LockView>, &mut Option<String>) {
@@ -34,7 +34,7 @@ impl Page for LockList {
     }
 }
 
-impl Page for ConfigList {
+impl ListPage for ConfigList {
     type Item = ConfigItem;
 
     fn parts(&mut self) -> (&mut Vec<ConfigItem>, &mut Option<String>) {
@@ -42,7 +42,7 @@ impl Page for ConfigList {
     }
 }
 
-impl Page for SessionList {
+impl ListPage for SessionList {
     type Item = SessionView;
 
     fn parts(&mut self) -> (&mut Vec<SessionView>, &mut Option<String>) {
@@ -54,7 +54,7 @@ impl Page for SessionList {
 ///
 /// # Errors
 /// As `fetch`.
-pub(crate) async fn all<P: Page>(
+pub(crate) async fn all<P: ListPage>(
     prefix: Option<String>,
     fetch: impl AsyncFn(ListQuery) -> Result<P, Fatal>,
 ) -> Result<P, Fatal> {

@@ -11,61 +11,61 @@ use crate::output;
 /// How often the line moves, so that people see that the program lives.
 const TICK_PERIOD: Duration = Duration::from_millis(120);
 /// A line of words.
-const WORDS: &str = "{spinner} {msg}";
+const TEXT_TEMPLATE: &str = "{spinner} {msg}";
 /// A line of words after a bar.
-const WORDS_AND_BAR: &str = "{spinner} [{bar:30}] {msg}";
+const BAR_TEMPLATE: &str = "{spinner} [{bar:30}] {msg}";
 
 /// Something that goes on. Dropping it takes its line off the terminal.
 #[derive(Debug)]
 pub struct Progress {
     line: ProgressBar,
-    told: String,
+    text: String,
     /// The most that was ever left to do; the bar is full when nothing is.
-    whole: u64,
+    total: u64,
 }
 
 impl Progress {
     /// Begins; nothing is shown before the first word.
     pub fn start() -> Self {
-        Self { line: ProgressBar::new_spinner(), told: String::new(), whole: 0 }
+        Self { line: ProgressBar::new_spinner(), text: String::new(), total: 0 }
     }
 
     /// Begins, if people look: in a script's output it would be noise.
-    pub(crate) fn for_people() -> Option<Self> {
+    pub(crate) fn on_terminal() -> Option<Self> {
         std::io::stderr().is_terminal().then(Self::start)
     }
 
     /// Says how far it is, with a bar if it is known how much is left to do. The same again changes nothing.
     pub fn tell(&mut self, text: &str, left: Option<u64>) {
-        if self.told == text {
+        if self.text == text {
             return;
         }
         if let Some(left) = left {
-            self.whole = self.whole.max(left);
-            self.fill_bar(self.whole - left, self.whole);
+            self.total = self.total.max(left);
+            self.fill_bar(self.total - left, self.total);
         }
-        self.say(text);
+        self.show(text);
     }
 
     /// The same when all is known that there is to do. The bar moves on while the words stay the same.
-    pub(crate) fn tell_share(&mut self, text: &str, done: u64, whole: u64) {
-        self.fill_bar(done, whole);
-        if self.told != text {
-            self.say(text);
+    pub(crate) fn tell_share(&mut self, text: &str, done: u64, total: u64) {
+        self.fill_bar(done, total);
+        if self.text != text {
+            self.show(text);
         }
     }
 
-    fn fill_bar(&self, done: u64, whole: u64) {
-        self.line.set_length(whole);
+    fn fill_bar(&self, done: u64, total: u64) {
+        self.line.set_length(total);
         self.line.set_position(done);
     }
 
-    fn say(&mut self, text: &str) {
-        text.clone_into(&mut self.told);
+    fn show(&mut self, text: &str) {
+        text.clone_into(&mut self.text);
         if self.line.is_hidden() {
             return output::complaint(text);
         }
-        let template = if self.line.length().unwrap_or(0) == 0 { WORDS } else { WORDS_AND_BAR };
+        let template = if self.line.length().unwrap_or(0) == 0 { TEXT_TEMPLATE } else { BAR_TEMPLATE };
         self.line.set_style(ProgressStyle::with_template(template).expect("it names known fields"));
         self.line.set_message(text.to_owned());
         self.line.enable_steady_tick(TICK_PERIOD);
@@ -88,7 +88,7 @@ pub struct BytesPassed {
 impl BytesPassed {
     /// Begins.
     pub fn start() -> Self {
-        Self { progress: Progress::for_people(), shown_at: None }
+        Self { progress: Progress::on_terminal(), shown_at: None }
     }
 
     /// So many bytes have passed; `doing` says of what, and `left` how much there is still to do, in any unit.

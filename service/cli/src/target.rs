@@ -11,7 +11,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::failure;
 use crate::output::Format;
-use crate::retries::RetryWarnings;
+use crate::warnings::ClientWarnings;
 
 /// How long a call is tried: several elections fit in, and a person still waits for the answer.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
@@ -86,7 +86,7 @@ pub struct Retries {
     /// The value of `--timeout`.
     timeout: Option<Duration>,
     /// Absent if failed attempts are not reported.
-    warnings: Option<Arc<RetryWarnings>>,
+    warnings: Option<Arc<ClientWarnings>>,
 }
 
 impl Endpoints {
@@ -144,14 +144,14 @@ impl Endpoints {
 
     /// Why a call failed: what was tried, where, and what to do. `what` follows "cannot", as in "get lock x".
     pub fn failed(&self, what: &str, error: &ClientError) -> Fatal {
-        let reason = format!("cannot {what}: {}\n  tried: {}", failure::account(error), self.listed);
+        let reason = format!("cannot {what}: {}\n  tried: {}", failure::describe(error), self.listed);
         let advice = failure::advice(error).map(|advice| format!("\n  next:  {advice}")).unwrap_or_default();
-        Fatal::new(failure::ending(error), reason + &advice)
+        Fatal::new(failure::exit_reason(error), reason + &advice)
     }
 
     /// A refusal that needs no request.
-    pub fn refused(&self, ending: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
-        Fatal::new(ending, format!("cannot {what}: {why}\n  tried: {}\n  next:  {advice}", self.listed))
+    pub fn refused(&self, exit_reason: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
+        Fatal::new(exit_reason, format!("cannot {what}: {why}\n  tried: {}\n  next:  {advice}", self.listed))
     }
 }
 
@@ -261,8 +261,8 @@ impl Target {
     }
 
     /// As [`Endpoints::refused`].
-    pub fn refused(&self, ending: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
-        self.endpoints.refused(ending, what, why, advice)
+    pub fn refused(&self, exit_reason: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
+        self.endpoints.refused(exit_reason, what, why, advice)
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::{
     ErrorCode,
-    client::{Call, Client, ClientError, Sleep, hedge::Hedge, read_json, transport::Reply},
+    client::{Call, Client, ClientError, Sleep, hedge::Hedge, read_json, transport::CallResponse},
 };
 
 /// The interval between checks grows by a step for every so many claims ahead: the server counts them all.
@@ -20,7 +20,7 @@ const POSITIONS_PER_STEP: u32 = 100;
 
 /// The fields of a claim or lock set that a check needs.
 #[derive(Deserialize)]
-struct ClaimState {
+struct ClaimProbe {
     state: String,
     session: Option<String>,
     #[serde(default)]
@@ -28,7 +28,7 @@ struct ClaimState {
 }
 
 /// An acquire request without its body.
-pub(super) struct Acquire {
+pub(super) struct AcquireCall {
     /// The path of the claim.
     pub(super) path: String,
     pub(super) wait: Duration,
@@ -39,31 +39,32 @@ pub(super) struct Acquire {
 impl Client {
     pub(super) async fn send_acquire(
         &self,
-        acquire: Acquire,
+        acquire: AcquireCall,
         body: &(impl Serialize + Sync),
-    ) -> Result<Reply, ClientError> {
+    ) -> Result<CallResponse, ClientError> {
         let call = Call::by_id(Method::PUT, acquire.path.clone()).with_json(body).with_wait(acquire.wait);
-        let began = Instant::now();
-        let overdue = || -> Sleep<'_> { Box::pin(self.response_overdue(&acquire, began)) };
+        let started_at = Instant::now();
+        let overdue = || -> Sleep<'_> { Box::pin(self.response_overdue(&acquire, started_at)) };
         self.send_hedged(call, Hedge::When(&overdue)).await
     }
 
     /// Resolves when the cluster is reachable and has no reason to hold the request.
-    async fn response_overdue(&self, acquire: &Acquire, began: Instant) {
-        let mut interval = self.limits.overdue;
+    async fn response_overdue(&self, acquire: &AcquireCall, started_at: Instant) {
+        let mut interval = self.timeouts.overdue;
         loop {
             tokio::time::sleep(interval).await;
             let read = Call::get(acquire.path.clone());
-            let reply = self.send_hedged(read, Hedge::After(self.limits.hedge)).await;
-            let ClaimState { state, session, position } = match reply.and_then(|reply| read_json(&reply)) {
+            let reply = self.send_hedged(read, Hedge::After(self.timeouts.hedge)).await;
+            let ClaimProbe { state, session, position } = match reply.and_then(|reply| read_json(&reply)) {
                 Ok(response) => response.value,
                 Err(error) if error.code() == Some(ErrorCode::ClaimNotFound) => return,
                 Err(_) => continue,
             };
-            if state != "queued" || acquire.wait.saturating_add(self.limits.overdue) < began.elapsed() {
+            if state != "queued" || acquire.wait.saturating_add(self.timeouts.overdue) < started_at.elapsed()
+            {
                 return;
             }
-            interval = self.limits.overdue * (1 + position / POSITIONS_PER_STEP);
+            interval = self.timeouts.overdue * (1 + position / POSITIONS_PER_STEP);
             if let Some(session) = session.filter(|_| acquire.has_own_session) {
                 // The request may wait on a node that has lost the leadership. The next read shows a failure.
                 let _ = self.send_keepalive(&session).await;

@@ -7,7 +7,7 @@ use reqwest::{Method, StatusCode, Url, header::HeaderMap};
 
 use crate::{
     client::{
-        compat::Decoder,
+        compat::ResponseDecoder,
         error::{AttemptError, ClientError, ProtocolError},
     },
     error::{Applied, ErrorCode, Problem},
@@ -15,7 +15,7 @@ use crate::{
 
 /// The largest answer that is read. The service's pages and values are far smaller; this bounds what anything else that
 /// listens there can make the client hold.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// A request as it goes out, the same at every attempt.
 #[derive(Debug, Clone)]
@@ -37,7 +37,7 @@ impl WireRequest {
 
 /// A success as it came in.
 #[derive(Debug)]
-pub(crate) struct WireAnswer {
+pub(crate) struct WireResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
@@ -45,22 +45,22 @@ pub(crate) struct WireAnswer {
 
 /// What a failed attempt allows to conclude about the call.
 #[derive(Debug)]
-pub(crate) enum Conclusion {
+pub(crate) enum FailedAttempt {
     /// It failed, and trying again would not change that.
-    Failure(ClientError),
+    Final(ClientError),
     /// This attempt certainly had no effect; another one may succeed.
-    NotApplied { error: AttemptError, retry_after: Option<Duration>, place: NextPlace },
+    NotApplied { error: AttemptError, retry_after: Option<Duration>, retry_target: RetryTarget },
     /// This attempt may have had its effect.
     Uncertain { error: AttemptError, retry_after: Option<Duration>, replays: bool },
 }
 
 /// Where the next attempt goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NextPlace {
+pub(crate) enum RetryTarget {
     SameEndpoint,
     OtherEndpoint,
     /// The other endpoint need not be spared: the condition is this node's alone.
-    OtherEndpointAtOnce,
+    OtherEndpointImmediately,
     /// The node closed the connection because it cannot serve. Even the same endpoint may lead to another node.
     NewConnection,
 }
@@ -71,12 +71,12 @@ pub(crate) async fn attempt(
     url: Url,
     request: &WireRequest,
     timeout: Duration,
-) -> Result<WireAnswer, Conclusion> {
+) -> Result<WireResponse, FailedAttempt> {
     let mut builder = request.builder(http, url).timeout(timeout);
     if let Some(body) = &request.body {
         builder = builder.body(body.clone());
     }
-    conclude_whole(send(builder).await?).await
+    read_response(send(builder).await?).await
 }
 
 /// Asks for a stream once. `timeout` is for the head of a success, which has no end, and for all of any other answer.
@@ -88,15 +88,15 @@ pub(crate) async fn open(
     url: Url,
     request: &WireRequest,
     timeout: Duration,
-) -> Result<reqwest::Response, Conclusion> {
+) -> Result<reqwest::Response, FailedAttempt> {
     let builder = request.builder(http, url);
     let opened = async {
         let response = send(builder).await?;
         if response.status() == StatusCode::OK {
             return Ok(response);
         }
-        let status = conclude_whole(response).await?.status;
-        Err(Conclusion::Failure(ClientError::Protocol { status, detail: ProtocolError::Status }))
+        let status = read_response(response).await?.status;
+        Err(FailedAttempt::Final(ClientError::Protocol { status, detail: ProtocolError::Status }))
     };
     match tokio::time::timeout(timeout, opened).await {
         Ok(opened) => opened,
@@ -104,13 +104,13 @@ pub(crate) async fn open(
     }
 }
 
-async fn send(builder: reqwest::RequestBuilder) -> Result<reqwest::Response, Conclusion> {
+async fn send(builder: reqwest::RequestBuilder) -> Result<reqwest::Response, FailedAttempt> {
     builder.send().await.map_err(|error| {
         if error.is_connect() {
-            Conclusion::NotApplied {
+            FailedAttempt::NotApplied {
                 error: AttemptError::Connect(error),
                 retry_after: None,
-                place: NextPlace::OtherEndpointAtOnce,
+                retry_target: RetryTarget::OtherEndpointImmediately,
             }
         } else {
             uncertain(AttemptError::NoAnswer(error))
@@ -118,24 +118,24 @@ async fn send(builder: reqwest::RequestBuilder) -> Result<reqwest::Response, Con
     })
 }
 
-async fn conclude_whole(response: reqwest::Response) -> Result<WireAnswer, Conclusion> {
+async fn read_response(response: reqwest::Response) -> Result<WireResponse, FailedAttempt> {
     let status = response.status().as_u16();
     let headers = response.headers().clone();
     // Without its body a success cannot be told from another: the token or the revision is in it.
     let body = read_body(response).await.map_err(uncertain)?;
-    let answer = WireAnswer { status, headers, body };
-    if matches!(status, 200..300 | 304) { Ok(answer) } else { Err(conclude(&answer)) }
+    let response = WireResponse { status, headers, body };
+    if matches!(status, 200..300 | 304) { Ok(response) } else { Err(classify(&response)) }
 }
 
-fn uncertain(error: AttemptError) -> Conclusion {
-    Conclusion::Uncertain { error, retry_after: None, replays: true }
+fn uncertain(error: AttemptError) -> FailedAttempt {
+    FailedAttempt::Uncertain { error, retry_after: None, replays: true }
 }
 
 async fn read_body(mut response: reqwest::Response) -> Result<Bytes, AttemptError> {
     let mut body = BytesMut::new();
     while let Some(chunk) = response.chunk().await.map_err(AttemptError::NoAnswer)? {
-        if ANSWER_BYTES_MAX < body.len() + chunk.len() {
-            return Err(AttemptError::TooLarge { limit: ANSWER_BYTES_MAX });
+        if RESPONSE_BYTES_MAX < body.len() + chunk.len() {
+            return Err(AttemptError::TooLarge { limit: RESPONSE_BYTES_MAX });
         }
         body.extend_from_slice(&chunk);
     }
@@ -143,13 +143,13 @@ async fn read_body(mut response: reqwest::Response) -> Result<Bytes, AttemptErro
 }
 
 /// The status law, read from the client's side.
-fn conclude(answer: &WireAnswer) -> Conclusion {
-    let status = answer.status;
-    let problem = Decoder::default().decode::<Problem>(&answer.body).ok().filter(|problem| {
+fn classify(response: &WireResponse) -> FailedAttempt {
+    let status = response.status;
+    let problem = ResponseDecoder::default().decode::<Problem>(&response.body).ok().filter(|problem| {
         problem.status() == status && problem.known_code().is_none_or(|code| code.status() == status)
     });
-    let Some(problem) = problem else { return conclude_foreign(status) };
-    let retry_after = retry_after(&problem, &answer.headers);
+    let Some(problem) = problem else { return classify_foreign(status) };
+    let retry_after = retry_after(&problem, &response.headers);
     let mut boxed = Box::new(problem);
     if status == 504 && boxed.applied == Applied::No {
         boxed.applied = Applied::Unknown;
@@ -157,41 +157,42 @@ fn conclude(answer: &WireAnswer) -> Conclusion {
     let is_known = boxed.known_code().is_some();
     match status {
         _ if boxed.applied == Applied::Yes || !(is_known || boxed.retryable) => {
-            Conclusion::Failure(ClientError::Problem(boxed))
+            FailedAttempt::Final(ClientError::Problem(boxed))
         }
         _ if boxed.applied == Applied::Unknown && (!is_known || matches!(status, 429 | 503 | 504)) => {
             let replays = boxed.replayable != Some(false);
-            Conclusion::Uncertain { error: AttemptError::Problem(boxed), retry_after, replays }
+            FailedAttempt::Uncertain { error: AttemptError::Problem(boxed), retry_after, replays }
         }
         500.. if status == 503 || !is_known => {
-            let connection = answer.headers.get(reqwest::header::CONNECTION);
-            let place = if connection.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
-                NextPlace::NewConnection
-            } else if boxed.code() == ErrorCode::ShuttingDown {
-                NextPlace::OtherEndpointAtOnce
-            } else {
-                NextPlace::OtherEndpoint
-            };
-            Conclusion::NotApplied { error: AttemptError::Problem(boxed), retry_after, place }
+            let connection = response.headers.get(reqwest::header::CONNECTION);
+            let retry_target =
+                if connection.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
+                    RetryTarget::NewConnection
+                } else if boxed.code() == ErrorCode::ShuttingDown {
+                    RetryTarget::OtherEndpointImmediately
+                } else {
+                    RetryTarget::OtherEndpoint
+                };
+            FailedAttempt::NotApplied { error: AttemptError::Problem(boxed), retry_after, retry_target }
         }
-        429 if boxed.retryable => Conclusion::NotApplied {
+        429 if boxed.retryable => FailedAttempt::NotApplied {
             error: AttemptError::Problem(boxed),
             retry_after,
-            place: NextPlace::SameEndpoint,
+            retry_target: RetryTarget::SameEndpoint,
         },
         // An earlier attempt with the same key is still under way: its outcome is this call's.
         409 if boxed.code() == ErrorCode::IdempotencyInFlight => {
-            Conclusion::Uncertain { error: AttemptError::Problem(boxed), retry_after, replays: true }
+            FailedAttempt::Uncertain { error: AttemptError::Problem(boxed), retry_after, replays: true }
         }
-        _ => Conclusion::Failure(ClientError::Problem(boxed)),
+        _ => FailedAttempt::Final(ClientError::Problem(boxed)),
     }
 }
 
 /// An error status that did not come from this service. A proxy may answer 502, 503 or 504 for a request that it had
 /// already passed on, so none of them is taken as "not applied".
-fn conclude_foreign(status: u16) -> Conclusion {
+fn classify_foreign(status: u16) -> FailedAttempt {
     if status < 500 {
-        Conclusion::Failure(ClientError::Protocol { status, detail: ProtocolError::NotAProblem })
+        FailedAttempt::Final(ClientError::Protocol { status, detail: ProtocolError::NotAProblem })
     } else {
         uncertain(AttemptError::Status(status))
     }

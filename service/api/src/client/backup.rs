@@ -11,10 +11,10 @@ use reqwest::{Method, header::HeaderMap};
 use crate::{
     client::{
         Answer, AttemptError, Client, ClientError, answer_of,
-        attempt::{Conclusion, NextPlace, WireRequest},
+        attempt::{FailedAttempt, RetryTarget, WireRequest},
         clock::CallDeadline,
         hedge::Hedge,
-        transport::no_answer,
+        transport::not_applied_error,
     },
     path,
     query::SnapshotQuery,
@@ -54,30 +54,32 @@ impl Client {
             headers: HeaderMap::new(),
             body: None,
         };
-        let deadline = CallDeadline::after(self.limits.overall);
+        let deadline = CallDeadline::after(self.timeouts.overall);
         let (mut endpoint, mut attempts) = (self.transport.current(), 0);
         loop {
             attempts += 1;
-            let timeout = deadline.remaining().min(self.limits.attempt);
+            let timeout = deadline.remaining().min(self.timeouts.attempt);
             // Not hedged: a node makes only a few backups at a time.
             let round = Box::pin(self.transport.open(endpoint, &request, timeout, Hedge::Never)).await;
-            let (error, retry_after, place) = match round.result {
+            let (error, retry_after, retry_target) = match round.result {
                 Ok(response) => {
-                    let answer = answer_of(response.status().as_u16(), response.headers());
-                    return Ok(answer.map(|()| Backup { response }));
+                    let metadata = answer_of(response.status().as_u16(), response.headers());
+                    return Ok(metadata.map(|()| Backup { response }));
                 }
-                Err(Conclusion::NotApplied { error, retry_after, place }) => (error, retry_after, place),
-                Err(Conclusion::Uncertain { error, retry_after, replays: _ }) => {
-                    (error, retry_after, NextPlace::OtherEndpoint)
+                Err(FailedAttempt::NotApplied { error, retry_after, retry_target }) => {
+                    (error, retry_after, retry_target)
                 }
-                Err(Conclusion::Failure(error)) => return Err(error),
+                Err(FailedAttempt::Uncertain { error, retry_after, replays: _ }) => {
+                    (error, retry_after, RetryTarget::OtherEndpoint)
+                }
+                Err(FailedAttempt::Final(error)) => return Err(error),
             };
-            if place != NextPlace::SameEndpoint {
+            if retry_target != RetryTarget::SameEndpoint {
                 endpoint = self.transport.after(endpoint);
             }
-            let pause = self.transport.pause(attempts, retry_after, place);
+            let pause = self.transport.pause(attempts, retry_after, retry_target);
             if deadline.remaining() <= pause {
-                return Err(no_answer(attempts, error));
+                return Err(not_applied_error(attempts, error));
             }
             tokio::time::sleep(pause).await;
         }

@@ -7,8 +7,8 @@ use reqwest::Method;
 use crate::{
     claims::{ClaimRequest, ClaimView, ContestKind},
     client::{
-        Answer, Call, Client, ClientError, acquire::Acquire, guard::PendingClaim, random_id, read_json,
-        session::ClaimPath, transport::Reply,
+        Answer, Call, Client, ClientError, acquire::AcquireCall, guard::PendingClaim, random_id, read_json,
+        session::ClaimAddress, transport::CallResponse,
     },
     elections::ElectionView,
     lock_sets::{LockSetRequest, LockSetView},
@@ -18,13 +18,13 @@ use crate::{
 
 /// A lock or an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Contest {
+pub(crate) struct LockTarget {
     pub(crate) kind: ContestKind,
     pub(crate) namespace: String,
     pub(crate) name: String,
 }
 
-impl Contest {
+impl LockTarget {
     pub(crate) fn lock(namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self { kind: ContestKind::Lock, namespace: namespace.into(), name: name.into() }
     }
@@ -45,12 +45,12 @@ impl Contest {
 impl Client {
     pub(crate) async fn send_claim(
         &self,
-        contest: &Contest,
+        target: &LockTarget,
         claim: &str,
         request: &ClaimRequest,
-    ) -> Result<Reply, ClientError> {
-        let acquire = Acquire {
-            path: contest.claim_path(claim),
+    ) -> Result<CallResponse, ClientError> {
+        let acquire = AcquireCall {
+            path: target.claim_path(claim),
             wait: Duration::from_millis(request.wait_ms),
             has_own_session: request.session.is_none(),
         };
@@ -59,30 +59,34 @@ impl Client {
 
     async fn new_claim(
         &self,
-        contest: &Contest,
+        target: &LockTarget,
         request: &ClaimRequest,
     ) -> Result<Answer<ClaimView>, ClientError> {
         if request.wait_ms == 0 {
-            return self.json(Call::keyed(Method::POST, contest.claims_path()).with_json(request)).await;
+            return self.json(Call::keyed(Method::POST, target.claims_path()).with_json(request)).await;
         }
         // A wait can be checked and cancelled only by its id, so the client has to choose that.
-        let path = ClaimPath { contest: contest.clone(), claim: random_id() };
+        let path = ClaimAddress { target: target.clone(), claim: random_id() };
         let mut pending = PendingClaim::new(self, path.clone(), None, false);
-        let reply = self.send_claim(contest, &path.claim, request).await;
+        let reply = self.send_claim(target, &path.claim, request).await;
         pending.settle(reply.and_then(|reply| read_json(&reply))).await
     }
 
-    async fn look_at_claim(
+    async fn read_claim(
         &self,
-        contest: &Contest,
+        target: &LockTarget,
         claim: &str,
         query: &ReadQuery,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        self.json(Call::get(contest.claim_path(claim) + &query.to_query_string())).await
+        self.json(Call::get(target.claim_path(claim) + &query.to_query_string())).await
     }
 
-    pub(crate) async fn end_claim(&self, contest: &Contest, claim: &str) -> Result<Answer<()>, ClientError> {
-        self.empty(Call::by_id(Method::DELETE, contest.claim_path(claim))).await
+    pub(crate) async fn end_claim(
+        &self,
+        target: &LockTarget,
+        claim: &str,
+    ) -> Result<Answer<()>, ClientError> {
+        self.empty(Call::by_id(Method::DELETE, target.claim_path(claim))).await
     }
 
     /// Creates a claim with the given id and waits up to the request's `wait_ms` for the grant. Idempotent by
@@ -100,7 +104,7 @@ impl Client {
         claim: &str,
         request: &ClaimRequest,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        read_json(&self.send_claim(&Contest::lock(namespace, lock), claim, request).await?)
+        read_json(&self.send_claim(&LockTarget::lock(namespace, lock), claim, request).await?)
     }
 
     /// Creates a claim with a generated id. Dropping the future during a wait deletes the claim.
@@ -113,7 +117,7 @@ impl Client {
         lock: &str,
         request: &ClaimRequest,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        self.new_claim(&Contest::lock(namespace, lock), request).await
+        self.new_claim(&LockTarget::lock(namespace, lock), request).await
     }
 
     /// Acquires all locks of a set atomically under the given claim id, waiting up to the request's
@@ -128,7 +132,7 @@ impl Client {
         request: &LockSetRequest,
     ) -> Result<Answer<LockSetView>, ClientError> {
         let wait = Duration::from_millis(request.wait_ms);
-        let acquire = Acquire { path: path::lock_set(namespace, claim), wait, has_own_session: false };
+        let acquire = AcquireCall { path: path::lock_set(namespace, claim), wait, has_own_session: false };
         read_json(&self.send_acquire(acquire, request).await?)
     }
 
@@ -164,7 +168,7 @@ impl Client {
         claim: &str,
         query: &ReadQuery,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        self.look_at_claim(&Contest::lock(namespace, lock), claim, query).await
+        self.read_claim(&LockTarget::lock(namespace, lock), claim, query).await
     }
 
     /// Releases a claim or removes it from the queue.
@@ -180,7 +184,7 @@ impl Client {
         lock: &str,
         claim: &str,
     ) -> Result<Answer<()>, ClientError> {
-        self.end_claim(&Contest::lock(namespace, lock), claim).await
+        self.end_claim(&LockTarget::lock(namespace, lock), claim).await
     }
 
     /// Campaigns in an election with the given candidate id and waits up to the request's `wait_ms` for
@@ -195,7 +199,7 @@ impl Client {
         candidate: &str,
         request: &ClaimRequest,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        read_json(&self.send_claim(&Contest::election(namespace, election), candidate, request).await?)
+        read_json(&self.send_claim(&LockTarget::election(namespace, election), candidate, request).await?)
     }
 
     /// Campaigns in an election with a generated candidate id, like [`post_claim`](Self::post_claim).
@@ -208,7 +212,7 @@ impl Client {
         election: &str,
         request: &ClaimRequest,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        self.new_claim(&Contest::election(namespace, election), request).await
+        self.new_claim(&LockTarget::election(namespace, election), request).await
     }
 
     /// Returns the state of a candidate.
@@ -222,7 +226,7 @@ impl Client {
         candidate: &str,
         query: &ReadQuery,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        self.look_at_claim(&Contest::election(namespace, election), candidate, query).await
+        self.read_claim(&LockTarget::election(namespace, election), candidate, query).await
     }
 
     /// Resigns leadership or stops campaigning, with the same guarantees as
@@ -236,7 +240,7 @@ impl Client {
         election: &str,
         candidate: &str,
     ) -> Result<Answer<()>, ClientError> {
-        self.end_claim(&Contest::election(namespace, election), candidate).await
+        self.end_claim(&LockTarget::election(namespace, election), candidate).await
     }
 
     /// Returns the state of an election.

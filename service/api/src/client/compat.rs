@@ -32,15 +32,15 @@ type UnknownCallback = dyn Fn(&str, &str) + Send + Sync;
 
 /// Decodes response bodies and event data, and reports the unknown values in them to a callback.
 #[derive(Clone, Default)]
-pub(crate) struct Decoder(pub(crate) Option<Arc<UnknownCallback>>);
+pub(crate) struct ResponseDecoder(pub(crate) Option<Arc<UnknownCallback>>);
 
-impl fmt::Debug for Decoder {
+impl fmt::Debug for ResponseDecoder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Decoder")
+        f.write_str("ResponseDecoder")
     }
 }
 
-impl Decoder {
+impl ResponseDecoder {
     /// Decodes a response body.
     pub(crate) fn decode<T: DeserializeOwned>(&self, json: &[u8]) -> serde_json::Result<T> {
         self.decode_event(json, &[])

@@ -10,7 +10,7 @@ use crate::{
     claims::ContestKind,
     client::{
         Answer, Call, Client, ClientError, InvalidRequest, ProtocolError, Replay, read_headers,
-        transport::Reply,
+        transport::CallResponse,
     },
     config::{
         ConfigDiff, ConfigHistory, ConfigList, ConfigWrite, ETag, RollbackRequest, TxnAnswer, TxnRequest,
@@ -296,7 +296,7 @@ fn write_call(method: Method, path: String, options: &WriteOptions) -> Result<Ca
     Ok(call)
 }
 
-fn read_value(reply: &Reply) -> Result<Answer<ConfigValue>, ClientError> {
+fn read_value(reply: &CallResponse) -> Result<Answer<ConfigValue>, ClientError> {
     let value = ConfigValue {
         bytes: reply.wire.body.clone(),
         content_type: reply
@@ -310,7 +310,7 @@ fn read_value(reply: &Reply) -> Result<Answer<ConfigValue>, ClientError> {
     Ok(read_headers(reply).map(|()| value))
 }
 
-fn etag(reply: &Reply) -> Result<ETag, ClientError> {
+fn etag(reply: &CallResponse) -> Result<ETag, ClientError> {
     reply
         .wire
         .headers

@@ -7,11 +7,11 @@ use crate::{
     claims::{ClaimMode, ClaimRequest, ClaimView, HeldClaim},
     client::{
         Client, ClientError, ProtocolError, Session,
-        claims::Contest,
+        claims::LockTarget,
         lease::{Lease, Lost, WatchedClaim},
         millis, random_id, read_json,
-        session::{ClaimPath, Keeper, lease_ran_out},
-        transport::Reply,
+        session::{ClaimAddress, KeepaliveHandle, lease_ran_out},
+        transport::CallResponse,
     },
     error::{Applied, Problem},
 };
@@ -27,7 +27,7 @@ const CLEAN_UP_MAX: Duration = Duration::from_secs(5);
 #[must_use]
 pub struct LockRequest {
     client: Client,
-    path: ClaimPath,
+    path: ClaimAddress,
     /// Whether the caller chose the claim id, and so can resume a wait.
     is_resumable: bool,
     session: Option<Session>,
@@ -50,16 +50,16 @@ pub struct LockRequest {
 pub struct LockGuard {
     client: Client,
     claim: Arc<WatchedClaim>,
-    owner: Owner,
+    owner: LeaseOwner,
     /// Whether the lock still has to be given up when the guard is dropped.
     armed: bool,
 }
 
 /// Whose lease the guard lives on.
 #[derive(Debug)]
-enum Owner {
+enum LeaseOwner {
     /// A session that the service made for this claim and that ends with it.
-    Own { session: String, keeper: Keeper },
+    Own { session: String, handle: KeepaliveHandle },
     /// A session that the caller gave.
     Given(Session),
 }
@@ -68,19 +68,19 @@ impl Client {
     /// Starts building a lock request. By default the request is exclusive, does not wait, and creates its
     /// own session.
     pub fn lock(&self, namespace: impl Into<String>, lock: impl Into<String>) -> LockRequest {
-        self.contend(Contest::lock(namespace, lock))
+        self.lock_request(LockTarget::lock(namespace, lock))
     }
 
     /// Starts building a campaign in an election. The resulting guard represents the leadership; otherwise
     /// this works like [`lock`](Self::lock).
     pub fn campaign(&self, namespace: impl Into<String>, election: impl Into<String>) -> LockRequest {
-        self.contend(Contest::election(namespace, election))
+        self.lock_request(LockTarget::election(namespace, election))
     }
 
-    fn contend(&self, contest: Contest) -> LockRequest {
+    fn lock_request(&self, target: LockTarget) -> LockRequest {
         LockRequest {
             client: self.clone(),
-            path: ClaimPath { contest, claim: random_id() },
+            path: ClaimAddress { target, claim: random_id() },
             is_resumable: false,
             session: None,
             ttl: TTL_DEFAULT,
@@ -167,7 +167,9 @@ impl LockRequest {
         let claim = WatchedClaim { path, fencing_token, known_at: client.clock().now() };
         // Only a grant that was neither waited for nor replayed says when the session was last renewed.
         let fresh = wait.is_zero() && reply.wire.status == 201 && !reply.repeated;
-        match Box::pin(own(&client, &claim, held.session, session, ttl, fresh.then_some(&reply))).await {
+        match Box::pin(ensure_lease(&client, &claim, held.session, session, ttl, fresh.then_some(&reply)))
+            .await
+        {
             Ok(owner) => {
                 pending.path = None;
                 Ok(LockGuard { client, claim: Arc::new(claim), owner, armed: true })
@@ -182,10 +184,10 @@ impl LockRequest {
 
 async fn grant(
     client: &Client,
-    path: &ClaimPath,
+    path: &ClaimAddress,
     request: &ClaimRequest,
-) -> Result<(HeldClaim, Reply), ClientError> {
-    let reply = client.send_claim(&path.contest, &path.claim, request).await?;
+) -> Result<(HeldClaim, CallResponse), ClientError> {
+    let reply = client.send_claim(&path.target, &path.claim, request).await?;
     match read_json(&reply)?.value {
         ClaimView::Held(held) => Ok((held, reply)),
         ClaimView::Queued(_) | ClaimView::Released(_) | ClaimView::Lost(_) => {
@@ -195,32 +197,36 @@ async fn grant(
 }
 
 /// Makes sure that the granted claim has a lease that is known to run.
-async fn own(
+async fn ensure_lease(
     client: &Client,
     claim: &WatchedClaim,
     session_id: String,
     session: Option<Session>,
     ttl: Duration,
-    fresh: Option<&Reply>,
-) -> Result<Owner, ClientError> {
+    fresh: Option<&CallResponse>,
+) -> Result<LeaseOwner, ClientError> {
     if let Some(session) = session {
         if fresh.is_none() {
-            held_still(claim, &session.renew().await?.claims)?;
+            ensure_held(claim, &session.renew().await?.claims)?;
         }
-        return if session.is_live() { Ok(Owner::Given(session)) } else { Err(lease_ran_out()) };
+        return if session.is_live() { Ok(LeaseOwner::Given(session)) } else { Err(lease_ran_out()) };
     }
-    let keeper = match fresh {
-        Some(reply) => Keeper::start(client, &session_id, ttl, reply.sent_at),
+    let handle = match fresh {
+        Some(reply) => KeepaliveHandle::start(client, &session_id, ttl, reply.sent_at),
         None => {
-            let (keeper, view) = Keeper::start_by_keepalive(client, &session_id, ttl).await?;
-            held_still(claim, &view.claims)?;
-            keeper
+            let (handle, view) = KeepaliveHandle::start_by_keepalive(client, &session_id, ttl).await?;
+            ensure_held(claim, &view.claims)?;
+            handle
         }
     };
-    if keeper.holds(claim) { Ok(Owner::Own { session: session_id, keeper }) } else { Err(lease_ran_out()) }
+    if handle.holds(claim) {
+        Ok(LeaseOwner::Own { session: session_id, handle })
+    } else {
+        Err(lease_ran_out())
+    }
 }
 
-fn held_still(claim: &WatchedClaim, claims: &[crate::sessions::ClaimRef]) -> Result<(), ClientError> {
+fn ensure_held(claim: &WatchedClaim, claims: &[crate::sessions::ClaimRef]) -> Result<(), ClientError> {
     if claim.is_held_in(claims) {
         return Ok(());
     }
@@ -232,14 +238,14 @@ fn held_still(claim: &WatchedClaim, claims: &[crate::sessions::ClaimRef]) -> Res
 pub(super) struct PendingClaim {
     client: Client,
     session: Option<Session>,
-    path: Option<ClaimPath>,
+    path: Option<ClaimAddress>,
     is_resumable: bool,
 }
 
 impl PendingClaim {
     pub(super) fn new(
         client: &Client,
-        path: ClaimPath,
+        path: ClaimAddress,
         session: Option<Session>,
         is_resumable: bool,
     ) -> Self {
@@ -258,9 +264,9 @@ impl PendingClaim {
 
     /// Makes sure that the claim is not held, and can never be.
     async fn delete(&mut self) {
-        let Some(ClaimPath { contest, claim }) = &self.path else { return };
+        let Some(ClaimAddress { target, claim }) = &self.path else { return };
         let client = self.client.with_deadline(CLEAN_UP_MAX);
-        if client.end_claim(contest, claim).await.is_ok() {
+        if client.end_claim(target, claim).await.is_ok() {
             self.path = None;
         }
     }
@@ -276,7 +282,7 @@ impl Drop for PendingClaim {
         {
             let client = self.client.with_deadline(CLEAN_UP_MAX);
             // If this fails, the claim ends with its session.
-            runtime.spawn(async move { client.end_claim(&path.contest, &path.claim).await.is_ok() });
+            runtime.spawn(async move { client.end_claim(&path.target, &path.claim).await.is_ok() });
         }
     }
 }
@@ -299,8 +305,8 @@ impl LockGuard {
     #[must_use]
     pub fn session(&self) -> &str {
         match &self.owner {
-            Owner::Own { session, .. } => session,
-            Owner::Given(session) => session.id(),
+            LeaseOwner::Own { session, .. } => session,
+            LeaseOwner::Given(session) => session.id(),
         }
     }
 
@@ -336,19 +342,19 @@ impl LockGuard {
     /// keepalive, which frees the lock. With the caller's session, the keepalive task releases the lock as
     /// soon as it reaches the server.
     pub async fn release(mut self) -> Result<(), ClientError> {
-        if let Owner::Own { keeper, .. } = &self.owner {
-            keeper.stop().await;
+        if let LeaseOwner::Own { handle, .. } = &self.owner {
+            handle.stop().await;
         }
-        let ClaimPath { contest, claim } = &self.claim.path;
-        self.client.end_claim(contest, claim).await?;
+        let ClaimAddress { target, claim } = &self.claim.path;
+        self.client.end_claim(target, claim).await?;
         self.armed = false;
         Ok(())
     }
 
     fn lease(&self) -> &Arc<Lease> {
         match &self.owner {
-            Owner::Own { keeper, .. } => &keeper.lease,
-            Owner::Given(session) => session.lease(),
+            LeaseOwner::Own { handle, .. } => &handle.lease,
+            LeaseOwner::Given(session) => session.lease(),
         }
     }
 }
@@ -359,7 +365,7 @@ impl Drop for LockGuard {
             return;
         }
         // An own session needs nothing: its keeper is dropped with the guard and stops.
-        if let Owner::Given(session) = &self.owner {
+        if let LeaseOwner::Given(session) = &self.owner {
             session.abandon(self.claim.path.clone());
         }
     }

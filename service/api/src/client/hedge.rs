@@ -7,7 +7,7 @@ use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
 use crate::client::{
     Sleep,
-    attempt::{Conclusion, NextPlace},
+    attempt::{FailedAttempt, RetryTarget},
     transport::Transport,
 };
 
@@ -38,7 +38,7 @@ impl<'a> Hedge<'a> {
 /// The outcome of an attempt and its hedges.
 pub(crate) struct Round<T> {
     /// The first definite result, or else the last failure.
-    pub(crate) result: Result<T, Conclusion>,
+    pub(crate) result: Result<T, FailedAttempt>,
     /// The endpoint of that attempt.
     pub(crate) endpoint: usize,
     pub(crate) attempts: u32,
@@ -55,7 +55,7 @@ impl Transport {
         send: impl Fn(reqwest::Client, usize) -> F,
     ) -> Round<T>
     where
-        F: Future<Output = Result<T, Conclusion>>,
+        F: Future<Output = Result<T, FailedAttempt>>,
     {
         let start = |endpoint: usize, fresh: Option<reqwest::Client>| {
             let sent = send(fresh.clone().unwrap_or_else(|| self.pool.shared()), endpoint);
@@ -80,18 +80,18 @@ impl Transport {
                 }
             };
             let is_final = match &result {
-                Ok(_) | Err(Conclusion::Failure(_)) => {
+                Ok(_) | Err(FailedAttempt::Final(_)) => {
                     if let Some(fresh) = fresh {
                         self.pool.replace(fresh);
                     }
                     true
                 }
-                Err(Conclusion::NotApplied { error, place, .. }) => {
-                    self.failed(endpoint, error, *place);
+                Err(FailedAttempt::NotApplied { error, retry_target, .. }) => {
+                    self.failed(endpoint, error, *retry_target);
                     false
                 }
-                Err(Conclusion::Uncertain { error, replays, .. }) => {
-                    self.failed(endpoint, error, NextPlace::OtherEndpoint);
+                Err(FailedAttempt::Uncertain { error, replays, .. }) => {
+                    self.failed(endpoint, error, RetryTarget::OtherEndpoint);
                     uncertain = true;
                     !replays
                 }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::{
     claims::ContestName,
-    client::{LeaseClock, LeaseTime, session::ClaimPath},
+    client::{LeaseClock, LeaseTime, session::ClaimAddress},
     sessions::{ClaimRef, LiveState},
 };
 
@@ -42,16 +42,16 @@ fn usable(ttl: Duration) -> Duration {
 }
 
 #[derive(Debug)]
-struct State {
+struct LeaseState {
     /// Invariant: once the clock has passed it or `end` is set, the lease never lives again.
     expires_at: LeaseTime,
     end: Option<Lost>,
     /// What the newest answered keepalive listed, and when it was sent.
-    listed: Option<Listed>,
+    listed: Option<ClaimList>,
 }
 
 #[derive(Debug, Clone)]
-struct Listed {
+struct ClaimList {
     sent_at: LeaseTime,
     claims: Vec<ClaimRef>,
 }
@@ -61,13 +61,13 @@ struct Listed {
 pub(crate) struct Lease {
     clock: Arc<dyn LeaseClock>,
     ttl: Duration,
-    state: watch::Sender<State>,
+    state: watch::Sender<LeaseState>,
 }
 
 impl Lease {
     /// A lease that was granted or renewed by a request sent at `sent_at`.
     pub(crate) fn new(clock: Arc<dyn LeaseClock>, ttl: Duration, sent_at: LeaseTime) -> Self {
-        let state = State { expires_at: sent_at + usable(ttl), end: None, listed: None };
+        let state = LeaseState { expires_at: sent_at + usable(ttl), end: None, listed: None };
         Self { clock, ttl, state: watch::Sender::new(state) }
     }
 
@@ -83,7 +83,7 @@ impl Lease {
             if state.end.is_none() {
                 state.expires_at = state.expires_at.max(expires_at);
                 if state.listed.as_ref().is_none_or(|listed| listed.sent_at < sent_at) {
-                    state.listed = Some(Listed { sent_at, claims });
+                    state.listed = Some(ClaimList { sent_at, claims });
                 }
             }
         });
@@ -106,7 +106,7 @@ impl Lease {
         self.remaining_unless(|state| claim.ended(state))
     }
 
-    fn remaining_unless(&self, also: impl Fn(&State) -> Option<Lost>) -> Duration {
+    fn remaining_unless(&self, also: impl Fn(&LeaseState) -> Option<Lost>) -> Duration {
         // The clock is read under the lock, so that no renewal comes between and "not live" is said only once and for all.
         let state = self.state.borrow();
         if state.end.is_some() || also(&state).is_some() {
@@ -137,7 +137,7 @@ impl Lease {
         Arc::clone(self).lost_when(move |state| claim.ended(state))
     }
 
-    async fn lost_when(self: Arc<Self>, also: impl Fn(&State) -> Option<Lost> + Send) -> Lost {
+    async fn lost_when(self: Arc<Self>, also: impl Fn(&LeaseState) -> Option<Lost> + Send) -> Lost {
         let mut changes = self.state.subscribe();
         loop {
             self.state.send_if_modified(|state| expire_if_due(state, self.clock.now()));
@@ -157,7 +157,7 @@ impl Lease {
 }
 
 /// Latches the end of a lease that the clock has passed; true when that changed it.
-fn expire_if_due(state: &mut State, now: LeaseTime) -> bool {
+fn expire_if_due(state: &mut LeaseState, now: LeaseTime) -> bool {
     let due = state.end.is_none() && state.expires_at <= now;
     if due {
         state.end = Some(Lost::LeaseRanOut);
@@ -168,7 +168,7 @@ fn expire_if_due(state: &mut State, now: LeaseTime) -> bool {
 /// A held claim, to be looked for in what keepalives list.
 #[derive(Debug)]
 pub(crate) struct WatchedClaim {
-    pub(crate) path: ClaimPath,
+    pub(crate) path: ClaimAddress,
     pub(crate) fencing_token: u64,
     /// When its grant was known. A keepalive sent before may have been answered before the grant.
     pub(crate) known_at: LeaseTime,
@@ -177,17 +177,17 @@ pub(crate) struct WatchedClaim {
 impl WatchedClaim {
     /// Whether this list has the claim as held with its token.
     pub(crate) fn is_held_in(&self, claims: &[ClaimRef]) -> bool {
-        let ClaimPath { contest, claim } = &self.path;
+        let ClaimAddress { target, claim } = &self.path;
         claims.iter().any(|listed| {
             listed.state == LiveState::Held
                 && listed.fencing_token == Some(self.fencing_token)
                 && listed.claim == *claim
-                && listed.contest == ContestName::new(contest.kind, &*contest.name)
-                && listed.namespace == contest.namespace
+                && listed.contest == ContestName::new(target.kind, &*target.name)
+                && listed.namespace == target.namespace
         })
     }
 
-    fn ended(&self, state: &State) -> Option<Lost> {
+    fn ended(&self, state: &LeaseState) -> Option<Lost> {
         let listed = state.listed.as_ref()?;
         let gone = self.known_at <= listed.sent_at && !self.is_held_in(&listed.claims);
         gone.then_some(Lost::ClaimEnded)
@@ -199,7 +199,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::client::{ManualClock, claims::Contest};
+    use crate::client::{ManualClock, claims::LockTarget};
 
     const TTL: Duration = Duration::from_secs(10);
     const USABLE: Duration = Duration::from_millis(9_890);
@@ -212,7 +212,7 @@ mod tests {
 
     fn watched(clock: &ManualClock) -> (WatchedClaim, ClaimRef) {
         let watched = WatchedClaim {
-            path: ClaimPath { contest: Contest::lock("default", "a"), claim: "mine".to_owned() },
+            path: ClaimAddress { target: LockTarget::lock("default", "a"), claim: "mine".to_owned() },
             fencing_token: 7,
             known_at: clock.now(),
         };

@@ -4,7 +4,7 @@
 use reqwest::Method;
 
 use crate::{
-    client::{Answer, Call, Client, ClientError, hedge::Hedge, read_json, transport::Reply},
+    client::{Answer, Call, Client, ClientError, hedge::Hedge, read_json, transport::CallResponse},
     locks::{ForceReleaseRequest, ForceReleaseView, LockList, LockView},
     path,
     query::{ListQuery, ReadQuery},
@@ -29,7 +29,7 @@ impl Client {
         &self,
         id: &str,
         request: &SessionRequest,
-    ) -> Result<Reply, ClientError> {
+    ) -> Result<CallResponse, ClientError> {
         self.send(Call::by_id(Method::PUT, path::session(id)).with_json(request)).await
     }
 
@@ -65,10 +65,10 @@ impl Client {
         read_json(&self.send_keepalive(id).await?)
     }
 
-    pub(crate) async fn send_keepalive(&self, id: &str) -> Result<Reply, ClientError> {
+    pub(crate) async fn send_keepalive(&self, id: &str) -> Result<CallResponse, ClientError> {
         // Without a key: a keepalive leaves no record, and repeating it only renews.
         let call = Call::by_id(Method::POST, path::keepalive(id));
-        self.send_hedged(call, Hedge::After(self.limits.hedge)).await
+        self.send_hedged(call, Hedge::After(self.timeouts.hedge)).await
     }
 
     /// Ends a session, releasing its claims and deleting its ephemeral keys. Succeeds if the session has

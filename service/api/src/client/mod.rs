@@ -71,10 +71,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     client::{
         attempt::WireRequest,
-        compat::Decoder,
+        compat::ResponseDecoder,
         hedge::Hedge,
         pool::Pool,
-        transport::{Limits, OnRetry, Reply, Transport},
+        transport::{CallResponse, ClientTimeouts, OnRetry, Transport},
     },
     header,
 };
@@ -136,7 +136,7 @@ impl<T> Answer<T> {
 pub struct Client {
     transport: Arc<Transport>,
     clock: Arc<dyn LeaseClock>,
-    limits: Limits,
+    timeouts: ClientTimeouts,
 }
 
 /// A builder for a [`Client`].
@@ -146,30 +146,30 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     authorization: Option<Result<HeaderValue, InvalidHeaderValue>>,
     clock: Arc<dyn LeaseClock>,
-    limits: Limits,
+    timeouts: ClientTimeouts,
     on_retry: Option<OnRetry>,
-    decoder: Decoder,
+    decoder: ResponseDecoder,
 }
 
 impl ClientBuilder {
     /// Sets the timeout of one attempt, after which the call is retried. The default is 5 s. A request that
     /// waits for a lock gets its wait time in addition.
     pub const fn attempt_timeout(mut self, timeout: Duration) -> Self {
-        self.limits.attempt = timeout;
+        self.timeouts.attempt = timeout;
         self
     }
 
     /// Sets the timeout of a whole call, including retries. The default is 30 s. A request that waits for a
     /// lock gets its wait time in addition.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
-        self.limits.overall = deadline;
+        self.timeouts.overall = deadline;
         self
     }
 
     /// Sets how long a watch may receive no events before it reconnects. The default is 2.5 s; the server
     /// sends a progress event every second.
     pub const fn silence_limit(mut self, silence: Duration) -> Self {
-        self.limits.silence = silence;
+        self.timeouts.silence = silence;
         self
     }
 
@@ -196,7 +196,7 @@ impl ClientBuilder {
     /// that the client replaced or skipped because it does not know the value. This happens only with a newer
     /// server. The callback must not block.
     pub fn on_unknown(mut self, callback: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
-        self.decoder = Decoder(Some(Arc::new(callback)));
+        self.decoder = ResponseDecoder(Some(Arc::new(callback)));
         self
     }
 
@@ -220,9 +220,9 @@ impl ClientBuilder {
         if let Some(authorization) = self.authorization {
             every_call.insert(AUTHORIZATION, authorization.map_err(|_| BuildError::Token)?);
         }
-        let pool = Pool::new(every_call, self.limits.attempt.min(CONNECT_TIMEOUT_MAX))?;
+        let pool = Pool::new(every_call, self.timeouts.attempt.min(CONNECT_TIMEOUT_MAX))?;
         let transport = Arc::new(Transport::new(pool, endpoints, self.on_retry, self.decoder));
-        Ok(Client { transport, clock: self.clock, limits: self.limits })
+        Ok(Client { transport, clock: self.clock, timeouts: self.timeouts })
     }
 }
 
@@ -246,7 +246,7 @@ impl Client {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
             authorization: None,
             clock: Arc::new(BootClock),
-            limits: Limits {
+            timeouts: ClientTimeouts {
                 attempt: ATTEMPT_TIMEOUT_DEFAULT,
                 overall: DEADLINE_DEFAULT,
                 silence: SILENCE_DEFAULT,
@@ -254,7 +254,7 @@ impl Client {
                 overdue: OVERDUE_AFTER,
             },
             on_retry: None,
-            decoder: Decoder::default(),
+            decoder: ResponseDecoder::default(),
         }
     }
 
@@ -270,33 +270,33 @@ impl Client {
     /// connections.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
-        Self { limits: Limits { overall: deadline, ..self.limits }, ..self.clone() }
+        Self { timeouts: ClientTimeouts { overall: deadline, ..self.timeouts }, ..self.clone() }
     }
 
     /// Returns a client with a different [attempt timeout](ClientBuilder::attempt_timeout) that shares this
     /// client's connections.
     #[must_use]
     pub fn with_attempt_timeout(&self, timeout: Duration) -> Self {
-        Self { limits: Limits { attempt: timeout, ..self.limits }, ..self.clone() }
+        Self { timeouts: ClientTimeouts { attempt: timeout, ..self.timeouts }, ..self.clone() }
     }
 
     /// Returns the [deadline](ClientBuilder::deadline) of a call.
     #[must_use]
     pub const fn deadline(&self) -> Duration {
-        self.limits.overall
+        self.timeouts.overall
     }
 
     pub(crate) fn clock(&self) -> &Arc<dyn LeaseClock> {
         &self.clock
     }
 
-    async fn send(&self, call: Call) -> Result<Reply, ClientError> {
-        let hedge = if call.is_hedged { Hedge::After(self.limits.overdue) } else { Hedge::Never };
+    async fn send(&self, call: Call) -> Result<CallResponse, ClientError> {
+        let hedge = if call.is_hedged { Hedge::After(self.timeouts.overdue) } else { Hedge::Never };
         self.send_hedged(call, hedge).await
     }
 
-    async fn send_hedged(&self, call: Call, hedge: Hedge<'_>) -> Result<Reply, ClientError> {
-        Box::pin(self.transport.call(self.clock.as_ref(), &call, self.limits, hedge)).await
+    async fn send_hedged(&self, call: Call, hedge: Hedge<'_>) -> Result<CallResponse, ClientError> {
+        Box::pin(self.transport.call(self.clock.as_ref(), &call, self.timeouts, hedge)).await
     }
 
     /// Sends a call that is answered with JSON.
@@ -392,7 +392,7 @@ fn random_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-fn read_json<T: DeserializeOwned>(reply: &Reply) -> Result<Answer<T>, ClientError> {
+fn read_json<T: DeserializeOwned>(reply: &CallResponse) -> Result<Answer<T>, ClientError> {
     let value = reply.decoder.decode(&reply.wire.body).map_err(|error| ClientError::Protocol {
         status: reply.wire.status,
         detail: ProtocolError::Body(error),
@@ -400,7 +400,7 @@ fn read_json<T: DeserializeOwned>(reply: &Reply) -> Result<Answer<T>, ClientErro
     Ok(read_headers(reply).map(|()| value))
 }
 
-fn read_headers(reply: &Reply) -> Answer<()> {
+fn read_headers(reply: &CallResponse) -> Answer<()> {
     answer_of(reply.wire.status, &reply.wire.headers)
 }
 

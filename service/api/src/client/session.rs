@@ -17,7 +17,7 @@ use crate::{
     ErrorCode,
     client::{
         Client, ClientError, LeaseTime,
-        claims::Contest,
+        claims::LockTarget,
         lease::{Lease, Lost, WatchedClaim},
         millis, random_id, read_json,
     },
@@ -46,14 +46,14 @@ pub struct SessionBuilder {
 /// the session after its TTL. Call [`end`](Self::end) to end it immediately.
 #[derive(Debug, Clone)]
 pub struct Session {
-    shared: Arc<Shared>,
+    inner: Arc<SessionInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SessionInner {
     client: Client,
     id: String,
-    keeper: Keeper,
+    handle: KeepaliveHandle,
 }
 
 impl Client {
@@ -107,13 +107,13 @@ impl SessionBuilder {
         let reply = client.send_session(&id, &request).await?;
         let ttl = Duration::from_millis(read_json::<SessionView>(&reply)?.value.ttl_ms);
         // A replay says nothing about when the session was last renewed; only a PUT that made it does.
-        let made_by_this_attempt = reply.wire.status == 201 && !reply.repeated;
-        let keeper = if made_by_this_attempt {
-            Keeper::start(&client, &id, ttl, reply.sent_at)
+        let created_by_this_attempt = reply.wire.status == 201 && !reply.repeated;
+        let handle = if created_by_this_attempt {
+            KeepaliveHandle::start(&client, &id, ttl, reply.sent_at)
         } else {
-            Keeper::start_by_keepalive(&client, &id, ttl).await?.0
+            KeepaliveHandle::start_by_keepalive(&client, &id, ttl).await?.0
         };
-        Ok(Session { shared: Arc::new(Shared { client, id, keeper }) })
+        Ok(Session { inner: Arc::new(SessionInner { client, id, handle }) })
     }
 }
 
@@ -121,7 +121,7 @@ impl Session {
     /// Returns the session id.
     #[must_use]
     pub fn id(&self) -> &str {
-        &self.shared.id
+        &self.inner.id
     }
 
     /// Returns whether the session is still alive according to the local lease. Sends no request.
@@ -133,13 +133,13 @@ impl Session {
     /// Returns the time left on the lease if no further keepalive succeeds, or zero if the session is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.shared.keeper.lease.remaining()
+        self.inner.handle.lease.remaining()
     }
 
     /// Returns a future that resolves when the session is lost: its local lease expired, the server reported
     /// that it has ended, or this process ended it.
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + use<> {
-        self.shared.keeper.lease.lost()
+        self.inner.handle.lease.lost()
     }
 
     /// Sends a keepalive immediately, in addition to those sent every third of the TTL.
@@ -147,8 +147,8 @@ impl Session {
     /// # Errors
     /// See [`Client::keepalive`].
     pub async fn renew(&self) -> Result<KeepaliveView, ClientError> {
-        let Shared { client, id, keeper } = self.shared.as_ref();
-        keep_alive_once(client, id, &keeper.lease).await
+        let SessionInner { client, id, handle } = self.inner.as_ref();
+        keep_alive_once(client, id, &handle.lease).await
     }
 
     /// Ends the session for all clones, releasing its claims and deleting its ephemeral keys. The session
@@ -157,70 +157,70 @@ impl Session {
     /// # Errors
     /// See [`Client::delete_session`]. After an error, the session expires one TTL after its last keepalive.
     pub async fn end(self) -> Result<(), ClientError> {
-        let Shared { client, id, keeper } = self.shared.as_ref();
-        keeper.stop().await;
+        let SessionInner { client, id, handle } = self.inner.as_ref();
+        handle.stop().await;
         client.delete_session(id).await?;
         Ok(())
     }
 
     pub(crate) fn lease(&self) -> &Arc<Lease> {
-        &self.shared.keeper.lease
+        &self.inner.handle.lease
     }
 
     /// Leaves it to the keepalive task to release this claim.
-    pub(crate) fn abandon(&self, claim: ClaimPath) {
-        self.shared.keeper.abandoned.push(claim);
+    pub(crate) fn abandon(&self, claim: ClaimAddress) {
+        self.inner.handle.abandoned.push(claim);
     }
 }
 
 /// Where a claim is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClaimPath {
-    pub(crate) contest: Contest,
+pub(crate) struct ClaimAddress {
+    pub(crate) target: LockTarget,
     pub(crate) claim: String,
 }
 
 /// Claims to be released. At most as many as a session can own, because each of them was one of its claims.
 #[derive(Debug, Default)]
-struct Abandoned {
-    claims: Mutex<Vec<ClaimPath>>,
+struct AbandonedClaims {
+    claims: Mutex<Vec<ClaimAddress>>,
     added: Notify,
 }
 
-impl Abandoned {
-    fn push(&self, claim: ClaimPath) {
+impl AbandonedClaims {
+    fn push(&self, claim: ClaimAddress) {
         self.put_back(claim);
         self.added.notify_one();
     }
 
     /// Keeps the claim without asking for a try at once.
-    fn put_back(&self, claim: ClaimPath) {
+    fn put_back(&self, claim: ClaimAddress) {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
     }
 
-    fn pop(&self) -> Option<ClaimPath> {
+    fn pop(&self) -> Option<ClaimAddress> {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner).pop()
     }
 }
 
 /// Keeps one session alive until it is dropped or stopped.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct KeepaliveHandle {
     pub(crate) lease: Arc<Lease>,
-    abandoned: Arc<Abandoned>,
+    abandoned: Arc<AbandonedClaims>,
     stop: CancellationToken,
     /// Stops the task when the keeper is dropped.
     _stop_on_drop: DropGuard,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Keeper {
+impl KeepaliveHandle {
     /// Begins to keep a session alive that was made or renewed by a request sent at `sent_at`.
     pub(crate) fn start(client: &Client, id: &str, ttl: Duration, sent_at: LeaseTime) -> Self {
         let lease = Arc::new(Lease::new(Arc::clone(client.clock()), ttl, sent_at));
-        let abandoned = Arc::new(Abandoned::default());
+        let abandoned = Arc::new(AbandonedClaims::default());
         let stop = CancellationToken::new();
-        let task = Task {
+        let task = KeepaliveTask {
             client: keepalive_client(client, ttl),
             id: id.to_owned(),
             lease: Arc::clone(&lease),
@@ -239,9 +239,9 @@ impl Keeper {
     ) -> Result<(Self, KeepaliveView), ClientError> {
         let reply = keepalive_client(client, ttl).send_keepalive(id).await?;
         let view = read_json::<KeepaliveView>(&reply)?.value;
-        let keeper = Self::start(client, id, ttl, reply.sent_at);
-        keeper.lease.renew(reply.sent_at, view.claims.clone());
-        Ok((keeper, view))
+        let handle = Self::start(client, id, ttl, reply.sent_at);
+        handle.lease.renew(reply.sent_at, view.claims.clone());
+        Ok((handle, view))
     }
 
     /// Ends the lease here and the task with it.
@@ -262,25 +262,25 @@ impl Keeper {
 
 /// Short enough that an endpoint that hangs leaves time for others within the lease.
 fn keepalive_attempt_timeout(client: &Client, ttl: Duration) -> Duration {
-    client.limits.attempt.min((ttl / 6).max(KEEPALIVE_ATTEMPT_MIN))
+    client.timeouts.attempt.min((ttl / 6).max(KEEPALIVE_ATTEMPT_MIN))
 }
 
 /// Returns a client whose timeouts suit the TTL. About ten hedges fit into a quarter of it.
 fn keepalive_client(client: &Client, ttl: Duration) -> Client {
     let mut client = client.with_attempt_timeout(keepalive_attempt_timeout(client, ttl));
-    client.limits.hedge = client.limits.hedge.max(ttl / 40);
+    client.timeouts.hedge = client.timeouts.hedge.max(ttl / 40);
     client
 }
 
 /// What the keepalive task owns.
-struct Task {
+struct KeepaliveTask {
     client: Client,
     id: String,
     lease: Arc<Lease>,
-    abandoned: Arc<Abandoned>,
+    abandoned: Arc<AbandonedClaims>,
 }
 
-impl Task {
+impl KeepaliveTask {
     async fn run(self, last_sent_at: LeaseTime, stop: CancellationToken) {
         tokio::select! {
             // A keepalive that is due at the same moment must not be sent any more.
@@ -318,8 +318,8 @@ impl Task {
         while clock.now() < until
             && let Some(path) = self.abandoned.pop()
         {
-            let ClaimPath { contest, claim } = &path;
-            match client.end_claim(contest, claim).await {
+            let ClaimAddress { target, claim } = &path;
+            match client.end_claim(target, claim).await {
                 Ok(_) => {}
                 Err(error) if is_definite(&error) => {}
                 Err(_) => {

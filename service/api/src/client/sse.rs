@@ -10,7 +10,7 @@ pub(crate) const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// One event as it was sent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Frame {
+pub(crate) struct SseFrame {
     /// Field `event`; empty when it was not sent.
     pub(crate) event: String,
     /// Field `id`.
@@ -44,11 +44,11 @@ pub enum StreamFault {
 
 /// Cuts bytes into frames.
 #[derive(Debug, Default)]
-pub(crate) struct Parser {
+pub(crate) struct SseParser {
     /// The bytes of a line that has not ended.
     line: Vec<u8>,
     /// The fields of a frame that has not ended.
-    frame: Frame,
+    frame: SseFrame,
     /// Whether the frame has a `data` field.
     has_data: bool,
     /// What the frame has taken so far, in bytes.
@@ -59,12 +59,12 @@ pub(crate) struct Parser {
     begun: bool,
 }
 
-impl Parser {
+impl SseParser {
     /// Takes the next bytes and adds the frames that they complete.
     ///
     /// # Errors
     /// [`StreamFault`]; the parser is of no use afterwards.
-    pub(crate) fn push(&mut self, bytes: &[u8], frames: &mut VecDeque<Frame>) -> Result<(), StreamFault> {
+    pub(crate) fn push(&mut self, bytes: &[u8], frames: &mut VecDeque<SseFrame>) -> Result<(), StreamFault> {
         for &byte in bytes {
             let second_half_of_line_end = byte == b'\n' && mem::take(&mut self.after_return);
             self.after_return = byte == b'\r';
@@ -89,11 +89,11 @@ impl Parser {
     /// Whether a frame has begun and not ended. A comment is no frame.
     pub(crate) fn is_within_frame(&self) -> bool {
         self.has_data
-            || self.frame != Frame::default()
+            || self.frame != SseFrame::default()
             || self.line.first().is_some_and(|first| *first != b':')
     }
 
-    fn end_line(&mut self, line: &[u8]) -> Result<Option<Frame>, StreamFault> {
+    fn end_line(&mut self, line: &[u8]) -> Result<Option<SseFrame>, StreamFault> {
         let mut line = std::str::from_utf8(line).map_err(|_| StreamFault::NotText)?;
         if !mem::replace(&mut self.begun, true) {
             line = line.strip_prefix('\u{feff}').unwrap_or(line);
@@ -135,12 +135,12 @@ const fn is_name_byte(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    fn frame(event: &str, id: Option<&str>, data: &str) -> Frame {
-        Frame { event: event.to_owned(), id: id.map(ToOwned::to_owned), data: data.to_owned() }
+    fn frame(event: &str, id: Option<&str>, data: &str) -> SseFrame {
+        SseFrame { event: event.to_owned(), id: id.map(ToOwned::to_owned), data: data.to_owned() }
     }
 
-    fn parse<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Frame>, StreamFault> {
-        let mut parser = Parser::default();
+    fn parse<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<SseFrame>, StreamFault> {
+        let mut parser = SseParser::default();
         let mut frames = VecDeque::new();
         for piece in pieces {
             parser.push(piece, &mut frames)?;
@@ -152,7 +152,7 @@ mod tests {
         event:progress\r\ndata: x\r\nid:a-2\r\n\r\nretry: 5\rdata\rdata:  y\r\rid: a-3\nevent: lost\n\ndata: z\n\n\
         data: never ends\n";
 
-    fn expected() -> Vec<Frame> {
+    fn expected() -> Vec<SseFrame> {
         vec![
             frame("change", Some("a-1"), "{\"größe\":\n1}"),
             frame("progress", Some("a-2"), "x"),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_the_same_wherever_the_bytes_are_cut() {
+    fn frames_do_not_depend_on_chunk_boundaries() {
         let bytes = STREAM.as_bytes();
         for cut in 0..=bytes.len() {
             assert_eq!(parse([&bytes[..cut], &bytes[cut..]]), Ok(expected()), "cut at {cut}");
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_comment_is_no_frame_and_does_not_begin_one() {
-        let mut parser = Parser::default();
+        let mut parser = SseParser::default();
         let mut frames = VecDeque::new();
         parser.push(b": alive\n\n: alive", &mut frames).unwrap();
         assert!(frames.is_empty() && !parser.is_within_frame());
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_server_of_this_api_sends_is_refused() {
+    fn invalid_utf8_non_fields_and_oversized_frames_are_rejected() {
         assert_eq!(parse([&b"data: \xff\n\n"[..]]), Err(StreamFault::NotText));
         assert_eq!(parse([&b"<html>\n"[..]]), Err(StreamFault::UnknownField));
         let endless = vec![b'a'; FRAME_BYTES_MAX + 1];
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_without_end_do_not_count_against_a_frame() {
+    fn comments_do_not_count_toward_the_frame_size() {
         let comment = [&b":"[..], &vec![b'a'; FRAME_BYTES_MAX / 4], b"\n"].concat();
         let text = [comment.as_slice(), &comment, &comment, &comment, &comment, b"data: 1\n\n"];
         assert_eq!(parse(text), Ok(vec![frame("", None, "1")]));

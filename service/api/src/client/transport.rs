@@ -23,9 +23,9 @@ use tokio::time::Instant;
 use crate::{
     client::{
         Call,
-        attempt::{Conclusion, NextPlace, WireAnswer, WireRequest, attempt, open},
+        attempt::{FailedAttempt, RetryTarget, WireRequest, WireResponse, attempt, open},
         clock::{CallDeadline, LeaseClock, LeaseTime},
-        compat::Decoder,
+        compat::ResponseDecoder,
         error::{AttemptError, ClientError, InvalidRequest},
         hedge::{Hedge, Round},
         pool::Pool,
@@ -56,7 +56,7 @@ pub(crate) enum Replay {
 
 /// Time limits of one call.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct ClientTimeouts {
     /// The longest that one attempt may take.
     pub(crate) attempt: Duration,
     /// The longest that the call may take.
@@ -82,20 +82,20 @@ impl fmt::Debug for OnRetry {
 
 /// A success, with when its attempt was sent.
 #[derive(Debug)]
-pub(crate) struct Reply {
-    pub(crate) wire: WireAnswer,
+pub(crate) struct CallResponse {
+    pub(crate) wire: WireResponse,
     /// When the attempt that was answered was about to be sent.
     pub(crate) sent_at: LeaseTime,
     /// Whether an earlier attempt of this call may have had its effect.
     pub(crate) repeated: bool,
-    pub(crate) decoder: Decoder,
+    pub(crate) decoder: ResponseDecoder,
 }
 
 /// The endpoints and the connections to them.
 #[derive(Debug)]
 pub(crate) struct Transport {
     pub(super) pool: Pool,
-    pub(super) decoder: Decoder,
+    pub(super) decoder: ResponseDecoder,
     endpoints: Vec<Url>,
     on_retry: Option<OnRetry>,
     /// Index of the endpoint that answered last; calls begin there.
@@ -103,7 +103,12 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    pub(crate) fn new(pool: Pool, endpoints: Vec<Url>, on_retry: Option<OnRetry>, decoder: Decoder) -> Self {
+    pub(crate) fn new(
+        pool: Pool,
+        endpoints: Vec<Url>,
+        on_retry: Option<OnRetry>,
+        decoder: ResponseDecoder,
+    ) -> Self {
         assert!(!endpoints.is_empty(), "a transport has at least one endpoint");
         Self { pool, decoder, endpoints, on_retry, current: AtomicUsize::new(0) }
     }
@@ -113,54 +118,54 @@ impl Transport {
         &self,
         clock: &dyn LeaseClock,
         call: &Call,
-        limits: Limits,
+        timeouts: ClientTimeouts,
         hedge: Hedge<'_>,
-    ) -> Result<Reply, ClientError> {
-        let began = Instant::now();
-        let deadline = CallDeadline::after(limits.overall.saturating_add(call.wait));
+    ) -> Result<CallResponse, ClientError> {
+        let started_at = Instant::now();
+        let deadline = CallDeadline::after(timeouts.overall.saturating_add(call.wait));
         let send = |http: reqwest::Client, endpoint: usize| async move {
-            let (request, wait) = call.attempt_at(began.elapsed());
-            let url = self.url(endpoint, &request.path_and_query).map_err(Conclusion::Failure)?;
-            let timeout = deadline.remaining().min(limits.attempt.saturating_add(wait));
+            let (request, wait) = call.attempt_at(started_at.elapsed());
+            let url = self.url(endpoint, &request.path_and_query).map_err(FailedAttempt::Final)?;
+            let timeout = deadline.remaining().min(timeouts.attempt.saturating_add(wait));
             let sent_at = clock.now();
             attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at))
         };
         let mut next = self.current();
-        let mut progress = Progress { replay: call.replay, attempts: 0, uncertain: false };
+        let mut state = CallState { replay: call.replay, attempts: 0, uncertain: false };
         let (mut failures, mut last) = (0, AttemptError::NoTime);
         while !deadline.remaining().is_zero() {
             let Round { result, endpoint, attempts, uncertain } = self.round(next, hedge, send).await;
-            progress.attempts += attempts;
-            progress.uncertain |= uncertain;
-            let (retry_after, place) = match result {
+            state.attempts += attempts;
+            state.uncertain |= uncertain;
+            let (retry_after, retry_target) = match result {
                 Ok((wire, sent_at)) => {
                     self.current.store(endpoint, Ordering::Relaxed);
-                    return Ok(Reply {
+                    return Ok(CallResponse {
                         wire,
                         sent_at,
-                        repeated: progress.uncertain,
+                        repeated: state.uncertain,
                         decoder: self.decoder.clone(),
                     });
                 }
-                Err(Conclusion::Failure(error)) => {
+                Err(FailedAttempt::Final(error)) => {
                     self.current.store(endpoint, Ordering::Relaxed);
-                    return Err(progress.refused(error));
+                    return Err(state.rejected(error));
                 }
-                Err(Conclusion::NotApplied { error, retry_after, place }) => {
+                Err(FailedAttempt::NotApplied { error, retry_after, retry_target }) => {
                     last = error;
-                    (retry_after, place)
+                    (retry_after, retry_target)
                 }
-                Err(Conclusion::Uncertain { error, retry_after, replays }) => {
+                Err(FailedAttempt::Uncertain { error, retry_after, replays }) => {
                     if !replays || call.replay == Replay::Never {
-                        return Err(progress.give_up(error));
+                        return Err(state.give_up(error));
                     }
                     last = error;
-                    (retry_after, NextPlace::OtherEndpoint)
+                    (retry_after, RetryTarget::OtherEndpoint)
                 }
             };
-            next = if place == NextPlace::SameEndpoint { endpoint } else { self.after(endpoint) };
+            next = if retry_target == RetryTarget::SameEndpoint { endpoint } else { self.after(endpoint) };
             failures += 1;
-            let pause = self.pause(failures, retry_after, place);
+            let pause = self.pause(failures, retry_after, retry_target);
             if deadline.remaining() <= pause {
                 break;
             }
@@ -168,12 +173,12 @@ impl Transport {
                 tokio::time::sleep(pause).await;
             }
         }
-        Err(progress.give_up(last))
+        Err(state.give_up(last))
     }
 
     /// Reports a failed attempt, and stops reusing connections if they may lead to a node that cannot serve.
-    pub(crate) fn failed(&self, endpoint: usize, error: &AttemptError, place: NextPlace) {
-        if place != NextPlace::SameEndpoint && !matches!(error, AttemptError::Connect(_)) {
+    pub(crate) fn failed(&self, endpoint: usize, error: &AttemptError, retry_target: RetryTarget) {
+        if retry_target != RetryTarget::SameEndpoint && !matches!(error, AttemptError::Connect(_)) {
             self.pool.replace(self.pool.fresh());
         }
         if let Some(OnRetry(callback)) = &self.on_retry {
@@ -200,7 +205,7 @@ impl Transport {
         hedge: Hedge<'_>,
     ) -> Round<reqwest::Response> {
         let send = |http: reqwest::Client, endpoint: usize| async move {
-            let url = self.url(endpoint, &request.path_and_query).map_err(Conclusion::Failure)?;
+            let url = self.url(endpoint, &request.path_and_query).map_err(FailedAttempt::Final)?;
             open(&http, url, request, timeout).await
         };
         self.round(first, hedge, send).await
@@ -208,20 +213,26 @@ impl Transport {
 
     /// How long to wait before the next attempt. Pauses are random, so that clients that failed together do not come
     /// back together.
-    pub(crate) fn pause(&self, attempts: u32, retry_after: Option<Duration>, place: NextPlace) -> Duration {
+    pub(crate) fn pause(
+        &self,
+        attempts: u32,
+        retry_after: Option<Duration>,
+        retry_target: RetryTarget,
+    ) -> Duration {
         let endpoints = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
-        if place == NextPlace::NewConnection && !attempts.is_multiple_of(endpoints.max(CONNECTIONS_PER_PAUSE))
+        if retry_target == RetryTarget::NewConnection
+            && !attempts.is_multiple_of(endpoints.max(CONNECTIONS_PER_PAUSE))
         {
             return Duration::ZERO;
         }
-        let round_is_over = attempts.is_multiple_of(endpoints);
-        if place == NextPlace::OtherEndpointAtOnce && !round_is_over {
+        let round_complete = attempts.is_multiple_of(endpoints);
+        if retry_target == RetryTarget::OtherEndpointImmediately && !round_complete {
             return Duration::ZERO;
         }
         if let Some(retry_after) = retry_after {
             return retry_after + retry_after.mul_f64(rand::rng().random_range(0.0..0.25));
         }
-        if place == NextPlace::OtherEndpoint && !round_is_over {
+        if retry_target == RetryTarget::OtherEndpoint && !round_complete {
             return Duration::ZERO;
         }
         let round = (attempts / endpoints).min(16);
@@ -245,7 +256,7 @@ impl Transport {
 }
 
 /// What is told when attempts without effect ended like this.
-pub(crate) fn no_answer(attempts: u32, last: AttemptError) -> ClientError {
+pub(crate) fn not_applied_error(attempts: u32, last: AttemptError) -> ClientError {
     match last {
         AttemptError::Problem(problem) => ClientError::Problem(problem),
         AttemptError::Connect(_)
@@ -260,26 +271,26 @@ pub(crate) fn no_answer(attempts: u32, last: AttemptError) -> ClientError {
 
 /// What a call knows while it goes on.
 #[derive(Debug, Clone, Copy)]
-struct Progress {
+struct CallState {
     replay: Replay,
     attempts: u32,
     /// Whether an attempt may have had its effect.
     uncertain: bool,
 }
 
-impl Progress {
+impl CallState {
     /// The call ends without a definite answer.
     fn give_up(self, last: AttemptError) -> ClientError {
         let Self { replay, attempts, uncertain } = self;
         if uncertain && replay != Replay::Read {
             return ClientError::OutcomeUnknown { attempts, last };
         }
-        no_answer(attempts, last)
+        not_applied_error(attempts, last)
     }
 
     /// Ends the call with a rejection. The rejection covers earlier attempts only if the server looked up the
     /// idempotency record. It does not when its disk is full, and may not have for an unknown code.
-    fn refused(self, mut error: ClientError) -> ClientError {
+    fn rejected(self, mut error: ClientError) -> ClientError {
         if let ClientError::Problem(problem) = &mut error
             && self.uncertain
             && self.replay != Replay::Read

@@ -23,12 +23,12 @@ use crate::{
     ErrorCode, Problem,
     client::{
         AttemptError, Client, ClientError, ProtocolError,
-        attempt::{Conclusion, NextPlace, WireRequest},
+        attempt::{FailedAttempt, RetryTarget, WireRequest},
         clock::CallDeadline,
         header_name,
         hedge::Hedge,
-        sse::{Frame, Parser, StreamFault},
-        transport::no_answer,
+        sse::{SseFrame, SseParser, StreamFault},
+        transport::not_applied_error,
     },
     header, path,
     query::{EventsQuery, WatchQuery},
@@ -39,7 +39,7 @@ use crate::{
 };
 
 /// How much longer than an attempt the head of a stream may take: a node that lags waits for the revision to begin with.
-const HEAD_EXTRA: Duration = Duration::from_secs(5);
+const HEAD_TIMEOUT_EXTRA: Duration = Duration::from_secs(5);
 
 /// A type of change that a [`Watch`] can deliver. This trait is sealed.
 pub trait Watched: DeserializeOwned + Debug + Send + sealed::Sealed {
@@ -201,32 +201,32 @@ pub struct Watch<C: Watched> {
     position: Option<EventId>,
     /// The parts of a state that is not whole yet.
     state: Option<C::State>,
-    frames: VecDeque<Frame>,
-    connection: Option<Connection>,
+    frames: VecDeque<SseFrame>,
+    connection: Option<WatchConnection>,
     endpoint: usize,
-    retry: Retry,
+    retry: ReconnectState,
     ended: bool,
     changes: PhantomData<fn() -> C>,
 }
 
 #[derive(Debug)]
-struct Connection {
+struct WatchConnection {
     response: reqwest::Response,
-    parser: Parser,
+    parser: SseParser,
     /// When the last frame came, or the head.
-    heard_at: Instant,
+    last_read_at: Instant,
 }
 
 /// What is known about failed attempts to keep a stream.
 #[derive(Debug, Default)]
-struct Retry {
+struct ReconnectState {
     /// How many there were since the last frame.
     failures: u32,
     last: Option<AttemptError>,
     not_before: Option<Instant>,
     /// When to give up; none once a frame has come.
-    give_up: Option<CallDeadline>,
-    reached: bool,
+    deadline: Option<CallDeadline>,
+    has_connected: bool,
 }
 
 impl Client {
@@ -272,7 +272,7 @@ impl<C: Watched> Watch<C> {
             frames: VecDeque::new(),
             connection: None,
             endpoint: client.transport.current(),
-            retry: Retry::default(),
+            retry: ReconnectState::default(),
             ended: false,
             changes: PhantomData,
         }
@@ -313,7 +313,7 @@ impl<C: Watched> Watch<C> {
                 return Err(WatchError::Ended);
             }
             while let Some(frame) = self.frames.pop_front() {
-                match self.take(frame) {
+                match self.handle_frame(frame) {
                     Ok(Some(item)) => return Ok(item),
                     Ok(None) => {}
                     Err(error) => {
@@ -322,15 +322,15 @@ impl<C: Watched> Watch<C> {
                     }
                 }
             }
-            let silence = self.client.limits.silence;
+            let silence = self.client.timeouts.silence;
             let Some(connection) = &mut self.connection else {
                 Box::pin(self.connect()).await?;
                 continue;
             };
             match connection.read(&mut self.frames, silence).await {
                 Ok(()) => {}
-                Err(Broken::Attempt(error)) => self.broken(error, None, NextPlace::OtherEndpoint),
-                Err(Broken::Fault(fault)) => {
+                Err(ReadError::Attempt(error)) => self.broken(error, None, RetryTarget::OtherEndpoint),
+                Err(ReadError::Fault(fault)) => {
                     self.disconnect();
                     return Err(protocol(fault));
                 }
@@ -339,34 +339,34 @@ impl<C: Watched> Watch<C> {
     }
 
     async fn connect(&mut self) -> Result<(), WatchError> {
-        if !self.retry.reached {
-            let overall = self.client.limits.overall;
-            let give_up = self.retry.give_up.get_or_insert_with(|| CallDeadline::after(overall));
+        if !self.retry.has_connected {
+            let overall = self.client.timeouts.overall;
+            let deadline = self.retry.deadline.get_or_insert_with(|| CallDeadline::after(overall));
             let pause = self.retry.not_before.map_or(Duration::ZERO, |at| at.duration_since(Instant::now()));
-            if give_up.remaining() <= pause {
-                let Retry { failures, last, .. } = mem::take(&mut self.retry);
-                return Err(no_answer(failures, last.unwrap_or(AttemptError::NoTime)).into());
+            if deadline.remaining() <= pause {
+                let ReconnectState { failures, last, .. } = mem::take(&mut self.retry);
+                return Err(not_applied_error(failures, last.unwrap_or(AttemptError::NoTime)).into());
             }
         }
         if let Some(not_before) = self.retry.not_before {
             tokio::time::sleep_until(not_before).await;
         }
-        let timeout = self.client.limits.attempt.saturating_add(HEAD_EXTRA);
+        let timeout = self.client.timeouts.attempt.saturating_add(HEAD_TIMEOUT_EXTRA);
         let request = self.request();
-        let hedge = Hedge::After(self.client.limits.hedge);
+        let hedge = Hedge::After(self.client.timeouts.hedge);
         let round = self.client.transport.open(self.endpoint, &request, timeout, hedge).await;
         self.endpoint = round.endpoint;
         match round.result {
             Ok(response) => self.connected(response),
-            Err(Conclusion::NotApplied { error, retry_after, place }) => {
-                self.failed(error, retry_after, place);
+            Err(FailedAttempt::NotApplied { error, retry_after, retry_target }) => {
+                self.failed(error, retry_after, retry_target);
                 Ok(())
             }
-            Err(Conclusion::Uncertain { error, retry_after, replays: _ }) => {
-                self.failed(error, retry_after, NextPlace::OtherEndpoint);
+            Err(FailedAttempt::Uncertain { error, retry_after, replays: _ }) => {
+                self.failed(error, retry_after, RetryTarget::OtherEndpoint);
                 Ok(())
             }
-            Err(Conclusion::Failure(error)) => Err(refused(error)),
+            Err(FailedAttempt::Final(error)) => Err(watch_error(error)),
         }
     }
 
@@ -391,26 +391,27 @@ impl<C: Watched> Watch<C> {
             let detail = ProtocolError::Header("Content-Type");
             return Err(ClientError::Protocol { status: 200, detail }.into());
         }
-        self.connection = Some(Connection { response, parser: Parser::default(), heard_at: Instant::now() });
+        self.connection =
+            Some(WatchConnection { response, parser: SseParser::default(), last_read_at: Instant::now() });
         Ok(())
     }
 
     /// Reports the failure of an open stream, and schedules the next attempt.
-    fn broken(&mut self, error: AttemptError, retry_after: Option<Duration>, place: NextPlace) {
-        self.client.transport.failed(self.endpoint, &error, place);
-        self.failed(error, retry_after, place);
+    fn broken(&mut self, error: AttemptError, retry_after: Option<Duration>, retry_target: RetryTarget) {
+        self.client.transport.failed(self.endpoint, &error, retry_target);
+        self.failed(error, retry_after, retry_target);
     }
 
     /// Takes note of a failure and says when and where to try again.
-    fn failed(&mut self, error: AttemptError, retry_after: Option<Duration>, place: NextPlace) {
+    fn failed(&mut self, error: AttemptError, retry_after: Option<Duration>, retry_target: RetryTarget) {
         self.disconnect();
         let transport = &self.client.transport;
         self.retry.failures += 1;
-        if place != NextPlace::SameEndpoint {
+        if retry_target != RetryTarget::SameEndpoint {
             self.endpoint = transport.after(self.endpoint);
         }
         self.retry.not_before =
-            Some(Instant::now() + transport.pause(self.retry.failures, retry_after, place));
+            Some(Instant::now() + transport.pause(self.retry.failures, retry_after, retry_target));
         self.retry.last = Some(error);
     }
 
@@ -421,21 +422,21 @@ impl<C: Watched> Watch<C> {
     }
 
     /// Makes an item of a frame; none if there is nothing to give out.
-    fn take(&mut self, frame: Frame) -> Result<Option<WatchItem<C>>, WatchError> {
+    fn handle_frame(&mut self, frame: SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
         let kind = EventKind::ALL.into_iter().find(|kind| kind.as_str() == frame.event);
-        let Some(kind) = kind else { return self.take_unknown(&frame) };
+        let Some(kind) = kind else { return self.handle_unknown(&frame) };
         let item = match kind {
-            EventKind::Error => return self.take_problem(&frame).map(|()| None),
-            EventKind::State => self.take_state(&frame)?,
-            EventKind::Change => self.take_change(&frame)?,
-            EventKind::Progress => self.take_progress(&frame, self.read_data(&frame)?)?,
+            EventKind::Error => return self.handle_error(&frame).map(|()| None),
+            EventKind::State => self.handle_state(&frame)?,
+            EventKind::Change => self.handle_change(&frame)?,
+            EventKind::Progress => self.handle_progress(&frame, self.read_data(&frame)?)?,
         };
-        self.retry = Retry { reached: true, ..Retry::default() };
+        self.retry = ReconnectState { has_connected: true, ..ReconnectState::default() };
         Ok(item)
     }
 
     /// Skips an event of an unknown type. Its id counts as progress, like the id of any event.
-    fn take_unknown(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
+    fn handle_unknown(&mut self, frame: &SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
         if frame.event.is_empty() {
             return Err(protocol(StreamFault::UnknownEvent));
         }
@@ -443,11 +444,11 @@ impl<C: Watched> Watch<C> {
         // A position would make the next connection skip the initial state.
         let Some(id) = frame.id.as_ref().filter(|_| !self.expects_state()) else { return Ok(None) };
         let EventId { revision, .. } = id.parse::<EventId>().map_err(|_| protocol(StreamFault::Id))?;
-        self.retry = Retry { reached: true, ..Retry::default() };
-        self.take_progress(frame, Progress { revision })
+        self.retry = ReconnectState { has_connected: true, ..ReconnectState::default() };
+        self.handle_progress(frame, Progress { revision })
     }
 
-    fn take_state(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
+    fn handle_state(&mut self, frame: &SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
         if !self.expects_state() {
             return Err(protocol(StreamFault::State));
         }
@@ -469,16 +470,16 @@ impl<C: Watched> Watch<C> {
         Ok(Some(WatchItem::State(state)))
     }
 
-    fn take_change(&mut self, frame: &Frame) -> Result<Option<WatchItem<C>>, WatchError> {
+    fn handle_change(&mut self, frame: &SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
         let event: ChangeEvent<C> = self.read_data(frame)?;
         if event.changes.is_empty() {
             // All changes of this revision are of unknown kinds.
-            return self.take_progress(frame, Progress { revision: event.revision });
+            return self.handle_progress(frame, Progress { revision: event.revision });
         }
         let id = self.advance(frame, event.revision)?;
-        let seen = self.position.is_some_and(|position| id.revision <= position.revision);
-        let unwanted = self.query.from_revision.is_some_and(|from| id.revision < from);
-        if seen || unwanted {
+        let is_duplicate = self.position.is_some_and(|position| id.revision <= position.revision);
+        let is_before_start = self.query.from_revision.is_some_and(|from| id.revision < from);
+        if is_duplicate || is_before_start {
             return Ok(None);
         }
         self.position = Some(id);
@@ -489,9 +490,9 @@ impl<C: Watched> Watch<C> {
         Ok(Some(WatchItem::Change(event)))
     }
 
-    fn take_progress(
+    fn handle_progress(
         &mut self,
-        frame: &Frame,
+        frame: &SseFrame,
         progress: Progress,
     ) -> Result<Option<WatchItem<C>>, WatchError> {
         let id = self.advance(frame, progress.revision)?;
@@ -503,7 +504,7 @@ impl<C: Watched> Watch<C> {
     }
 
     /// The id of an event that comes after the state, within the history of the watch.
-    fn advance(&self, frame: &Frame, revision: u64) -> Result<EventId, WatchError> {
+    fn advance(&self, frame: &SseFrame, revision: u64) -> Result<EventId, WatchError> {
         if self.expects_state() {
             return Err(protocol(StreamFault::State));
         }
@@ -517,7 +518,7 @@ impl<C: Watched> Watch<C> {
         }
     }
 
-    fn read_data<T: DeserializeOwned>(&self, frame: &Frame) -> Result<T, WatchError> {
+    fn read_data<T: DeserializeOwned>(&self, frame: &SseFrame) -> Result<T, WatchError> {
         let data = self.client.transport.decoder.decode_event(frame.data.as_bytes(), C::OPS);
         data.map_err(|error| ClientError::Protocol { status: 200, detail: ProtocolError::Body(error) }.into())
     }
@@ -527,53 +528,53 @@ impl<C: Watched> Watch<C> {
     }
 
     /// The service ends the stream.
-    fn take_problem(&mut self, frame: &Frame) -> Result<(), WatchError> {
+    fn handle_error(&mut self, frame: &SseFrame) -> Result<(), WatchError> {
         let problem: Problem = self.read_data(frame)?;
         if !problem.retryable {
-            return Err(refused(problem.into()));
+            return Err(watch_error(problem.into()));
         }
         // What this watch gave out says more than what the service sent, and half a state is none.
         if self.position.is_none() && !self.expects_state() {
             self.position = problem.resume;
         }
-        let place = if problem.code() == ErrorCode::ShuttingDown {
-            NextPlace::OtherEndpointAtOnce
+        let retry_target = if problem.code() == ErrorCode::ShuttingDown {
+            RetryTarget::OtherEndpointImmediately
         } else {
-            NextPlace::OtherEndpoint
+            RetryTarget::OtherEndpoint
         };
         let retry_after = problem.retry_after_ms.map(Duration::from_millis);
-        self.broken(AttemptError::Problem(Box::new(problem)), retry_after, place);
+        self.broken(AttemptError::Problem(Box::new(problem)), retry_after, retry_target);
         Ok(())
     }
 }
 
 /// How reading from a connection ends.
-enum Broken {
+enum ReadError {
     Attempt(AttemptError),
     Fault(StreamFault),
 }
 
-impl Connection {
+impl WatchConnection {
     /// Waits for the next bytes.
-    async fn read(&mut self, frames: &mut VecDeque<Frame>, silence: Duration) -> Result<(), Broken> {
+    async fn read(&mut self, frames: &mut VecDeque<SseFrame>, silence: Duration) -> Result<(), ReadError> {
         // What has come already is read first, even when the caller was slow to ask for it.
-        let chunk = tokio::time::timeout_at(self.heard_at + silence, self.response.chunk()).await;
+        let chunk = tokio::time::timeout_at(self.last_read_at + silence, self.response.chunk()).await;
         let chunk = chunk
-            .map_err(|_| Broken::Attempt(AttemptError::Silent(silence)))?
-            .map_err(|error| Broken::Attempt(AttemptError::NoAnswer(error)))?
-            .ok_or(Broken::Attempt(AttemptError::StreamEnded))?;
+            .map_err(|_| ReadError::Attempt(AttemptError::Silent(silence)))?
+            .map_err(|error| ReadError::Attempt(AttemptError::NoAnswer(error)))?
+            .ok_or(ReadError::Attempt(AttemptError::StreamEnded))?;
         let before = frames.len();
-        self.parser.push(&chunk, frames).map_err(Broken::Fault)?;
+        self.parser.push(&chunk, frames).map_err(ReadError::Fault)?;
         // Comments do not count: whatever sends them to keep a connection open says nothing about the service.
         if before < frames.len() || self.parser.is_within_frame() {
-            self.heard_at = Instant::now();
+            self.last_read_at = Instant::now();
         }
         Ok(())
     }
 }
 
 /// The id of a frame, which must be that of its data.
-fn read_id(frame: &Frame, revision: u64) -> Result<EventId, WatchError> {
+fn read_id(frame: &SseFrame, revision: u64) -> Result<EventId, WatchError> {
     let id = frame.id.as_ref().and_then(|text| text.parse::<EventId>().ok());
     id.filter(|id| id.revision == revision).ok_or_else(|| protocol(StreamFault::Id))
 }
@@ -583,7 +584,7 @@ fn protocol(fault: StreamFault) -> WatchError {
 }
 
 /// A refusal that no further attempt changes.
-fn refused(error: ClientError) -> WatchError {
+fn watch_error(error: ClientError) -> WatchError {
     let ClientError::Problem(problem) = error else { return WatchError::Failed(error) };
     let code = problem.code();
     if code == ErrorCode::RevisionCompacted {

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guard_reads_back_and_refuses_anything_else() {
+    fn a_guard_round_trips_and_malformed_ones_are_rejected() {
         let guard = WriteGuard::lock("jobs/a", 812);
         assert_eq!(guard.to_string(), "lock=jobs/a; token=812");
         assert_eq!(guard.to_string().parse(), Ok(guard.clone()));

@@ -90,7 +90,7 @@ struct DeletedJson {
 }
 
 #[cfg(feature = "schema")]
-crate::schema::written_as!(DeletedVersion, DeletedJson);
+crate::schema::same_schema_as!(DeletedVersion, DeletedJson);
 
 impl From<DeletedVersion> for DeletedJson {
     fn from(version: DeletedVersion) -> Self {

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::value::{Base64, BothForms, ValueJson};
+use crate::config::value::{Base64, ConflictingValueFields, ValueJson};
 
 /// One version of a config item.
 ///
@@ -61,7 +61,7 @@ struct ItemJson {
 }
 
 #[cfg(feature = "schema")]
-crate::schema::written_as!(ConfigItem, ItemJson);
+crate::schema::same_schema_as!(ConfigItem, ItemJson);
 
 impl From<ConfigItem> for ItemJson {
     fn from(item: ConfigItem) -> Self {
@@ -91,7 +91,7 @@ impl From<ConfigItem> for ItemJson {
 }
 
 impl TryFrom<ItemJson> for ConfigItem {
-    type Error = BothForms;
+    type Error = ConflictingValueFields;
 
     fn try_from(json: ItemJson) -> Result<Self, Self::Error> {
         let ItemJson {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn every_value_reads_back() {
+    fn every_value_round_trips() {
         for value in [None, Some(&b""[..]), Some(b"abc"), Some(&[0xff, 0xfe])] {
             let json = serde_json::to_string(&item(value)).unwrap();
             assert_eq!(serde_json::from_str::<ConfigItem>(&json).unwrap(), item(value));

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{
     ConfigItem, ConfigWrite,
-    value::{Base64, BothForms, ValueJson},
+    value::{Base64, ConflictingValueFields, ValueJson},
 };
 
 /// A transaction request. Omitted lists are treated as empty.
@@ -162,7 +162,7 @@ enum CompareError {
     #[error("`op` must be `=` or `!=` for target `exists`")]
     ExistsOp,
     #[error(transparent)]
-    Both(#[from] BothForms),
+    Both(#[from] ConflictingValueFields),
 }
 
 impl From<RevisionTarget> for TargetJson {
@@ -354,14 +354,14 @@ struct PutJson {
 }
 
 #[cfg(feature = "schema")]
-crate::schema::written_as!(TxnPut, PutJson);
+crate::schema::same_schema_as!(TxnPut, PutJson);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 enum PutError {
     #[error("missing field `value` or `value_base64`")]
     NoValue,
     #[error(transparent)]
-    Both(#[from] BothForms),
+    Both(#[from] ConflictingValueFields),
 }
 
 impl From<TxnPut> for PutJson {
@@ -447,39 +447,39 @@ mod tests {
         serde_json::from_value(json).map_err(|error| error.to_string())
     }
 
-    fn refused(json: Value) -> String {
+    fn error_of(json: Value) -> String {
         compare(json).unwrap_err()
     }
 
     #[test]
     fn each_target_takes_its_own_kind_of_value() {
-        let refusal = refused(json!({"key": "a", "target": "mod_revision", "op": "=", "value": "7"}));
-        assert_eq!(refusal, "`value` must be a number for this target");
-        let refusal = refused(json!({"key": "a", "target": "value", "op": "=", "value": 7}));
-        assert_eq!(refusal, "`value` must be a string for this target");
-        let refusal = refused(json!({"key": "a", "target": "exists", "op": "=", "value": 1}));
-        assert_eq!(refusal, "`value` must be a boolean for this target");
-        let refusal = refused(json!({"key": "a", "target": "version", "op": "=", "value": -1}));
-        assert_eq!(refusal, "`value` must be a non-negative integer, a string or a boolean");
-        let refusal = refused(json!({"key": "a", "target": "version", "op": "=", "value_base64": "YQ=="}));
-        assert_eq!(refusal, "`value_base64` is only allowed with target `value`");
+        let message = error_of(json!({"key": "a", "target": "mod_revision", "op": "=", "value": "7"}));
+        assert_eq!(message, "`value` must be a number for this target");
+        let message = error_of(json!({"key": "a", "target": "value", "op": "=", "value": 7}));
+        assert_eq!(message, "`value` must be a string for this target");
+        let message = error_of(json!({"key": "a", "target": "exists", "op": "=", "value": 1}));
+        assert_eq!(message, "`value` must be a boolean for this target");
+        let message = error_of(json!({"key": "a", "target": "version", "op": "=", "value": -1}));
+        assert_eq!(message, "`value` must be a non-negative integer, a string or a boolean");
+        let message = error_of(json!({"key": "a", "target": "version", "op": "=", "value_base64": "YQ=="}));
+        assert_eq!(message, "`value_base64` is only allowed with target `value`");
     }
 
     #[test]
-    fn a_condition_without_one_of_its_members_says_which() {
-        assert_eq!(refused(json!({})), "missing field `key`");
-        assert_eq!(refused(json!({"key": "a"})), "missing field `target`");
-        assert_eq!(refused(json!({"key": "a", "target": "value"})), "missing field `op`");
-        assert_eq!(refused(json!({"key": "a", "target": "value", "op": "="})), "missing field `value`");
-        assert_eq!(refused(json!({"lock": "a"})), "missing field `token`");
+    fn a_missing_field_of_a_condition_is_named() {
+        assert_eq!(error_of(json!({})), "missing field `key`");
+        assert_eq!(error_of(json!({"key": "a"})), "missing field `target`");
+        assert_eq!(error_of(json!({"key": "a", "target": "value"})), "missing field `op`");
+        assert_eq!(error_of(json!({"key": "a", "target": "value", "op": "="})), "missing field `value`");
+        assert_eq!(error_of(json!({"lock": "a"})), "missing field `token`");
     }
 
     #[test]
     fn a_condition_is_about_a_key_or_about_a_lock() {
         let mixed = "a condition must have either `key`, `target`, `op` and `value`, or `lock` and `token`";
-        assert_eq!(refused(json!({"lock": "a", "token": 1, "op": "="})), mixed);
+        assert_eq!(error_of(json!({"lock": "a", "token": 1, "op": "="})), mixed);
         assert_eq!(
-            refused(json!({"key": "a", "target": "version", "op": "=", "value": 1, "token": 1})),
+            error_of(json!({"key": "a", "target": "version", "op": "=", "value": 1, "token": 1})),
             mixed
         );
     }
@@ -496,22 +496,22 @@ mod tests {
         let bytes = json!({"key": "a", "target": "value", "op": "<", "value_base64": "/wA="});
         assert_eq!(compare(bytes), Ok(value(&[0xff, 0])));
         let both = json!({"key": "a", "target": "value", "op": "<", "value": "a", "value_base64": "YQ=="});
-        assert!(refused(both).contains("`value_base64`, not both"));
+        assert!(error_of(both).contains("`value_base64`, not both"));
         let malformed = json!({"key": "a", "target": "value", "op": "<", "value_base64": "*"});
-        assert!(refused(malformed).contains("invalid base64"));
+        assert!(error_of(malformed).contains("invalid base64"));
     }
 
     #[test]
-    fn not_existing_can_be_said_in_two_ways() {
+    fn absence_has_two_spellings() {
         let absent = Ok(TxnCompare::Exists { key: "a".to_owned(), exists: false });
         assert_eq!(compare(json!({"key": "a", "target": "exists", "op": "=", "value": false})), absent);
         assert_eq!(compare(json!({"key": "a", "target": "exists", "op": "!=", "value": true})), absent);
-        let refusal = refused(json!({"key": "a", "target": "exists", "op": "<", "value": true}));
-        assert_eq!(refusal, "`op` must be `=` or `!=` for target `exists`");
+        let message = error_of(json!({"key": "a", "target": "exists", "op": "<", "value": true}));
+        assert_eq!(message, "`op` must be `=` or `!=` for target `exists`");
     }
 
     #[test]
-    fn an_operation_is_one_that_is_known_and_has_what_it_needs() {
+    fn unknown_and_incomplete_operations_are_rejected() {
         let op = |json: Value| serde_json::from_value::<TxnOp>(json).map_err(|error| error.to_string());
         assert!(op(json!({"move": {"key": "a"}})).unwrap_err().contains("unknown variant `move`"));
         assert!(op(json!({"put": {"key": "a"}})).unwrap_err().contains("missing field `value`"));

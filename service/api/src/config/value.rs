@@ -33,7 +33,7 @@ pub(crate) struct ValueJson {
 /// A value is given in both forms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("set either `value` or `value_base64`, not both")]
-pub(crate) struct BothForms;
+pub(crate) struct ConflictingValueFields;
 
 impl From<Option<Vec<u8>>> for ValueJson {
     fn from(bytes: Option<Vec<u8>>) -> Self {
@@ -46,12 +46,12 @@ impl From<Option<Vec<u8>>> for ValueJson {
 }
 
 impl ValueJson {
-    pub(crate) fn into_bytes(self) -> Result<Option<Vec<u8>>, BothForms> {
+    pub(crate) fn into_bytes(self) -> Result<Option<Vec<u8>>, ConflictingValueFields> {
         match (self.value, self.value_base64) {
             (None, None) => Ok(None),
             (Some(text), None) => Ok(Some(text.into_bytes())),
             (None, Some(Base64(bytes))) => Ok(Some(bytes)),
-            (Some(_), Some(_)) => Err(BothForms),
+            (Some(_), Some(_)) => Err(ConflictingValueFields),
         }
     }
 }

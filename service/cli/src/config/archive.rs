@@ -28,7 +28,7 @@ const NO_HEADER: &str = "missing or invalid export header: expected the output o
 
 /// The first line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
+pub(super) struct ExportHeader {
     format: String,
     version: u64,
     /// Where the items come from.
@@ -41,7 +41,7 @@ pub(super) struct Header {
     pub(super) items: u64,
 }
 
-impl Header {
+impl ExportHeader {
     pub(super) fn new(namespace: &str, revision: u64, prefix: &str, items: u64) -> Self {
         Self {
             format: FORMAT.to_owned(),
@@ -62,7 +62,7 @@ pub(super) fn line(document: &impl Serialize) -> String {
 /// An export, checked whole.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Archive {
-    pub(super) header: Header,
+    pub(super) header: ExportHeader,
     pub(super) items: Vec<ConfigItem>,
 }
 
@@ -74,12 +74,12 @@ pub(super) enum ArchiveError {
     Text(#[from] TextError),
     /// The line with this number is wrong.
     #[error("line {0}: {1}")]
-    Line(usize, Fault),
+    Line(usize, LineError),
 }
 
 /// Why a line is wrong.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum LineError {
     #[error("{NO_HEADER}")]
     NoHeader,
     #[error("unsupported export version {0}, expected version {VERSION}")]
@@ -109,7 +109,7 @@ pub(super) enum Fault {
 
 /// What tells an export of any version from something else.
 #[derive(Deserialize)]
-struct Marker {
+struct FormatMarker {
     format: String,
     version: u64,
 }
@@ -151,56 +151,56 @@ impl Archive {
     pub(super) fn read(source: impl Read, bytes_max: u64) -> Result<Self, ArchiveError> {
         let mut lines = text::Lines::new(source, bytes_max)?
             .filter(|line| !line.as_ref().is_ok_and(|(_, line)| text::is_ignored(line)));
-        let (mut end, first) = lines.next().ok_or(ArchiveError::Line(1, Fault::NoHeader))??;
+        let (mut end, first) = lines.next().ok_or(ArchiveError::Line(1, LineError::NoHeader))??;
         let header = read_header(&first).map_err(|fault| ArchiveError::Line(end, fault))?;
         let mut items = BTreeMap::new();
         for line in lines {
             let (number, text) = line?;
             let item = read_item(&text, &header).map_err(|fault| ArchiveError::Line(number, fault))?;
             if let Some(earlier) = items.insert(item.key.clone(), item) {
-                return Err(ArchiveError::Line(number, Fault::Duplicate(earlier.key)));
+                return Err(ArchiveError::Line(number, LineError::Duplicate(earlier.key)));
             }
             end = number;
         }
         let found = items.len() as u64;
         if found < header.items {
-            return Err(ArchiveError::Line(end, Fault::Count { expected: header.items, found }));
+            return Err(ArchiveError::Line(end, LineError::Count { expected: header.items, found }));
         }
         Ok(Self { header, items: items.into_values().collect() })
     }
 }
 
-fn read_header(text: &str) -> Result<Header, Fault> {
+fn read_header(text: &str) -> Result<ExportHeader, LineError> {
     let is_meant = text.trim_start().starts_with('{') && text.contains(FORMAT);
-    let marker: Marker =
-        serde_json::from_str(text).map_err(|error| if is_meant { error.into() } else { Fault::NoHeader })?;
+    let marker: FormatMarker = serde_json::from_str(text)
+        .map_err(|error| if is_meant { error.into() } else { LineError::NoHeader })?;
     if marker.format != FORMAT {
-        return Err(Fault::NoHeader);
+        return Err(LineError::NoHeader);
     }
     if marker.version != VERSION {
-        return Err(Fault::Version(marker.version));
+        return Err(LineError::Version(marker.version));
     }
     Ok(serde_json::from_str(text)?)
 }
 
-fn read_item(text: &str, header: &Header) -> Result<ConfigItem, Fault> {
+fn read_item(text: &str, header: &ExportHeader) -> Result<ConfigItem, LineError> {
     let item: ConfigItem = match serde_json::from_str(text) {
         Err(_) if !text.contains("\"mod_revision\"") => serde_json::from_str::<AddedItem>(text)?.into(),
         exported => exported?,
     };
     let key = ConfigKey::new(item.key.clone())?;
     if !key.as_str().starts_with(&header.prefix) {
-        return Err(Fault::OutsidePrefix(header.prefix.clone()));
+        return Err(LineError::OutsidePrefix(header.prefix.clone()));
     }
-    let value_bytes = item.value.as_ref().ok_or(Fault::NoValue)?.len();
+    let value_bytes = item.value.as_ref().ok_or(LineError::NoValue)?.len();
     if limits::VALUE_BYTES_MAX < value_bytes {
-        return Err(Fault::ValueTooLarge);
+        return Err(LineError::ValueTooLarge);
     }
     if limits::CONTENT_TYPE_BYTES_MAX < item.content_type.len() {
-        return Err(Fault::ContentTypeTooLong);
+        return Err(LineError::ContentTypeTooLong);
     }
     if item.managed_by.as_ref().is_some_and(|manager| limits::LABEL_BYTES_MAX < manager.len()) {
-        return Err(Fault::ManagerTooLong);
+        return Err(LineError::ManagerTooLong);
     }
     Ok(item)
 }
@@ -222,20 +222,20 @@ mod tests {
         }
     }
 
-    fn text(header: &Header, items: &[ConfigItem]) -> String {
+    fn text(header: &ExportHeader, items: &[ConfigItem]) -> String {
         items.iter().fold(line(header), |text, item| text + &line(item))
     }
 
-    fn refusal(text: &str) -> String {
+    fn message(text: &str) -> String {
         Archive::read(text.as_bytes(), u64::MAX).unwrap_err().to_string()
     }
 
-    fn header(items: u64) -> Header {
-        Header::new("default", 812, "app/", items)
+    fn header(items: u64) -> ExportHeader {
+        ExportHeader::new("default", 812, "app/", items)
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn an_export_round_trips() {
         let owned = ConfigItem {
             session: Some("s".to_owned()),
             managed_by: Some("git".to_owned()),
@@ -262,22 +262,22 @@ mod tests {
     #[test]
     fn only_an_export_of_this_version_is_read() {
         for other in ["", "hello\n", "{}\n", "{\"format\":\"x\",\"version\":1}\n"] {
-            assert_eq!(refusal(other), format!("line 1: {NO_HEADER}"), "{other}");
+            assert_eq!(message(other), format!("line 1: {NO_HEADER}"), "{other}");
         }
         let quoted = line(&header(0)).replace("\"version\":1", "\"version\":\"1\"");
-        assert!(refusal(&quoted).starts_with("line 1: invalid type: string \"1\", expected u64 at column "));
-        let newer = line(&Header { version: 2, ..header(0) });
-        assert_eq!(refusal(&newer), "line 1: unsupported export version 2, expected version 1");
+        assert!(message(&quoted).starts_with("line 1: invalid type: string \"1\", expected u64 at column "));
+        let newer = line(&ExportHeader { version: 2, ..header(0) });
+        assert_eq!(message(&newer), "line 1: unsupported export version 2, expected version 1");
     }
 
     #[test]
-    fn a_malformed_line_is_told_by_its_number() {
+    fn a_malformed_line_is_reported_with_its_number() {
         let good = text(&header(2), &[item("app/a", b"")]);
         for bad in ["{", "{}", "[]", r#"{"key":"app/b"}"#, r#"{"key":"app/b","value":"","type":"a/b"}"#] {
-            let refusal = refusal(&format!("{good}{bad}\n"));
-            assert!(refusal.starts_with("line 3: "), "{bad}: {refusal}");
+            let message = message(&format!("{good}{bad}\n"));
+            assert!(message.starts_with("line 3: "), "{bad}: {message}");
         }
-        let after = |next: ConfigItem| refusal(&(good.clone() + &line(&next)));
+        let after = |next: ConfigItem| message(&(good.clone() + &line(&next)));
         assert!(after(item("app/a", b"")).contains("\"app/a\" occurs twice"));
         assert!(after(item("other/a", b"")).contains("does not start with the header's prefix \"app/\""));
         assert!(after(item("app//b", b"")).starts_with("line 3: "));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_lost_its_end_is_not_taken_for_a_smaller_one() {
+    fn a_truncated_file_is_rejected() {
         let whole = text(&header(2), &[item("app/a", b"1"), item("app/b", b"2")]);
         for cut in 0..whole.len() - 1 {
             assert!(Archive::read(&whole.as_bytes()[..cut], u64::MAX).is_err(), "cut at {cut}");

@@ -11,7 +11,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use tempfile::{NamedTempFile, TempPath};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::config::item::{find, place, tell_written};
+use crate::config::item::{describe_key, find, print_written};
 use crate::config::value;
 use crate::descendants::{Descendants, GRACE_DEFAULT};
 use crate::output;
@@ -36,17 +36,17 @@ pub(super) struct EditArgs {
 /// `holdfast config edit`.
 pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
     let EditArgs { key, content_type } = args;
-    let what = format!("edit {}", place(target, &key));
+    let what = format!("edit {}", describe_key(target, &key));
     let item = find(target, &key, None).await.map_err(|error| target.failed(&what, &error))?;
     let before = text_of(target, &what, item.as_ref())?;
-    let draft = Draft::new(&key, &before).map_err(|error| cannot_keep(&what, &error))?;
-    let is_finished = open_editor(&what, draft.path()).await?;
-    let after = draft.read().map_err(|error| cannot_keep(&what, &error))?;
+    let edit_file = EditFile::new(&key, &before).map_err(|error| temp_file_error(&what, &error))?;
+    let is_finished = open_editor(&what, edit_file.path()).await?;
+    let after = edit_file.read().map_err(|error| temp_file_error(&what, &error))?;
     let after = without_added_mark(&before, after);
     if !is_finished {
         let fatal =
             Fatal::new(ExitReason::Refused, format!("cannot {what}: terminated; nothing was changed"));
-        return Err(if after == before.as_bytes() { fatal } else { draft.kept(fatal, &key) });
+        return Err(if after == before.as_bytes() { fatal } else { edit_file.kept(fatal, &key) });
     }
     let same_type = content_type
         .as_deref()
@@ -68,8 +68,8 @@ pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
         },
     };
     match target.client().put_config(&target.namespace, &key, after, &content_type, &options).await {
-        Ok(answer) => tell_written(target, &key, answer.value.mod_revision, answer.value.created),
-        Err(error) => Err(draft.kept(target.failed(&what, &error), &key)),
+        Ok(response) => print_written(target, &key, response.value.mod_revision, response.value.created),
+        Err(error) => Err(edit_file.kept(target.failed(&what, &error), &key)),
     }
 }
 
@@ -93,11 +93,11 @@ fn without_added_mark(before: &str, after: Vec<u8>) -> Vec<u8> {
 }
 
 /// A value on its way through the editor, in a file that only this user can read.
-struct Draft {
+struct EditFile {
     path: TempPath,
 }
 
-impl Draft {
+impl EditFile {
     /// The file has the extension of the key, by which editors choose their colors.
     fn new(key: &str, text: &str) -> std::io::Result<Self> {
         let suffix = value::extension(key).map(|extension| format!(".{extension}")).unwrap_or_default();
@@ -137,7 +137,7 @@ fn kept_text(path: &Path, key: &str) -> String {
     )
 }
 
-fn cannot_keep(what: &str, error: &std::io::Error) -> Fatal {
+fn temp_file_error(what: &str, error: &std::io::Error) -> Fatal {
     Fatal::new(ExitReason::Refused, format!("cannot {what}: temporary file error: {error}"))
 }
 
@@ -186,21 +186,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_draft_has_the_extension_of_its_key_and_goes_with_its_owner() {
-        let draft = Draft::new("app/settings.json", "{}").unwrap();
-        let path = draft.path().to_owned();
+    fn the_file_has_the_extension_of_its_key_and_is_deleted_on_drop() {
+        let edit_file = EditFile::new("app/settings.json", "{}").unwrap();
+        let path = edit_file.path().to_owned();
         assert_eq!(path.extension().and_then(|extension| extension.to_str()), Some("json"));
-        assert_eq!(draft.read().unwrap(), b"{}");
-        drop(draft);
+        assert_eq!(edit_file.read().unwrap(), b"{}");
+        drop(edit_file);
         assert!(!path.exists());
     }
 
     #[test]
-    fn a_draft_is_what_lies_at_its_path() {
-        let draft = Draft::new("app/color", "blue").unwrap();
+    fn a_file_that_the_editor_replaced_is_read() {
+        let edit_file = EditFile::new("app/color", "blue").unwrap();
         let other = NamedTempFile::new().unwrap();
         std::fs::write(other.path(), "red").unwrap();
-        std::fs::rename(other.path(), draft.path()).unwrap();
-        assert_eq!(draft.read().unwrap(), b"red");
+        std::fs::rename(other.path(), edit_file.path()).unwrap();
+        assert_eq!(edit_file.read().unwrap(), b"red");
     }
 }

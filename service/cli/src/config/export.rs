@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_api::query::ListQuery;
 use holdfast_runtime::exit::Fatal;
 
-use crate::config::archive::{self, Header};
+use crate::config::archive::{self, ExportHeader};
 use crate::config::item::list_all;
 use crate::output;
 use crate::progress::Progress;
@@ -28,14 +28,14 @@ pub(super) async fn export(args: ExportArgs, target: &Target) -> Result<(), Fata
     // Counted first: the header says how much follows, and people see how much is left.
     let mut query = ListQuery { prefix, at_revision: at, ..ListQuery::default() };
     let counted = list_all(target, &query).await?;
-    let whole = counted.items.len() as u64;
+    let total = counted.items.len() as u64;
     let prefix = query.prefix.as_deref().unwrap_or_default();
-    let header = Header::new(namespace, counted.revision, prefix, whole);
+    let header = ExportHeader::new(namespace, counted.revision, prefix, total);
     output::bytes(archive::line(&header).as_bytes())?;
-    let mut progress = Progress::for_people();
+    let mut progress = Progress::on_terminal();
     query = ListQuery { values: true, at_revision: Some(counted.revision), ..query };
     let mut written = 0;
-    while written < whole {
+    while written < total {
         let page = target.client().list_config(namespace, &query).await;
         let what = format!("export keys from namespace {namespace}");
         let page = page.map_err(|error| target.failed(&what, &error))?.value;
@@ -43,7 +43,7 @@ pub(super) async fn export(args: ExportArgs, target: &Target) -> Result<(), Fata
         output::bytes(text.as_bytes())?;
         written += page.items.len() as u64;
         if let Some(progress) = &mut progress {
-            progress.tell(&format!("{written} of {whole} keys"), Some(whole.saturating_sub(written)));
+            progress.tell(&format!("{written} of {total} keys"), Some(total.saturating_sub(written)));
         }
         let Some(cursor) = page.next_cursor else { break };
         query = ListQuery { cursor: Some(cursor), at_revision: None, ..query };

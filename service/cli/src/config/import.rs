@@ -23,13 +23,13 @@ use http::HeaderValue;
 use serde::Serialize;
 
 use crate::config::archive::{Archive, ArchiveError};
-use crate::config::item::{cannot_read, list_all, place};
+use crate::config::item::{cannot_read, describe_key, list_all};
 use crate::output;
 use crate::progress::Progress;
 use crate::target::Target;
 
 /// How many writes are under way at a time.
-const WRITES_AT_A_TIME: usize = 16;
+const CONCURRENT_WRITES: usize = 16;
 /// The largest file by default. It is held in memory, to be checked before anything is written.
 const FILE_BYTES_MAX_DEFAULT: u64 = 1 << 30;
 
@@ -46,8 +46,8 @@ pub(super) struct ImportArgs {
     #[arg(long)]
     prune: bool,
     /// How to handle ephemeral keys, which belonged to a session when exported
-    #[arg(long, value_enum, value_name = "HOW", default_value_t = Ephemeral::Skip)]
-    ephemeral: Ephemeral,
+    #[arg(long, value_enum, value_name = "HOW", default_value_t = EphemeralPolicy::Skip)]
+    ephemeral: EphemeralPolicy,
     /// Refuse a larger file, because the whole file is held in memory
     #[arg(long, value_name = "BYTES", default_value_t = FILE_BYTES_MAX_DEFAULT)]
     max_bytes: u64,
@@ -55,7 +55,7 @@ pub(super) struct ImportArgs {
 
 /// What becomes of keys that belonged to a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Ephemeral {
+enum EphemeralPolicy {
     /// Do not import them
     Skip,
     /// Import them as permanent keys
@@ -64,7 +64,7 @@ enum Ephemeral {
 
 /// One write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Step {
+enum ImportStep {
     Create(ConfigItem),
     /// With the revision that is there.
     Update(ConfigItem, u64),
@@ -74,7 +74,7 @@ enum Step {
     },
 }
 
-impl Step {
+impl ImportStep {
     fn key(&self) -> &str {
         match self {
             Self::Create(item) | Self::Update(item, _) => &item.key,
@@ -85,8 +85,8 @@ impl Step {
 
 /// What an import does.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Plan {
-    steps: Vec<Step>,
+struct ImportPlan {
+    steps: Vec<ImportStep>,
     unchanged: u64,
     /// Keys of sessions that the file has.
     skipped: Vec<String>,
@@ -96,7 +96,7 @@ struct Plan {
 
 /// What an import did, or would do.
 #[derive(Debug, Serialize)]
-struct Report {
+struct ImportReport {
     dry_run: bool,
     created: Vec<String>,
     updated: Vec<String>,
@@ -121,13 +121,13 @@ pub(super) async fn import(args: ImportArgs, target: &Target) -> Result<(), Fata
     }
     let report = report(&plan, dry_run);
     if dry_run {
-        let lines: Vec<String> = plan.steps.iter().map(told).collect();
+        let lines: Vec<String> = plan.steps.iter().map(describe).collect();
         return output::answer(target.output, &report, |report| {
             lines.iter().try_for_each(|line| output::line(line))?;
             output::line(&summary(report))
         });
     }
-    carry_out(target, plan.steps).await?;
+    apply(target, plan.steps).await?;
     output::answer(target.output, &report, |report| output::line(&summary(report)))
 }
 
@@ -151,22 +151,27 @@ fn read(file: &Path, max_bytes: u64) -> Result<Archive, Fatal> {
     })
 }
 
-fn plan(items: Vec<ConfigItem>, present: Vec<ConfigItem>, prune: bool, ephemeral: Ephemeral) -> Plan {
+fn plan(
+    items: Vec<ConfigItem>,
+    present: Vec<ConfigItem>,
+    prune: bool,
+    ephemeral: EphemeralPolicy,
+) -> ImportPlan {
     let mut present: BTreeMap<String, ConfigItem> =
         present.into_iter().map(|item| (item.key.clone(), item)).collect();
-    let mut plan = Plan::default();
+    let mut plan = ImportPlan::default();
     for mut item in items {
         // A key that is in the file is never pruned, whatever becomes of it.
-        let there = present.remove(&item.key);
-        if item.session.is_some() && ephemeral == Ephemeral::Skip {
+        let existing = present.remove(&item.key);
+        if item.session.is_some() && ephemeral == EphemeralPolicy::Skip {
             plan.skipped.push(item.key);
             continue;
         }
         item.session = None;
-        match there {
-            None => plan.steps.push(Step::Create(item)),
-            Some(there) if is_same(&item, &there) => plan.unchanged += 1,
-            Some(there) => plan.steps.push(Step::Update(item, there.mod_revision)),
+        match existing {
+            None => plan.steps.push(ImportStep::Create(item)),
+            Some(existing) if is_same(&item, &existing) => plan.unchanged += 1,
+            Some(existing) => plan.steps.push(ImportStep::Update(item, existing.mod_revision)),
         }
     }
     if prune {
@@ -174,7 +179,7 @@ fn plan(items: Vec<ConfigItem>, present: Vec<ConfigItem>, prune: bool, ephemeral
             if item.session.is_some() {
                 plan.spared.push(key);
             } else {
-                plan.steps.push(Step::Delete { key, revision: item.mod_revision });
+                plan.steps.push(ImportStep::Delete { key, revision: item.mod_revision });
             }
         }
     }
@@ -182,8 +187,8 @@ fn plan(items: Vec<ConfigItem>, present: Vec<ConfigItem>, prune: bool, ephemeral
 }
 
 /// Whether a write would change nothing but revisions.
-fn is_same(item: &ConfigItem, there: &ConfigItem) -> bool {
-    let ConfigItem { key, value, content_type, session, managed_by, .. } = there;
+fn is_same(item: &ConfigItem, existing: &ConfigItem) -> bool {
+    let ConfigItem { key, value, content_type, session, managed_by, .. } = existing;
     item.key == *key
         && item.value == *value
         && item.content_type == *content_type
@@ -191,31 +196,31 @@ fn is_same(item: &ConfigItem, there: &ConfigItem) -> bool {
         && item.managed_by == *managed_by
 }
 
-fn report(plan: &Plan, dry_run: bool) -> Report {
-    let keys = |wanted: fn(&Step) -> bool| {
+fn report(plan: &ImportPlan, dry_run: bool) -> ImportReport {
+    let keys = |wanted: fn(&ImportStep) -> bool| {
         plan.steps.iter().filter(|step| wanted(step)).map(|step| step.key().to_owned()).collect()
     };
-    Report {
+    ImportReport {
         dry_run,
-        created: keys(|step| matches!(step, Step::Create(_))),
-        updated: keys(|step| matches!(step, Step::Update(..))),
-        deleted: keys(|step| matches!(step, Step::Delete { .. })),
+        created: keys(|step| matches!(step, ImportStep::Create(_))),
+        updated: keys(|step| matches!(step, ImportStep::Update(..))),
+        deleted: keys(|step| matches!(step, ImportStep::Delete { .. })),
         unchanged: plan.unchanged,
         skipped: plan.skipped.clone(),
     }
 }
 
-fn told(step: &Step) -> String {
+fn describe(step: &ImportStep) -> String {
     let verb = match step {
-        Step::Create(_) => "create",
-        Step::Update(..) => "update",
-        Step::Delete { .. } => "delete",
+        ImportStep::Create(_) => "create",
+        ImportStep::Update(..) => "update",
+        ImportStep::Delete { .. } => "delete",
     };
     format!("{verb}  {}", printable(step.key()))
 }
 
-fn summary(report: &Report) -> String {
-    let Report { dry_run, created, updated, deleted, unchanged, skipped } = report;
+fn summary(report: &ImportReport) -> String {
+    let ImportReport { dry_run, created, updated, deleted, unchanged, skipped } = report;
     let mut text = if *dry_run { "dry run: " } else { "" }.to_owned();
     text.push_str(&format!(
         "{} created, {} updated, {} deleted, {unchanged} unchanged",
@@ -230,9 +235,9 @@ fn summary(report: &Report) -> String {
 }
 
 /// Carries the steps out. The first failure ends it; what was written by then stays.
-async fn carry_out(target: &Target, steps: Vec<Step>) -> Result<(), Fatal> {
-    let whole = steps.len();
-    let mut progress = Progress::for_people();
+async fn apply(target: &Target, steps: Vec<ImportStep>) -> Result<(), Fatal> {
+    let total = steps.len();
+    let mut progress = Progress::on_terminal();
     let mut done = 0_usize;
     let mut writes = futures_util::stream::iter(steps)
         .map(|step| async move {
@@ -240,31 +245,31 @@ async fn carry_out(target: &Target, steps: Vec<Step>) -> Result<(), Fatal> {
             let outcome = write(target, step).await;
             (key, outcome)
         })
-        .buffer_unordered(WRITES_AT_A_TIME);
+        .buffer_unordered(CONCURRENT_WRITES);
     while let Some((key, outcome)) = writes.next().await {
         if let Err(error) = outcome {
-            let what = format!("import {}", place(target, &key));
+            let what = format!("import {}", describe_key(target, &key));
             let mut fatal = target.failed(&what, &error);
             fatal.reason.push_str(&format!(
-                "\n  {done} of {whole} changes were applied; run the import again to apply the rest"
+                "\n  {done} of {total} changes were applied; run the import again to apply the rest"
             ));
             return Err(fatal);
         }
         done += 1;
         if let Some(progress) = &mut progress {
-            progress.tell(&format!("{done} of {whole} keys"), Some((whole - done) as u64));
+            progress.tell(&format!("{done} of {total} keys"), Some((total - done) as u64));
         }
     }
     Ok(())
 }
 
-/// One write. It carries an idempotency key of its own, so that a lost answer does not make two of it.
-async fn write(target: &Target, step: Step) -> Result<(), ClientError> {
+/// One write. It carries an idempotency key of its own, so that a lost response does not make two of it.
+async fn write(target: &Target, step: ImportStep) -> Result<(), ClientError> {
     let namespace = &target.namespace;
     let (item, revision) = match step {
-        Step::Create(item) => (item, 0),
-        Step::Update(item, revision) => (item, revision),
-        Step::Delete { key, revision } => {
+        ImportStep::Create(item) => (item, 0),
+        ImportStep::Update(item, revision) => (item, revision),
+        ImportStep::Delete { key, revision } => {
             let condition = WriteCondition::Revision(ETag(revision));
             let options = WriteOptions { condition, ..WriteOptions::default() };
             target.client().delete_config(namespace, &key, &options).await?;
@@ -297,8 +302,8 @@ async fn write_by_txn(target: &Target, item: ConfigItem, revision: u64) -> Resul
         managed_by,
     };
     let request = TxnRequest { compare: vec![compare], success: vec![TxnOp::Put(put)], failure: Vec::new() };
-    let answer = target.client().txn(&target.namespace, &request, &TxnOptions::default()).await?;
-    if answer.value.succeeded {
+    let response = target.client().txn(&target.namespace, &request, &TxnOptions::default()).await?;
+    if response.value.succeeded {
         return Ok(());
     }
     let detail = format!("{key} was modified concurrently");
@@ -328,7 +333,7 @@ mod tests {
 
     #[test]
     fn only_what_differs_is_written_and_revisions_do_not_count() {
-        let there = |key: &str, value: &str| ConfigItem {
+        let existing = |key: &str, value: &str| ConfigItem {
             create_revision: 1,
             mod_revision: 2,
             version: 1,
@@ -345,44 +350,44 @@ mod tests {
             typed.clone(),
         ];
         let present = vec![
-            there("changed", "old"),
-            there("managed", "v"),
-            there("other", "v"),
-            there("same", "v"),
+            existing("changed", "old"),
+            existing("managed", "v"),
+            existing("other", "v"),
+            existing("same", "v"),
             ConfigItem { mod_revision: 2, ..owned("taken") },
-            there("typed", "v"),
+            existing("typed", "v"),
         ];
-        let expected = Plan {
+        let expected = ImportPlan {
             steps: vec![
-                Step::Update(item("changed", "new"), 2),
-                Step::Update(managed, 2),
-                Step::Create(item("new", "v")),
-                Step::Update(item("taken", "v"), 2),
-                Step::Update(typed, 2),
+                ImportStep::Update(item("changed", "new"), 2),
+                ImportStep::Update(managed, 2),
+                ImportStep::Create(item("new", "v")),
+                ImportStep::Update(item("taken", "v"), 2),
+                ImportStep::Update(typed, 2),
             ],
             unchanged: 1,
-            ..Plan::default()
+            ..ImportPlan::default()
         };
-        assert_eq!(plan(items, present, false, Ephemeral::Skip), expected);
+        assert_eq!(plan(items, present, false, EphemeralPolicy::Skip), expected);
     }
 
     #[test]
-    fn pruning_spares_what_the_file_has_and_what_a_session_owns() {
+    fn pruning_keeps_exported_and_ephemeral_keys() {
         let items = vec![item("a", "v"), owned("mine")];
         let present = vec![item("a", "v"), item("extra", "v"), item("mine", "v"), owned("theirs")];
-        let expected = Plan {
-            steps: vec![Step::Delete { key: "extra".to_owned(), revision: 9 }],
+        let expected = ImportPlan {
+            steps: vec![ImportStep::Delete { key: "extra".to_owned(), revision: 9 }],
             unchanged: 1,
             skipped: vec!["mine".to_owned()],
             spared: vec!["theirs".to_owned()],
         };
-        assert_eq!(plan(items, present, true, Ephemeral::Skip), expected);
+        assert_eq!(plan(items, present, true, EphemeralPolicy::Skip), expected);
     }
 
     #[test]
     fn keys_of_sessions_are_made_permanent_only_when_asked() {
-        let plan = plan(vec![owned("mine")], Vec::new(), false, Ephemeral::Permanent);
-        assert_eq!(plan.steps, [Step::Create(item("mine", "v"))]);
+        let plan = plan(vec![owned("mine")], Vec::new(), false, EphemeralPolicy::Permanent);
+        assert_eq!(plan.steps, [ImportStep::Create(item("mine", "v"))]);
         assert_eq!(plan.skipped, Vec::<String>::new());
         let report = report(&plan, true);
         assert_eq!(summary(&report), "dry run: 1 created, 0 updated, 0 deleted, 0 unchanged");

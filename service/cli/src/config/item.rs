@@ -120,11 +120,11 @@ pub(super) struct ListArgs {
 /// `holdfast config get`.
 pub(super) async fn get(args: GetArgs, target: &Target) -> Result<(), Fatal> {
     let GetArgs { key, at } = args;
-    let failed = |error: ClientError| target.failed(&format!("read {}", place(target, &key)), &error);
+    let failed = |error: ClientError| target.failed(&format!("read {}", describe_key(target, &key)), &error);
     if target.output == Format::Table {
         let query = ReadQuery { at_revision: at, ..ReadQuery::default() };
-        let answer = target.client().get_config(&target.namespace, &key, &query).await;
-        return output::bytes(&answer.map_err(failed)?.value.bytes);
+        let response = target.client().get_config(&target.namespace, &key, &query).await;
+        return output::bytes(&response.map_err(failed)?.value.bytes);
     }
     let item = find(target, &key, at).await.map_err(failed)?;
     let missing = || failed(Problem::new(ErrorCode::KeyNotFound, format!("key {key} does not exist")).into());
@@ -132,7 +132,7 @@ pub(super) async fn get(args: GetArgs, target: &Target) -> Result<(), Fatal> {
 }
 
 /// A key as messages name it.
-pub(super) fn place(target: &Target, key: &str) -> String {
+pub(super) fn describe_key(target: &Target, key: &str) -> String {
     format!("key {} in namespace {}", printable(key), target.namespace)
 }
 
@@ -156,20 +156,20 @@ pub(super) async fn find(
 
 /// What a write answers to programs.
 #[derive(Debug, Serialize)]
-struct Written<'a> {
+struct WriteOutput<'a> {
     key: &'a str,
     mod_revision: u64,
     created: bool,
 }
 
 /// Tells what a write did.
-pub(super) fn tell_written(
+pub(super) fn print_written(
     target: &Target,
     key: &str,
     mod_revision: u64,
     created: bool,
 ) -> Result<(), Fatal> {
-    let written = Written { key, mod_revision, created };
+    let written = WriteOutput { key, mod_revision, created };
     output::answer(target.output, &written, |written| {
         let verb = if written.created { "created" } else { "written" };
         output::line(&format!("{} {verb} at revision {}", printable(key), written.mod_revision))
@@ -190,10 +190,11 @@ pub(super) async fn put(args: PutArgs, target: &Target) -> Result<(), Fatal> {
         .unwrap_or_else(|| value::media_type(file.into_iter().chain([key.as_str()]), &bytes).to_owned());
     let options =
         WriteOptions { condition, guard: guard.into_guard(), managed_by, session, ..WriteOptions::default() };
-    let answer = target.client().put_config(&target.namespace, &key, bytes, &content_type, &options).await;
-    let written =
-        answer.map_err(|error| target.failed(&format!("write {}", place(target, &key)), &error))?.value;
-    tell_written(target, &key, written.mod_revision, written.created)
+    let response = target.client().put_config(&target.namespace, &key, bytes, &content_type, &options).await;
+    let written = response
+        .map_err(|error| target.failed(&format!("write {}", describe_key(target, &key)), &error))?
+        .value;
+    print_written(target, &key, written.mod_revision, written.created)
 }
 
 fn read_value(args: &ValueArgs) -> Result<Vec<u8>, Fatal> {
@@ -239,10 +240,13 @@ pub(super) async fn remove(args: RemoveArgs, target: &Target) -> Result<(), Fata
         Ok(_) => output::done(target.output, &format!("{} deleted", printable(&key))),
         Err(error) if if_match.is_none() && error.code() == Some(ErrorCode::RevisionMismatch) => {
             let advice = prefix_advice(target, &key).await.unwrap_or_default();
-            output::warning(&format!("{} does not exist; nothing was deleted{advice}", place(target, &key)));
+            output::warning(&format!(
+                "{} does not exist; nothing was deleted{advice}",
+                describe_key(target, &key)
+            ));
             Ok(())
         }
-        Err(error) => Err(target.failed(&format!("delete {}", place(target, &key)), &error)),
+        Err(error) => Err(target.failed(&format!("delete {}", describe_key(target, &key)), &error)),
     }
 }
 
@@ -323,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_larger_than_the_service_takes_is_refused_before_it_is_sent() {
+    fn an_oversized_value_is_rejected_before_it_is_sent() {
         let most = vec![0; limits::VALUE_BYTES_MAX];
         assert_eq!(read_limited(most.as_slice(), "f").unwrap().len(), most.len());
         let more = vec![0; limits::VALUE_BYTES_MAX + 1];

@@ -9,9 +9,9 @@
 mod archive;
 mod edit;
 mod export;
+mod history;
 mod import;
 mod item;
-mod past;
 mod value;
 mod watch;
 
@@ -97,7 +97,7 @@ enum Command {
     #[command(after_help = "Examples:
   holdfast config history app/settings.json
   holdfast config history app/settings.json --limit 1 -o json")]
-    History(past::HistoryArgs),
+    History(history::HistoryArgs),
     /// Compare two versions of a key
     ///
     /// Exits with 0 if the values are equal and with 1 if they differ.
@@ -107,7 +107,7 @@ enum Command {
   holdfast config diff app/settings.json 812
   holdfast config diff app/settings.json 812 840"
     )]
-    Diff(past::DiffArgs),
+    Diff(history::DiffArgs),
     /// Restore the value that a key had at an earlier revision
     ///
     /// The old value is written as a new version, so no history is lost. A deleted key is
@@ -118,7 +118,7 @@ enum Command {
   holdfast config history app/settings.json
   holdfast config rollback app/settings.json --to 812"
     )]
-    Rollback(past::RollbackArgs),
+    Rollback(history::RollbackArgs),
     /// Print changes as they happen, or run a command for each
     ///
     /// The watch resumes across node restarts and leader changes, and delivers every change
@@ -189,9 +189,9 @@ pub async fn run(args: ConfigArgs, target: &Target) -> Result<ExitCode, Fatal> {
         Command::Edit(args) => edit::edit(args, target).await?,
         Command::Rm(args) => item::remove(args, target).await?,
         Command::List(args) => item::list(args, target).await?,
-        Command::History(args) => past::history(args, target).await?,
-        Command::Diff(args) => return past::diff(args, target).await,
-        Command::Rollback(args) => past::rollback(args, target).await?,
+        Command::History(args) => history::history(args, target).await?,
+        Command::Diff(args) => return history::diff(args, target).await,
+        Command::Rollback(args) => history::rollback(args, target).await?,
         Command::Watch(args) => watch::watch(args, target).await?,
         Command::Export(args) => export::export(args, target).await?,
         Command::Import(args) => import::import(args, target).await?,

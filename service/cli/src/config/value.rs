@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_preview_is_one_short_line_that_cannot_drive_the_terminal() {
+    fn a_preview_is_one_short_escaped_line() {
         assert_eq!(preview(b"blue"), "blue");
         assert_eq!(preview(b"blue\n"), "blue");
         assert_eq!(preview(b"a\nb"), "a…");

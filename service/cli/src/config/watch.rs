@@ -20,7 +20,7 @@ use crate::signal::StopSignal;
 use crate::target::Target;
 
 /// How long the stream is gone before people are told.
-const TROUBLE_TOLD_AFTER: Duration = Duration::from_secs(3);
+const DISCONNECT_WARNING_DELAY: Duration = Duration::from_secs(3);
 
 /// The flags of `holdfast config watch`.
 #[derive(Debug, Args)]
@@ -69,10 +69,10 @@ pub(super) async fn watch(args: WatchArgs, target: &Target) -> Result<(), Fatal>
     }
     let mut descendants = Descendants::adopt()
         .map_err(|error| Fatal::new(ExitReason::Refused, format!("cannot track child processes: {error}")))?;
-    let handler = Handler { namespace: target.namespace.clone(), command, exit_on_error };
+    let handler = ChangeHandler { namespace: target.namespace.clone(), command, exit_on_error };
     let outcome = async {
         while let Some(item) = next(&mut watch, &mut stop, target).await?
-            && handler.handle(item, &mut stop).await? == Went::On
+            && handler.handle(item, &mut stop).await? == Flow::Continue
         {
             descendants.reap();
         }
@@ -96,21 +96,21 @@ async fn next(
     stop: &mut StopSignal,
     target: &Target,
 ) -> Result<Option<WatchItem<Change>>, Fatal> {
-    let mut told = false;
+    let mut has_warned = false;
     loop {
         tokio::select! {
             biased;
             () = stop.received() => return Ok(None),
             item = Box::pin(watch.next()) => {
-                if told && item.is_ok() {
+                if has_warned && item.is_ok() {
                     output::complaint("reconnected; no changes were missed");
                 }
                 return item.map(Some).map_err(|error| failed(target, error));
             }
-            () = tokio::time::sleep(TROUBLE_TOLD_AFTER), if !told => {
+            () = tokio::time::sleep(DISCONNECT_WARNING_DELAY), if !has_warned => {
                 if let Some(trouble) = watch.trouble() {
                     output::complaint(&format!("not connected, retrying: {trouble}"));
-                    told = true;
+                    has_warned = true;
                 }
             }
         }
@@ -173,56 +173,57 @@ fn line(revision: u64, op: &str, key: &str, value: Option<&[u8]>) -> String {
 
 /// Whether to go on after a change was handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Went {
-    On,
+enum Flow {
+    Continue,
     Stopped,
 }
 
 /// The command that runs for each change.
-struct Handler {
+struct ChangeHandler {
     namespace: String,
     command: Vec<String>,
     exit_on_error: bool,
 }
 
 /// What a command is told.
-struct Occasion<'a> {
+struct Invocation<'a> {
     key: &'a str,
     op: &'a str,
     revision: u64,
     value: &'a [u8],
 }
 
-impl Handler {
+impl ChangeHandler {
     /// Runs the command once for each change of an item, in their order; for each key of a state as if it was put.
-    async fn handle(&self, item: WatchItem<Change>, stop: &mut StopSignal) -> Result<Went, Fatal> {
+    async fn handle(&self, item: WatchItem<Change>, stop: &mut StopSignal) -> Result<Flow, Fatal> {
         match item {
             WatchItem::State(state) => {
                 for item in &state.items {
                     let value = item.value.as_deref().unwrap_or_default();
-                    let occasion = Occasion { key: &item.key, op: "put", revision: item.mod_revision, value };
-                    if self.run(&occasion, stop).await? == Went::Stopped {
-                        return Ok(Went::Stopped);
+                    let invocation =
+                        Invocation { key: &item.key, op: "put", revision: item.mod_revision, value };
+                    if self.run(&invocation, stop).await? == Flow::Stopped {
+                        return Ok(Flow::Stopped);
                     }
                 }
             }
             WatchItem::Change(event) => {
                 for change in &event.changes {
                     let value = value_of(change).unwrap_or_default();
-                    let occasion =
-                        Occasion { key: change.key(), op: change.op(), revision: event.revision, value };
-                    if self.run(&occasion, stop).await? == Went::Stopped {
-                        return Ok(Went::Stopped);
+                    let invocation =
+                        Invocation { key: change.key(), op: change.op(), revision: event.revision, value };
+                    if self.run(&invocation, stop).await? == Flow::Stopped {
+                        return Ok(Flow::Stopped);
                     }
                 }
             }
             WatchItem::Progress(_) => {}
         }
-        Ok(Went::On)
+        Ok(Flow::Continue)
     }
 
-    async fn run(&self, occasion: &Occasion<'_>, stop: &mut StopSignal) -> Result<Went, Fatal> {
-        let Occasion { key, op, revision, value } = occasion;
+    async fn run(&self, invocation: &Invocation<'_>, stop: &mut StopSignal) -> Result<Flow, Fatal> {
+        let Invocation { key, op, revision, value } = invocation;
         let (program, arguments) = self.command.split_first().expect("a handler has a command");
         let child = Command::new(program)
             .args(arguments)
@@ -246,26 +247,26 @@ impl Handler {
                     biased;
                     status = child.wait() => status,
                     never = feed => match never {},
-                    () = stop.received() => return Ok(Went::Stopped),
+                    () = stop.received() => return Ok(Flow::Stopped),
                 }
             }
             Err(error) => Err(error),
         };
         let failure = match outcome {
-            Ok(status) if status.success() => return Ok(Went::On),
+            Ok(status) if status.success() => return Ok(Flow::Continue),
             Ok(status) => format!("{status}"),
             Err(error) => format!("cannot run the command: {error}"),
         };
-        let told = format!(
+        let message = format!(
             "{} failed on {op} of {} at revision {revision}: {failure}",
             printable(program),
             printable(key)
         );
         if self.exit_on_error {
-            return Err(Fatal::new(ExitReason::Refused, told));
+            return Err(Fatal::new(ExitReason::Refused, message));
         }
-        output::complaint(&told);
-        Ok(Went::On)
+        output::complaint(&message);
+        Ok(Flow::Continue)
     }
 }
 
@@ -274,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_one_line_that_cannot_drive_the_terminal() {
+    fn a_change_is_one_escaped_line() {
         assert_eq!(line(812, "put", "a", Some(b"blue\n")), "     812  put     a  blue");
         assert_eq!(line(812, "delete", "a", None), "     812  delete  a");
         assert_eq!(line(812, "put", "a\u{1b}", Some(b"b\x1b")), "     812  put     a\\u{1b}  b\\u{1b}");

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// One line of the drawing.
-pub(super) struct Line {
+pub(super) struct ChartSeries {
     /// Its name in the legend.
     pub(super) label: String,
     /// Which part of the nodes knew of the change after each round, from round 0 on.
@@ -38,7 +38,7 @@ const COLOURS: [(&str, &str); 7] = [
 const DASHES: [&str; 7] = ["none", "8 4", "none", "2 4", "8 4", "none", "12 4 2 4"];
 
 /// Draws the lines under a title.
-pub(super) fn draw(title: &str, lines: &[Line]) -> String {
+pub(super) fn draw(title: &str, lines: &[ChartSeries]) -> String {
     let rounds = lines.iter().map(|line| line.shares.len()).max().unwrap_or(0).saturating_sub(1).max(1);
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\">\n\

@@ -11,7 +11,7 @@ use holdfast_core::gossip::SyncMode;
 use holdfast_core::gossip::simulation::{HealthCase, Mode, Spread, SpreadCase, observe, spread};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::gossip_sim::chart::Line;
+use crate::gossip_sim::chart::ChartSeries;
 use crate::output;
 
 /// Clusters that are simulated unless one is asked for.
@@ -174,7 +174,7 @@ fn health(args: &GossipSimArgs) -> String {
 /// Draws how changes spread, each way as a line.
 fn draw(path: &Path, modes: &[Mode], spreads: &[Spread], loss_percent: u64) -> Result<(), Fatal> {
     let rounds = spreads.iter().filter_map(|spread| spread.rounds().1).max().unwrap_or(DRAWN_ROUNDS);
-    let lines = modes.iter().zip(spreads).map(|(mode, spread)| Line {
+    let lines = modes.iter().zip(spreads).map(|(mode, spread)| ChartSeries {
         label: label(*mode),
         shares: (0..=rounds).map(|round| spread.reach_after(round)).collect(),
     });

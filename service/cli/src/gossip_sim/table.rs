@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_has_the_median_the_worst_and_what_it_cost() {
+    fn a_cell_has_the_median_the_worst_case_and_the_cost() {
         let change = |reached: &[usize]| Change { reached: reached.to_vec(), copies: 8 };
         let spread = |changes| Spread { nodes: 4, changes };
         assert_eq!(cell(&spread(vec![change(&[2, 4]), change(&[4]), change(&[1, 2, 4])])), "2–3 (2.0)");
@@ -104,13 +104,13 @@ mod tests {
     }
 
     #[test]
-    fn times_are_told_only_when_every_fault_was_noticed() {
+    fn times_are_shown_only_when_every_fault_was_detected() {
         assert_eq!(seconds(&[5_000, 1_000, 3_400]), "3.4–5.0 s");
         assert_eq!(seconds(&[1_000; FAULTS - 1]), "timed out");
     }
 
     #[test]
-    fn a_table_is_one_that_markdown_reads() {
+    fn a_table_is_valid_markdown() {
         let rows = [vec!["1".to_owned(), "2".to_owned()]];
         let headings = ["a".to_owned(), "b".to_owned()];
         assert_eq!(markdown(&headings, rows.into_iter()), "| a | b |\n|---:|---:|\n| 1 | 2 |\n");

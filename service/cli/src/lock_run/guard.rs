@@ -32,11 +32,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
 use crate::descendants::Descendants;
-use crate::lock_run::link::{Link, Order, Report, receive_descriptor, send_descriptor};
-use crate::lock_run::signals::{Relayed, Signals};
-use crate::lock_run::step;
+use crate::lock_run::channel::{GuardChannel, GuardEvent, GuardRequest, receive_descriptor, send_descriptor};
+use crate::lock_run::reexec;
+use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::terminal;
-use crate::lock_run::timing::{Countdown, Due, boot_ms};
+use crate::lock_run::timing::{Countdown, DueAction, boot_ms};
 
 /// Runs the guard: its arguments are the time between TERM and KILL, the margin, the end of the lease, whether to keep
 /// daemons, and the command.
@@ -44,20 +44,20 @@ use crate::lock_run::timing::{Countdown, Due, boot_ms};
 /// # Errors
 /// When it cannot do its work; main sees that the socket ends.
 pub(super) fn run(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCode> {
-    let (kill_after_ms, margin_ms) = (step::argument(&mut args)?, step::argument(&mut args)?);
-    let countdown = Countdown::start(kill_after_ms, margin_ms, step::argument(&mut args)?);
+    let (kill_after_ms, margin_ms) = (reexec::argument(&mut args)?, reexec::argument(&mut args)?);
+    let countdown = Countdown::start(kill_after_ms, margin_ms, reexec::argument(&mut args)?);
     let leftovers =
-        Leftovers { grace: Duration::from_millis(kill_after_ms), keep_daemons: step::argument(&mut args)? };
+        Leftovers { grace: Duration::from_millis(kill_after_ms), keep_daemons: reexec::argument(&mut args)? };
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let stdin = receive_descriptor(&socket)?;
     // A runtime on this thread alone.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let link = Link::new(socket)?;
-        let started = Started::new(args).inspect_err(|error| {
-            link.tell(&Report::Failed { reason: error.to_string() });
+        let channel = GuardChannel::new(socket)?;
+        let started = SpawnedCommand::new(args).inspect_err(|error| {
+            channel.send(&GuardEvent::Failed { reason: error.to_string() });
         })?;
-        Guard::new(countdown, leftovers, link, stdin, started).watch().await
+        CommandGuard::new(countdown, leftovers, channel, stdin, started).supervise().await
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -71,42 +71,42 @@ struct Leftovers {
 }
 
 /// The command, which waits to begin, and what tells about it.
-struct Started {
+struct SpawnedCommand {
     /// Kept so that these signals go on to be caught.
     signals: Signals,
     /// Changes of the command.
-    changes: tokio::signal::unix::Signal,
+    sigchld: tokio::signal::unix::Signal,
     timer: BootTimer,
     gate: UnixStream,
     child: Child,
     descendants: Descendants,
 }
 
-impl Started {
+impl SpawnedCommand {
     fn new(command: impl Iterator<Item = OsString>) -> io::Result<Self> {
         let signals = Signals::catch()?;
         // Before the command starts, so that its end cannot be missed.
-        let changes = signal(SignalKind::child())?;
+        let sigchld = signal(SignalKind::child())?;
         let timer = BootTimer::new()?;
         let (gate, theirs) = UnixStream::pair()?;
         let mut descendants = Descendants::adopt()?;
         let child = spawn(theirs, command)?;
         descendants.set_leader(Pid::from_child(&child));
-        Ok(Self { signals, changes, timer, gate, child, descendants })
+        Ok(Self { signals, sigchld, timer, gate, child, descendants })
     }
 }
 
 /// The command under guard.
-struct Guard {
+struct CommandGuard {
     countdown: Countdown,
     timer: BootTimer,
-    link: Link,
+    channel: GuardChannel,
     /// Whether main is there to be listened to.
-    main_lives: bool,
+    main_is_alive: bool,
     /// What the command still waits for; it begins when it gets its standard input.
     gate: Option<(UnixStream, OwnedFd)>,
     child: Child,
-    changes: tokio::signal::unix::Signal,
+    sigchld: tokio::signal::unix::Signal,
     descendants: Descendants,
     leftovers: Leftovers,
     /// Where the terminal goes back to, while the command has it.
@@ -114,18 +114,24 @@ struct Guard {
     _signals: Signals,
 }
 
-impl Guard {
-    fn new(countdown: Countdown, leftovers: Leftovers, link: Link, stdin: OwnedFd, started: Started) -> Self {
-        let Started { signals, changes, timer, gate, child, descendants } = started;
-        link.tell(&Report::Started { pid: Pid::from_child(&child).as_raw_nonzero().get() });
+impl CommandGuard {
+    fn new(
+        countdown: Countdown,
+        leftovers: Leftovers,
+        channel: GuardChannel,
+        stdin: OwnedFd,
+        started: SpawnedCommand,
+    ) -> Self {
+        let SpawnedCommand { signals, sigchld, timer, gate, child, descendants } = started;
+        channel.send(&GuardEvent::Started { pid: Pid::from_child(&child).as_raw_nonzero().get() });
         Self {
             countdown,
             timer,
-            link,
-            main_lives: true,
+            channel,
+            main_is_alive: true,
             gate: Some((gate, stdin)),
             child,
-            changes,
+            sigchld,
             descendants,
             leftovers,
             terminal_home: None,
@@ -134,10 +140,10 @@ impl Guard {
     }
 
     /// Supervises the command until it and its descendants are dead. The lease is enforced throughout.
-    async fn watch(mut self) -> io::Result<()> {
+    async fn supervise(mut self) -> io::Result<()> {
         let code = loop {
-            self.step(None).await?;
-            if let Some(code) = self.look()? {
+            self.handle_next_event(None).await?;
+            if let Some(code) = self.poll_command()? {
                 break code;
             }
         };
@@ -146,7 +152,7 @@ impl Guard {
         }
         if !self.wait_for_leftovers().await? && !self.countdown.is_over() {
             self.descendants.signal(RawSignal::TERM);
-            self.link.tell(&Report::Leftovers);
+            self.channel.send(&GuardEvent::Leftovers);
             self.wait_for_leftovers().await?;
         }
         self.finish(code).await
@@ -159,81 +165,81 @@ impl Guard {
             if deadline <= Instant::now() {
                 return Ok(false);
             }
-            self.step(Some(deadline)).await?;
+            self.handle_next_event(Some(deadline)).await?;
         }
         Ok(true)
     }
 
     /// Waits for the next event or the deadline, and handles it.
-    async fn step(&mut self, deadline: Option<Instant>) -> io::Result<()> {
-        self.do_what_is_due().await?;
+    async fn handle_next_event(&mut self, deadline: Option<Instant>) -> io::Result<()> {
+        self.enforce_lease().await?;
         tokio::select! {
             // Time first: whatever main says, it cannot put off what is due.
             biased;
             fired = self.timer.fired() => fired?,
             // Orphans must not pile up as zombies while the command runs.
-            _ = self.changes.recv() => {
+            _ = self.sigchld.recv() => {
                 self.descendants.reap();
             }
-            order = self.link.next(), if self.main_lives => match order {
-                Some(order) => self.obey(order),
-                None => self.main_is_gone(),
+            request = self.channel.next(), if self.main_is_alive => match request {
+                Some(request) => self.handle_request(request),
+                None => self.on_main_exit(),
             },
             () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
         }
         Ok(())
     }
 
-    async fn do_what_is_due(&mut self) -> io::Result<()> {
+    async fn enforce_lease(&mut self) -> io::Result<()> {
         if seeded_bugs::active(SeededBug::GuardIgnoresDeadline) {
             return self.timer.disarm();
         }
         loop {
             match self.countdown.due(boot_ms()) {
-                Due::NothingUntil(at_ms) => return self.timer.arm(at_ms),
-                Due::Nothing => return self.timer.disarm(),
-                Due::Terminate => {
+                DueAction::NothingUntil(at_ms) => return self.timer.arm(at_ms),
+                DueAction::Nothing => return self.timer.disarm(),
+                DueAction::Terminate => {
                     self.descendants.signal(RawSignal::TERM);
-                    self.link.tell(&Report::ExitReason);
+                    self.channel.send(&GuardEvent::Terminating);
                 }
-                Due::Kill => {
+                DueAction::Kill => {
                     self.descendants.kill().await;
                 }
             }
         }
     }
 
-    fn obey(&mut self, order: Order) {
-        match order {
-            Order::Go { terminal_home } => {
+    fn handle_request(&mut self, request: GuardRequest) {
+        match request {
+            GuardRequest::Go { terminal_home } => {
                 self.terminal_home = terminal_home.and_then(Pid::from_raw);
                 if let Some((gate, stdin)) = self.gate.take() {
-                    // It fails only when the command is dead before it began, which `look` sees.
+                    // It fails only when the command is dead before it began, which `poll_command` sees.
                     let _: io::Result<()> = send_descriptor(&gate, stdin);
                 }
             }
-            Order::Lease { end_ms } => self.countdown.renew(end_ms),
-            Order::Signal { signal } => {
+            GuardRequest::Lease { end_ms } => self.countdown.renew(end_ms),
+            GuardRequest::Signal { signal } => {
                 self.leftovers.keep_daemons &=
-                    !matches!(signal, Relayed::Term | Relayed::Int | Relayed::Quit);
+                    !matches!(signal, ForwardedSignal::Term | ForwardedSignal::Int | ForwardedSignal::Quit);
                 // The others go to one process group, as they would from a terminal.
-                if signal == Relayed::Term {
+                if signal == ForwardedSignal::Term {
                     self.descendants.signal(signal.raw());
                 } else {
                     self.descendants.signal_group(signal.raw());
                 }
             }
-            Order::Continue { terminal_home } => {
+            GuardRequest::Continue { terminal_home } => {
                 self.terminal_home = terminal_home.and_then(Pid::from_raw).or(self.terminal_home);
                 self.descendants.signal_group(RawSignal::CONT);
             }
-            Order::Kill => self.countdown.forfeit(boot_ms()),
+            GuardRequest::Kill => self.countdown.forfeit(boot_ms()),
         }
     }
 
     /// Nobody renews the lease any more.
-    fn main_is_gone(&mut self) {
-        self.main_lives = false;
+    fn on_main_exit(&mut self) {
+        self.main_is_alive = false;
         if !self.countdown.is_over() {
             self.countdown.end(boot_ms());
             self.descendants.signal(RawSignal::TERM);
@@ -242,7 +248,7 @@ impl Guard {
 
     /// What has become of the command: its exit code when it is dead. It is not collected yet, so that its process id and
     /// its group stay its own.
-    fn look(&self) -> io::Result<Option<u8>> {
+    fn poll_command(&self) -> io::Result<Option<u8>> {
         let wait =
             |options| waitid(WaitId::Pid(Pid::from_child(&self.child)), options | WaitIdOptions::NOHANG);
         if let Some(status) = wait(WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)? {
@@ -251,7 +257,7 @@ impl Guard {
         // A stop is asked for once: it would be told again and again otherwise.
         let stopped = wait(WaitIdOptions::STOPPED).unwrap_or_default();
         if let Some(signal) = stopped.and_then(|status| status.stopping_signal()) {
-            self.link.tell(&Report::Stopped { signal });
+            self.channel.send(&GuardEvent::Stopped { signal });
         }
         Ok(None)
     }
@@ -262,7 +268,7 @@ impl Guard {
         if let Some(home) = self.terminal_home {
             terminal::return_from(Pid::from_child(&self.child), home);
         }
-        self.link.tell(&Report::Ended { code, forced: self.countdown.is_over(), all_gone });
+        self.channel.send(&GuardEvent::Ended { code, forced: self.countdown.is_over(), all_gone });
         self.child.wait()?;
         Ok(())
     }
@@ -270,8 +276,8 @@ impl Guard {
 
 /// Starts the step that becomes the command, in a process group of its own.
 fn spawn(gate: UnixStream, command: impl Iterator<Item = OsString>) -> io::Result<Child> {
-    Command::new(step::PROGRAM)
-        .arg(step::COMMAND)
+    Command::new(reexec::PROGRAM)
+        .arg(reexec::COMMAND)
         .arg(getpid().as_raw_nonzero().to_string())
         .args(command)
         .process_group(0)

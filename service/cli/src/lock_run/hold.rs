@@ -11,25 +11,25 @@ use holdfast_api::client::{LockGuard, Lost};
 use rustix::process::{Pid, Signal as RawSignal, getpgrp};
 
 use crate::descendants::Descendants;
-use crate::lock_run::link::{Link, Order, Report, send_descriptor};
-use crate::lock_run::signals::{Relayed, Signals};
-use crate::lock_run::terminal::{self, Terminal};
+use crate::lock_run::channel::{GuardChannel, GuardEvent, GuardRequest, send_descriptor};
+use crate::lock_run::signals::{ForwardedSignal, Signals};
+use crate::lock_run::terminal::{self, ControllingTerminal};
 use crate::lock_run::timing::boot_ms;
-use crate::lock_run::{Run, brief, name_variable, say, step};
+use crate::lock_run::{LockRun, brief, name_variable, notify, reexec};
 
 /// The exit code of a command that KILL ended.
 const KILLED: u8 = 128 + 9;
 
 /// The lock is held, and the command is to run.
-pub(super) struct Held<'a> {
-    pub(super) run: &'a Run<'a>,
+pub(super) struct LockHolder<'a> {
+    pub(super) run: &'a LockRun<'a>,
     pub(super) guard: &'a LockGuard,
     pub(super) session: &'a str,
 }
 
 /// How it was held to the end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum HeldEnd {
+pub(super) enum RunOutcome {
     /// The command ended by itself.
     Command { code: u8, all_gone: bool },
     /// The guard ended the command, because the lock was lost or would have been.
@@ -40,9 +40,9 @@ pub(super) enum HeldEnd {
     NotStarted { reason: String },
 }
 
-impl HeldEnd {
-    /// What the guard saw. It may see the command dead by [`Watch::lose`] before it reads that the lock is lost.
-    fn seen(code: u8, forced: bool, all_gone: bool, lost: Option<Lost>) -> Self {
+impl RunOutcome {
+    /// What the guard saw. It may see the command dead by [`Supervisor::on_lock_lost`] before it reads that the lock is lost.
+    fn from_guard(code: u8, forced: bool, all_gone: bool, lost: Option<Lost>) -> Self {
         if forced || (lost.is_some() && code == KILLED) {
             Self::Forced { lost, all_gone }
         } else {
@@ -61,29 +61,29 @@ impl HeldEnd {
     }
 }
 
-impl Held<'_> {
+impl LockHolder<'_> {
     /// Runs the command under a guard until it is dead.
-    pub(super) async fn run_command(&self, signals: &mut Signals) -> HeldEnd {
+    pub(super) async fn run_command(&self, signals: &mut Signals) -> RunOutcome {
         // Adopted here too, in case the guard dies.
         let started = Descendants::adopt().and_then(|descendants| {
             let (socket, child) = self.start_guard()?;
-            Ok((Link::new(socket)?, child, descendants))
+            Ok((GuardChannel::new(socket)?, child, descendants))
         });
-        let (link, mut child, descendants) = match started {
+        let (channel, mut child, descendants) = match started {
             Ok(started) => started,
-            Err(error) => return HeldEnd::NotStarted { reason: error.to_string() },
+            Err(error) => return RunOutcome::NotStarted { reason: error.to_string() },
         };
-        let mut watch = Watch {
+        let mut supervisor = Supervisor {
             held: self,
-            link,
+            channel,
             descendants,
             group: None,
-            terminal: Terminal::controlling(),
+            terminal: ControllingTerminal::controlling(),
             command_has_terminal: false,
             own_stops: 0,
             lost: None,
         };
-        let end = watch.until_the_end(signals).await;
+        let end = supervisor.supervise(signals).await;
         // The socket has ended, so the guard is dead or about to be: nobody has to wait for it.
         let _: io::Result<Option<_>> = child.try_wait();
         end
@@ -92,14 +92,14 @@ impl Held<'_> {
     fn start_guard(&self) -> io::Result<(UnixStream, Child)> {
         let Self { run, guard, session } = self;
         let (ours, theirs) = UnixStream::pair()?;
-        let child = Command::new(step::PROGRAM)
-            .arg(step::GUARD)
+        let child = Command::new(reexec::PROGRAM)
+            .arg(reexec::GUARD)
             .arg(run.timing.kill_after_ms().to_string())
             .arg(run.timing.margin_ms().to_string())
             .arg(self.lease_end_ms().to_string())
             .arg(run.keep_daemons.to_string())
             .args(&run.command)
-            .env(name_variable(run.contest), &run.name)
+            .env(name_variable(run.kind), &run.name)
             .env("HOLDFAST_NAMESPACE", &run.target.namespace)
             .env("HOLDFAST_FENCING_TOKEN", guard.fencing_token().to_string())
             .env("HOLDFAST_SESSION", session)
@@ -121,14 +121,14 @@ impl Held<'_> {
 }
 
 /// Main's view of the command.
-struct Watch<'a> {
-    held: &'a Held<'a>,
-    link: Link,
+struct Supervisor<'a> {
+    held: &'a LockHolder<'a>,
+    channel: GuardChannel,
     /// The guard, the command and all that it started.
     descendants: Descendants,
     /// The command's process group, once it exists.
     group: Option<Pid>,
-    terminal: Option<Terminal>,
+    terminal: Option<ControllingTerminal>,
     /// Whether the terminal was handed to the command.
     command_has_terminal: bool,
     /// SIGTSTPs that this process sent to its own job and that have yet to come back to it.
@@ -136,74 +136,74 @@ struct Watch<'a> {
     lost: Option<Lost>,
 }
 
-impl Watch<'_> {
-    async fn until_the_end(&mut self, signals: &mut Signals) -> HeldEnd {
+impl Supervisor<'_> {
+    async fn supervise(&mut self, signals: &mut Signals) -> RunOutcome {
         let guard = self.held.guard;
         let mut lost = Box::pin(guard.lost());
         loop {
             // Made before the lease is read, so that no renewal is missed in between.
             let renewed = guard.renewed();
-            self.link.tell(&Order::Lease { end_ms: self.held.lease_end_ms() });
+            self.channel.send(&GuardRequest::Lease { end_ms: self.held.lease_end_ms() });
             tokio::pin!(renewed);
             loop {
                 tokio::select! {
                     biased;
-                    report = self.link.next() => match report {
-                        Some(report) => if let Some(end) = self.take_in(report) { return end },
+                    event = self.channel.next() => match event {
+                        Some(event) => if let Some(end) = self.handle_event(event) { return end },
                         None => return self.guard_died().await,
                     },
-                    reason = &mut lost, if self.lost.is_none() => self.lose(reason),
-                    signal = signals.next() => self.relay(signal),
+                    reason = &mut lost, if self.lost.is_none() => self.on_lock_lost(reason),
+                    signal = signals.next() => self.forward(signal),
                     () = &mut renewed, if self.lost.is_none() => break,
                 }
             }
         }
     }
 
-    fn take_in(&mut self, report: Report) -> Option<HeldEnd> {
-        match report {
-            Report::Started { pid } => {
+    fn handle_event(&mut self, event: GuardEvent) -> Option<RunOutcome> {
+        match event {
+            GuardEvent::Started { pid } => {
                 self.group = Pid::from_raw(pid);
                 if let Some(leader) = self.group {
                     self.descendants.set_leader(leader);
                 }
                 if terminal::is_for_the_command_alone() {
-                    self.hand_over_terminal();
+                    self.give_terminal_to_command();
                 }
-                self.link.tell(&Order::Go { terminal_home: self.terminal_home() });
+                self.channel.send(&GuardRequest::Go { terminal_home: self.terminal_home() });
             }
-            Report::Failed { reason } => return Some(HeldEnd::NotStarted { reason }),
-            Report::Stopped { signal } => self.command_stopped(signal),
-            Report::ExitReason => say(&format!(
+            GuardEvent::Failed { reason } => return Some(RunOutcome::NotStarted { reason }),
+            GuardEvent::Stopped { signal } => self.command_stopped(signal),
+            GuardEvent::Terminating => notify(&format!(
                 "cannot renew the lease on {}; sent SIGTERM to the command, SIGKILL follows in {}",
                 self.held.run.what(),
                 brief(Duration::from_millis(self.held.run.timing.kill_after_ms()))
             )),
-            Report::Leftovers => say(&format!(
+            GuardEvent::Leftovers => notify(&format!(
                 "processes that the command started were still running {} after it exited; sent SIGTERM \
                  (see --kill-after and --keep-daemons)",
                 brief(Duration::from_millis(self.held.run.timing.kill_after_ms()))
             )),
-            Report::Ended { code, forced, all_gone } => {
-                return Some(HeldEnd::seen(code, forced, all_gone, self.lost));
+            GuardEvent::Ended { code, forced, all_gone } => {
+                return Some(RunOutcome::from_guard(code, forced, all_gone, self.lost));
             }
         }
         None
     }
 
     /// The lock may be somebody else's. The guard is told, and not relied upon: it might be stopped.
-    fn lose(&mut self, reason: Lost) {
+    fn on_lock_lost(&mut self, reason: Lost) {
         self.lost = Some(reason);
-        self.link.tell(&Order::Kill);
+        self.channel.send(&GuardRequest::Kill);
         self.descendants.kill_below_children();
     }
 
-    fn relay(&mut self, signal: Relayed) {
-        if signal == Relayed::Tstp && 0 < self.own_stops {
+    fn forward(&mut self, signal: ForwardedSignal) {
+        if signal == ForwardedSignal::Tstp && 0 < self.own_stops {
             self.own_stops -= 1;
             return;
         }
-        self.link.tell(&Order::Signal { signal });
+        self.channel.send(&GuardRequest::Signal { signal });
     }
 
     /// The command needs the terminal, or Ctrl-Z stopped it.
@@ -214,7 +214,7 @@ impl Watch<'_> {
             return;
         }
         let wants_terminal = needs_terminal || self.command_has_terminal;
-        if !(needs_terminal && self.hand_over_terminal()) {
+        if !(needs_terminal && self.give_terminal_to_command()) {
             if terminal::can_stop() {
                 // Nothing is renewed meanwhile, so the guard ends the command if it takes too long.
                 self.own_stops += 1;
@@ -223,13 +223,13 @@ impl Watch<'_> {
                 return;
             }
             if wants_terminal {
-                self.hand_over_terminal();
+                self.give_terminal_to_command();
             }
         }
-        self.link.tell(&Order::Continue { terminal_home: self.terminal_home() });
+        self.channel.send(&GuardRequest::Continue { terminal_home: self.terminal_home() });
     }
 
-    fn hand_over_terminal(&mut self) -> bool {
+    fn give_terminal_to_command(&mut self) -> bool {
         let (Some(terminal), Some(group)) = (&self.terminal, self.group) else { return false };
         let handed = terminal.hand_to(group);
         self.command_has_terminal |= handed;
@@ -241,23 +241,26 @@ impl Watch<'_> {
     }
 
     /// The command got its death signal when the guard died; its descendants are killed here.
-    async fn guard_died(&self) -> HeldEnd {
-        HeldEnd::GuardDied { all_gone: self.descendants.kill().await }
+    async fn guard_died(&self) -> RunOutcome {
+        RunOutcome::GuardDied { all_gone: self.descendants.kill().await }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{HeldEnd, KILLED, Lost};
+    use super::{KILLED, Lost, RunOutcome};
 
     #[test]
-    fn a_command_that_died_of_the_loss_counts_as_lost_whoever_was_faster() {
+    fn a_command_killed_after_a_loss_counts_as_lost_whichever_process_killed_it() {
         let (lost, all_gone) = (Some(Lost::ClaimEnded), true);
-        let forced = HeldEnd::Forced { lost, all_gone };
-        assert_eq!(HeldEnd::seen(KILLED, true, all_gone, lost), forced);
-        assert_eq!(HeldEnd::seen(KILLED, false, all_gone, lost), forced);
+        let forced = RunOutcome::Forced { lost, all_gone };
+        assert_eq!(RunOutcome::from_guard(KILLED, true, all_gone, lost), forced);
+        assert_eq!(RunOutcome::from_guard(KILLED, false, all_gone, lost), forced);
         for (code, lost) in [(KILLED, None), (0, None), (0, lost)] {
-            assert_eq!(HeldEnd::seen(code, false, all_gone, lost), HeldEnd::Command { code, all_gone });
+            assert_eq!(
+                RunOutcome::from_guard(code, false, all_gone, lost),
+                RunOutcome::Command { code, all_gone }
+            );
         }
     }
 }

@@ -11,12 +11,12 @@
 //! What must never happen is that the command runs on after the service could have given the lock to somebody else. Main
 //! alone cannot see to that, because it may be stopped or killed: see [`guard`].
 
+mod acquire;
+mod channel;
 mod guard;
 mod hold;
-mod link;
+mod reexec;
 mod signals;
-mod step;
-mod take;
 mod terminal;
 mod timing;
 mod waiting;
@@ -30,18 +30,18 @@ use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::client::{Lost, Session};
 use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
-pub use step::run_hidden;
+pub use reexec::run_hidden;
 
-use crate::lock_run::hold::{Held, HeldEnd};
-use crate::lock_run::signals::{Relayed, Signals};
+use crate::lock_run::hold::{LockHolder, RunOutcome};
+use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::timing::Timing;
 use crate::output;
 use crate::target::Target;
 
 /// How long letting go may take, while somebody waits for the exit code.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same after the lock was lost, when there is probably nobody to answer.
-const LOST_RELEASE_PATIENCE: Duration = Duration::from_secs(1);
+const LOST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The exit codes, for the help.
 const EXIT_CODES: &str = "\
@@ -74,7 +74,7 @@ pub struct RunArgs {
     /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
     /// `forever`
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = wait)]
-    wait: Wait,
+    wait: WaitLimit,
     /// Grace period between SIGTERM and SIGKILL. Processes that outlive CMD get the same time
     /// to finish before SIGTERM
     /// [default: 5s, or a third of --ttl if that is less]
@@ -118,32 +118,32 @@ impl ShareArgs {
 
 /// How long to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wait {
+enum WaitLimit {
     /// Not longer than this; not at all when it is zero.
     For(Duration),
     /// As long as it takes.
     Forever,
 }
 
-fn wait(text: &str) -> Result<Wait, duration::DurationError> {
+fn wait(text: &str) -> Result<WaitLimit, duration::DurationError> {
     match text {
-        "0" => Ok(Wait::For(Duration::ZERO)),
-        "forever" => Ok(Wait::Forever),
-        time => duration::parse(time).map(Wait::For),
+        "0" => Ok(WaitLimit::For(Duration::ZERO)),
+        "forever" => Ok(WaitLimit::Forever),
+        time => duration::parse(time).map(WaitLimit::For),
     }
 }
 
 /// The environment variable in which the command finds the name of what is held.
-const fn name_variable(contest: ContestKind) -> &'static str {
-    match contest {
+const fn name_variable(kind: ContestKind) -> &'static str {
+    match kind {
         ContestKind::Lock => "HOLDFAST_LOCK",
         ContestKind::Election => "HOLDFAST_ELECTION",
     }
 }
 
 /// The command that shows who has it.
-const fn look_command(contest: ContestKind) -> &'static str {
-    match contest {
+const fn status_command(kind: ContestKind) -> &'static str {
+    match kind {
         ContestKind::Lock => "holdfast lock get",
         ContestKind::Election => "holdfast elect leader",
     }
@@ -151,7 +151,7 @@ const fn look_command(contest: ContestKind) -> &'static str {
 
 /// How a run ends, if not with the exit code of the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Exit {
+enum RunExit {
     /// Somebody else has it.
     NotAcquired,
     /// It was lost and the command was ended.
@@ -167,10 +167,10 @@ enum Exit {
     /// The command does not exist.
     NotFound,
     /// A signal came before there was a command to pass it on to.
-    Signalled(Relayed),
+    Signalled(ForwardedSignal),
 }
 
-impl Exit {
+impl RunExit {
     fn code(self) -> u8 {
         match self {
             Self::NotAcquired => 120,
@@ -180,8 +180,8 @@ impl Exit {
             Self::Failed => 125,
             Self::NotExecutable => 126,
             Self::NotFound => 127,
-            Self::Signalled(relayed) => {
-                128_u8.saturating_add(u8::try_from(relayed.raw().as_raw()).unwrap_or(u8::MAX))
+            Self::Signalled(forwarded) => {
+                128_u8.saturating_add(u8::try_from(forwarded.raw().as_raw()).unwrap_or(u8::MAX))
             }
         }
     }
@@ -190,41 +190,41 @@ impl Exit {
 /// A run that ends without the command's exit code, and why.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
-struct Failure {
-    exit: Exit,
+struct RunError {
+    exit: RunExit,
     /// What happened and what to do.
     reason: String,
 }
 
-impl Failure {
-    fn new(exit: Exit, reason: impl Into<String>) -> Self {
+impl RunError {
+    fn new(exit: RunExit, reason: impl Into<String>) -> Self {
         Self { exit, reason: reason.into() }
     }
 }
 
 /// One run.
 #[derive(Debug)]
-struct Run<'a> {
+struct LockRun<'a> {
     target: &'a Target,
-    contest: ContestKind,
+    kind: ContestKind,
     name: String,
     timing: Timing,
-    wait: Wait,
+    wait: WaitLimit,
     keep_daemons: bool,
     label: Option<String>,
     share: ShareArgs,
     command: Vec<OsString>,
 }
 
-impl Run<'_> {
+impl LockRun<'_> {
     /// How to see who has it.
-    fn look_advice(&self) -> String {
-        format!("`{} {}` shows the current holder", look_command(self.contest), self.name)
+    fn holder_advice(&self) -> String {
+        format!("`{} {}` shows the current holder", status_command(self.kind), self.name)
     }
 
     /// What is taken, for messages.
     fn what(&self) -> String {
-        format!("{} {}", self.contest, self.name)
+        format!("{} {}", self.kind, self.name)
     }
 }
 
@@ -235,17 +235,17 @@ impl Run<'_> {
 pub async fn run(
     args: RunArgs,
     share: ShareArgs,
-    contest: ContestKind,
+    kind: ContestKind,
     target: &Target,
 ) -> Result<ExitCode, Fatal> {
     let RunArgs { name, ttl, wait, kill_after, keep_daemons, label, command } = args;
     let timing =
         Timing::new(ttl, kill_after).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
-    let run = Run { target, contest, name, timing, wait, keep_daemons, label, share, command };
-    let code = match Box::pin(carry_out(&run)).await {
+    let run = LockRun { target, kind, name, timing, wait, keep_daemons, label, share, command };
+    let code = match Box::pin(execute(&run)).await {
         Ok(code) => code,
         Err(failure) => {
-            say(&failure.reason);
+            notify(&failure.reason);
             failure.exit.code()
         }
     };
@@ -253,21 +253,22 @@ pub async fn run(
 }
 
 /// Tells the person at the terminal, between the lines of the command.
-fn say(text: &str) {
+fn notify(text: &str) {
     output::complaint(&format!("holdfast: {text}"));
 }
 
-async fn carry_out(run: &Run<'_>) -> Result<u8, Failure> {
-    let mut signals = Signals::catch()
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot install signal handlers: {error}")))?;
-    let (session, guard) = Box::pin(take::take(run, &mut signals)).await?;
-    let held = Held { run, guard: &guard, session: session.id() };
+async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
+    let mut signals = Signals::catch().map_err(|error| {
+        RunError::new(RunExit::Failed, format!("cannot install signal handlers: {error}"))
+    })?;
+    let (session, guard) = Box::pin(acquire::acquire(run, &mut signals)).await?;
+    let held = LockHolder { run, guard: &guard, session: session.id() };
     let end = Box::pin(held.run_command(&mut signals)).await;
-    let outcome = conclude(run, &end);
+    let outcome = exit_code_of(run, &end);
     if end.nothing_runs() {
-        let_go(run, session, outcome.is_ok()).await;
+        release(run, session, outcome.is_ok()).await;
     } else {
-        say(&format!(
+        notify(&format!(
             "a process that the command started survived SIGKILL, so {} was not released; it expires within {}",
             run.what(),
             brief(run.timing.ttl())
@@ -277,38 +278,38 @@ async fn carry_out(run: &Run<'_>) -> Result<u8, Failure> {
 }
 
 /// What the end of the command means.
-fn conclude(run: &Run<'_>, end: &HeldEnd) -> Result<u8, Failure> {
+fn exit_code_of(run: &LockRun<'_>, end: &RunOutcome) -> Result<u8, RunError> {
     let what = run.what();
     match end {
-        HeldEnd::Command { code, .. } => Ok(*code),
-        HeldEnd::Forced { lost, .. } => {
+        RunOutcome::Command { code, .. } => Ok(*code),
+        RunOutcome::Forced { lost, .. } => {
             let (why, advice) = match lost {
-                Some(Lost::SessionEnded) => ("its session was ended", run.look_advice()),
-                Some(Lost::ClaimEnded) => ("it was released by another client", run.look_advice()),
+                Some(Lost::SessionEnded) => ("its session was ended", run.holder_advice()),
+                Some(Lost::ClaimEnded) => ("it was released by another client", run.holder_advice()),
                 Some(Lost::LeaseRanOut | Lost::GivenUp) | None => (
                     "no keepalive was acknowledged in time, or this process was suspended for too long",
                     "`holdfast cluster status` shows whether the cluster has a quorum".to_owned(),
                 ),
             };
             let reason = format!("lost {what}: {why}; the command was terminated\n  next:  {advice}");
-            Err(Failure::new(Exit::Lost, reason))
+            Err(RunError::new(RunExit::Lost, reason))
         }
-        HeldEnd::GuardDied { .. } => Err(Failure::new(
-            Exit::Failed,
+        RunOutcome::GuardDied { .. } => Err(RunError::new(
+            RunExit::Failed,
             format!("the guard process for {what} exited unexpectedly, so the command was killed"),
         )),
-        HeldEnd::NotStarted { reason } => {
-            Err(Failure::new(Exit::Failed, format!("cannot start the command: {reason}")))
+        RunOutcome::NotStarted { reason } => {
+            Err(RunError::new(RunExit::Failed, format!("cannot start the command: {reason}")))
         }
     }
 }
 
 /// Ends the session, and by that the claim: nobody has to wait for the TTL.
-async fn let_go(run: &Run<'_>, session: Session, held_to_the_end: bool) {
-    let patience = if held_to_the_end { RELEASE_PATIENCE } else { LOST_RELEASE_PATIENCE };
-    let released = tokio::time::timeout(patience, Box::pin(session.end())).await;
+async fn release(run: &LockRun<'_>, session: Session, held_to_the_end: bool) {
+    let timeout = if held_to_the_end { RELEASE_TIMEOUT } else { LOST_RELEASE_TIMEOUT };
+    let released = tokio::time::timeout(timeout, Box::pin(session.end())).await;
     if held_to_the_end && !matches!(released, Ok(Ok(()))) {
-        say(&format!(
+        notify(&format!(
             "the release of {} was not confirmed; it expires within {}",
             run.what(),
             brief(run.timing.ttl())
@@ -325,11 +326,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_is_a_time_or_zero_or_forever() {
-        assert_eq!(wait("0"), Ok(Wait::For(Duration::ZERO)));
-        assert_eq!(wait("0s"), Ok(Wait::For(Duration::ZERO)));
-        assert_eq!(wait("30s"), Ok(Wait::For(Duration::from_secs(30))));
-        assert_eq!(wait("forever"), Ok(Wait::Forever));
+    fn a_wait_is_a_duration_or_zero_or_forever() {
+        assert_eq!(wait("0"), Ok(WaitLimit::For(Duration::ZERO)));
+        assert_eq!(wait("0s"), Ok(WaitLimit::For(Duration::ZERO)));
+        assert_eq!(wait("30s"), Ok(WaitLimit::For(Duration::from_secs(30))));
+        assert_eq!(wait("forever"), Ok(WaitLimit::Forever));
         assert_eq!(wait("30"), Err(duration::DurationError::UnitMissing("30".to_owned())));
         assert_eq!(wait("ever"), Err(duration::DurationError::Malformed));
     }
@@ -337,17 +338,17 @@ mod tests {
     #[test]
     fn every_exit_code_is_in_the_help() {
         let exits = [
-            Exit::NotAcquired,
-            Exit::Lost,
-            Exit::Unreachable,
-            Exit::Denied,
-            Exit::Failed,
-            Exit::NotExecutable,
-            Exit::NotFound,
+            RunExit::NotAcquired,
+            RunExit::Lost,
+            RunExit::Unreachable,
+            RunExit::Denied,
+            RunExit::Failed,
+            RunExit::NotExecutable,
+            RunExit::NotFound,
         ];
         for exit in exits {
             assert!(EXIT_CODES.contains(&format!("\n  {}  ", exit.code())), "{exit:?}");
         }
-        assert_eq!(Exit::Signalled(Relayed::Term).code(), 143);
+        assert_eq!(RunExit::Signalled(ForwardedSignal::Term).code(), 143);
     }
 }

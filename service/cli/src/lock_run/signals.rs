@@ -11,7 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// A signal that whoever sends it to `holdfast` means for the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Relayed {
+pub(super) enum ForwardedSignal {
     /// The terminal is gone, or: read your configuration again.
     Hup,
     /// Ctrl-C.
@@ -30,7 +30,7 @@ pub(super) enum Relayed {
     Tstp,
 }
 
-impl Relayed {
+impl ForwardedSignal {
     /// All of them.
     pub(super) const ALL: [Self; 8] =
         [Self::Hup, Self::Int, Self::Quit, Self::Term, Self::Usr1, Self::Usr2, Self::Winch, Self::Tstp];
@@ -50,7 +50,7 @@ impl Relayed {
     }
 
     /// Whether it asks a program that does nothing else to end.
-    pub(super) const fn asks_to_end(self) -> bool {
+    pub(super) const fn is_termination(self) -> bool {
         match self {
             Self::Hup | Self::Int | Self::Quit | Self::Term => true,
             Self::Usr1 | Self::Usr2 | Self::Winch | Self::Tstp => false,
@@ -61,7 +61,7 @@ impl Relayed {
 /// The signals, caught. From the making on they no longer do to this process what they would.
 #[derive(Debug)]
 pub(super) struct Signals {
-    caught: Vec<(Relayed, Signal)>,
+    caught: Vec<(ForwardedSignal, Signal)>,
 }
 
 impl Signals {
@@ -72,22 +72,22 @@ impl Signals {
     /// When a signal cannot be caught.
     pub(super) fn catch() -> io::Result<Self> {
         let ignored = ignored_signals();
-        let mut caught = Vec::with_capacity(Relayed::ALL.len());
-        for relayed in Relayed::ALL {
-            let number = relayed.raw().as_raw();
+        let mut caught = Vec::with_capacity(ForwardedSignal::ALL.len());
+        for forwarded in ForwardedSignal::ALL {
+            let number = forwarded.raw().as_raw();
             if ignored >> (number - 1) & 1 == 0 {
-                caught.push((relayed, signal(SignalKind::from_raw(number))?));
+                caught.push((forwarded, signal(SignalKind::from_raw(number))?));
             }
         }
         Ok(Self { caught })
     }
 
     /// The next one.
-    pub(super) async fn next(&mut self) -> Relayed {
+    pub(super) async fn next(&mut self) -> ForwardedSignal {
         poll_fn(|context| {
-            for (relayed, stream) in &mut self.caught {
+            for (forwarded, stream) in &mut self.caught {
                 if stream.poll_recv(context).is_ready() {
-                    return Poll::Ready(*relayed);
+                    return Poll::Ready(*forwarded);
                 }
             }
             Poll::Pending
@@ -120,9 +120,10 @@ mod tests {
 
     #[test]
     fn every_signal_has_a_number_of_its_own() {
-        let mut numbers: Vec<i32> = Relayed::ALL.iter().map(|relayed| relayed.raw().as_raw()).collect();
+        let mut numbers: Vec<i32> =
+            ForwardedSignal::ALL.iter().map(|forwarded| forwarded.raw().as_raw()).collect();
         numbers.sort_unstable();
         numbers.dedup();
-        assert_eq!(numbers.len(), Relayed::ALL.len());
+        assert_eq!(numbers.len(), ForwardedSignal::ALL.len());
     }
 }

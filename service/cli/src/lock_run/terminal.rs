@@ -14,18 +14,18 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, getpgrp, getpid, getsid, kill_current_process_group, kill_process};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
-use crate::lock_run::step;
+use crate::lock_run::reexec;
 
 /// How long giving the terminal back may take.
-const RETURN_PATIENCE: Duration = Duration::from_secs(1);
+const RETURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The terminal that controls this process.
 #[derive(Debug)]
-pub(super) struct Terminal {
+pub(super) struct ControllingTerminal {
     device: File,
 }
 
-impl Terminal {
+impl ControllingTerminal {
     /// The terminal, if there is one.
     pub(super) fn controlling() -> Option<Self> {
         let device = OpenOptions::new().read(true).write(true).open("/dev/tty").ok()?;
@@ -75,8 +75,8 @@ pub(super) fn stop_self() {
 /// Gives the terminal back from the command's group, whose dead leader has not been collected yet. Only a process in the
 /// foreground may do that, so a step is started in that very group.
 pub(super) fn return_from(group: Pid, home: Pid) {
-    let mut command = Command::new(step::PROGRAM);
-    command.arg(step::RETURN_TERMINAL).arg(home.as_raw_nonzero().to_string());
+    let mut command = Command::new(reexec::PROGRAM);
+    command.arg(reexec::RETURN_TERMINAL).arg(home.as_raw_nonzero().to_string());
     command.process_group(group.as_raw_nonzero().get()).stdin(Stdio::null());
     // Without it, the shell that waits for this job takes the terminal by itself.
     if let Ok(mut child) = command.spawn() {
@@ -87,7 +87,7 @@ pub(super) fn return_from(group: Pid, home: Pid) {
 /// Waits for the step, and not for ever: it would be stopped if somebody else took the terminal at the same moment.
 fn wait_briefly(child: &mut Child) {
     let since = Instant::now();
-    while since.elapsed() < RETURN_PATIENCE {
+    while since.elapsed() < RETURN_TIMEOUT {
         match child.try_wait() {
             Ok(None) => std::thread::sleep(Duration::from_millis(1)),
             Ok(Some(_)) | Err(_) => return,
@@ -100,7 +100,7 @@ fn wait_briefly(child: &mut Child) {
 
 /// The step that gives the terminal back.
 pub(super) fn give_back(home: Pid) {
-    if let Some(terminal) = Terminal::controlling()
+    if let Some(terminal) = ControllingTerminal::controlling()
         && terminal.is_ours()
     {
         // Nobody is there to be told.

@@ -98,11 +98,11 @@ impl Timing {
     /// # Errors
     /// [`TimingError`] says which times would do.
     pub(super) fn new(ttl: Duration, kill_after: Option<Duration>) -> Result<Self, TimingError> {
-        let ttl_ms = whole_ms(ttl);
+        let ttl_ms = as_millis(ttl);
         if !(limits::TTL_MS_MIN..=limits::TTL_MS_MAX).contains(&ttl_ms) {
             return Err(TimingError::Ttl { ttl_ms });
         }
-        let kill_after_ms = kill_after.map_or(whole_ms(GRACE_DEFAULT).min(ttl_ms / 3), whole_ms);
+        let kill_after_ms = kill_after.map_or(as_millis(GRACE_DEFAULT).min(ttl_ms / 3), as_millis);
         let kill_after_ms_max = kill_after_ms_max(ttl_ms);
         if kill_after_ms_max < kill_after_ms {
             return Err(TimingError::KillAfter {
@@ -141,13 +141,13 @@ fn ttl_ms_min(kill_after_ms: u64) -> u64 {
     (limits::TTL_MS_MIN..limits::TTL_MS_MAX).step_by(100).find(fits).unwrap_or(limits::TTL_MS_MAX)
 }
 
-fn whole_ms(duration: Duration) -> u64 {
+fn as_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// What is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Due {
+pub(super) enum DueAction {
     /// Nothing before this time.
     NothingUntil(u64),
     /// TERM.
@@ -166,15 +166,15 @@ pub(super) enum Due {
 pub(super) struct Countdown {
     kill_after_ms: u64,
     margin_ms: u64,
-    phase: Phase,
+    phase: CountdownPhase,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum CountdownPhase {
     /// The lease is renewed again and again.
     Leased { until_ms: u64 },
     /// The command was told to end.
-    ExitReason { kill_at_ms: u64 },
+    Terminating { kill_at_ms: u64 },
     /// The command was killed.
     Killed,
 }
@@ -182,59 +182,61 @@ enum Phase {
 impl Countdown {
     /// Begins with a lease.
     pub(super) const fn start(kill_after_ms: u64, margin_ms: u64, lease_end_ms: u64) -> Self {
-        Self { kill_after_ms, margin_ms, phase: Phase::Leased { until_ms: lease_end_ms } }
+        Self { kill_after_ms, margin_ms, phase: CountdownPhase::Leased { until_ms: lease_end_ms } }
     }
 
     /// A renewal was answered.
     pub(super) fn renew(&mut self, lease_end_ms: u64) {
-        if let Phase::Leased { until_ms } = &mut self.phase {
+        if let CountdownPhase::Leased { until_ms } = &mut self.phase {
             *until_ms = (*until_ms).max(lease_end_ms);
         }
     }
 
     /// There will be no further renewal: the command gets its time to end, if the lease has that much left.
     pub(super) fn end(&mut self, now_ms: u64) {
-        if let Phase::Leased { until_ms } = self.phase {
+        if let CountdownPhase::Leased { until_ms } = self.phase {
             let kill_at_ms = (now_ms + self.kill_after_ms).min(until_ms.saturating_sub(self.margin_ms));
-            self.phase = Phase::ExitReason { kill_at_ms };
+            self.phase = CountdownPhase::Terminating { kill_at_ms };
         }
     }
 
     /// The lock may be another's already: no time is left.
     pub(super) fn forfeit(&mut self, now_ms: u64) {
         match &mut self.phase {
-            Phase::Leased { .. } => self.phase = Phase::ExitReason { kill_at_ms: now_ms },
-            Phase::ExitReason { kill_at_ms } => *kill_at_ms = now_ms.min(*kill_at_ms),
-            Phase::Killed => {}
+            CountdownPhase::Leased { .. } => self.phase = CountdownPhase::Terminating { kill_at_ms: now_ms },
+            CountdownPhase::Terminating { kill_at_ms } => *kill_at_ms = now_ms.min(*kill_at_ms),
+            CountdownPhase::Killed => {}
         }
     }
 
     /// Whether the command was told to end.
     pub(super) const fn is_over(&self) -> bool {
         match self.phase {
-            Phase::Leased { .. } => false,
-            Phase::ExitReason { .. } | Phase::Killed => true,
+            CountdownPhase::Leased { .. } => false,
+            CountdownPhase::Terminating { .. } | CountdownPhase::Killed => true,
         }
     }
 
     /// What is due; it counts as done.
-    pub(super) fn due(&mut self, now_ms: u64) -> Due {
+    pub(super) fn due(&mut self, now_ms: u64) -> DueAction {
         match self.phase {
-            Phase::Leased { until_ms } => {
+            CountdownPhase::Leased { until_ms } => {
                 let kill_at_ms = until_ms.saturating_sub(self.margin_ms);
                 let terminate_at_ms = kill_at_ms.saturating_sub(self.kill_after_ms);
                 if now_ms < terminate_at_ms {
-                    return Due::NothingUntil(terminate_at_ms);
+                    return DueAction::NothingUntil(terminate_at_ms);
                 }
-                self.phase = Phase::ExitReason { kill_at_ms };
-                Due::Terminate
+                self.phase = CountdownPhase::Terminating { kill_at_ms };
+                DueAction::Terminate
             }
-            Phase::ExitReason { kill_at_ms } if now_ms < kill_at_ms => Due::NothingUntil(kill_at_ms),
-            Phase::ExitReason { .. } => {
-                self.phase = Phase::Killed;
-                Due::Kill
+            CountdownPhase::Terminating { kill_at_ms } if now_ms < kill_at_ms => {
+                DueAction::NothingUntil(kill_at_ms)
             }
-            Phase::Killed => Due::Nothing,
+            CountdownPhase::Terminating { .. } => {
+                self.phase = CountdownPhase::Killed;
+                DueAction::Kill
+            }
+            CountdownPhase::Killed => DueAction::Nothing,
         }
     }
 }
@@ -264,18 +266,18 @@ mod tests {
     }
 
     #[test]
-    fn the_command_is_never_told_to_end_before_a_renewal_can_have_come() {
+    fn sigterm_is_never_due_before_a_renewal_can_have_arrived() {
         for ttl_ms in (limits::TTL_MS_MIN..=60_000).step_by(50) {
             let kill_after = Duration::from_millis(kill_after_ms_max(ttl_ms));
             let timing = Timing::new(Duration::from_millis(ttl_ms), Some(kill_after)).unwrap();
             let mut countdown =
                 Countdown::start(timing.kill_after_ms(), timing.margin_ms(), lease_ms(ttl_ms));
-            assert_eq!(countdown.due(renewed_ms(ttl_ms) - 1), Due::NothingUntil(renewed_ms(ttl_ms)));
+            assert_eq!(countdown.due(renewed_ms(ttl_ms) - 1), DueAction::NothingUntil(renewed_ms(ttl_ms)));
         }
     }
 
     #[test]
-    fn a_time_to_kill_that_does_not_fit_is_refused_with_the_numbers_that_would() {
+    fn an_excessive_kill_after_is_rejected_with_valid_alternatives() {
         let error = Timing::new(seconds(6), Some(seconds(5))).unwrap_err();
         assert_eq!(
             error.to_string(),
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ttl_that_the_service_would_refuse_is_refused_at_once() {
+    fn a_ttl_out_of_range_is_rejected_locally() {
         for ttl in [Duration::from_millis(999), seconds(3_601), Duration::MAX] {
             assert!(matches!(Timing::new(ttl, None), Err(TimingError::Ttl { .. })), "{ttl:?}");
         }
@@ -298,51 +300,51 @@ mod tests {
     #[test]
     fn without_renewal_term_comes_first_and_kill_a_margin_before_the_end_of_the_lease() {
         let mut countdown = Countdown::start(1_000, 150, 10_000);
-        assert_eq!(countdown.due(8_849), Due::NothingUntil(8_850));
-        assert_eq!(countdown.due(8_850), Due::Terminate);
+        assert_eq!(countdown.due(8_849), DueAction::NothingUntil(8_850));
+        assert_eq!(countdown.due(8_850), DueAction::Terminate);
         assert!(countdown.is_over());
-        assert_eq!(countdown.due(8_850), Due::NothingUntil(9_850));
-        assert_eq!(countdown.due(9_850), Due::Kill);
-        assert_eq!(countdown.due(20_000), Due::Nothing);
+        assert_eq!(countdown.due(8_850), DueAction::NothingUntil(9_850));
+        assert_eq!(countdown.due(9_850), DueAction::Kill);
+        assert_eq!(countdown.due(20_000), DueAction::Nothing);
     }
 
     #[test]
-    fn a_renewal_moves_the_end_away_but_never_nearer_and_not_after_term() {
+    fn a_renewal_only_extends_the_deadline_and_only_before_sigterm() {
         let mut countdown = Countdown::start(1_000, 150, 10_000);
         countdown.renew(12_000);
         countdown.renew(11_000);
-        assert_eq!(countdown.due(9_000), Due::NothingUntil(10_850));
-        assert_eq!(countdown.due(10_850), Due::Terminate);
+        assert_eq!(countdown.due(9_000), DueAction::NothingUntil(10_850));
+        assert_eq!(countdown.due(10_850), DueAction::Terminate);
         countdown.renew(20_000);
-        assert_eq!(countdown.due(11_850), Due::Kill);
+        assert_eq!(countdown.due(11_850), DueAction::Kill);
     }
 
     #[test]
-    fn an_end_without_further_renewal_gives_the_command_its_time_within_the_lease() {
+    fn the_grace_period_after_the_last_renewal_stays_within_the_lease() {
         let mut countdown = Countdown::start(1_000, 150, 10_000);
         countdown.end(2_000);
-        assert_eq!(countdown.due(2_999), Due::NothingUntil(3_000));
-        assert_eq!(countdown.due(3_000), Due::Kill);
+        assert_eq!(countdown.due(2_999), DueAction::NothingUntil(3_000));
+        assert_eq!(countdown.due(3_000), DueAction::Kill);
         let mut late = Countdown::start(1_000, 150, 10_000);
         late.end(9_500);
-        assert_eq!(late.due(9_850), Due::Kill);
+        assert_eq!(late.due(9_850), DueAction::Kill);
     }
 
     #[test]
     fn a_forfeited_lock_leaves_no_time() {
         let mut countdown = Countdown::start(1_000, 150, 10_000);
         countdown.forfeit(2_000);
-        assert_eq!(countdown.due(2_000), Due::Kill);
+        assert_eq!(countdown.due(2_000), DueAction::Kill);
         let mut ending = Countdown::start(1_000, 150, 10_000);
         ending.end(2_000);
         ending.forfeit(2_100);
-        assert_eq!(ending.due(2_100), Due::Kill);
+        assert_eq!(ending.due(2_100), DueAction::Kill);
     }
 
     #[test]
     fn a_clock_that_jumped_past_both_ends_the_command_at_once() {
         let mut countdown = Countdown::start(1_000, 150, 10_000);
-        assert_eq!(countdown.due(99_000), Due::Terminate);
-        assert_eq!(countdown.due(99_000), Due::Kill);
+        assert_eq!(countdown.due(99_000), DueAction::Terminate);
+        assert_eq!(countdown.due(99_000), DueAction::Kill);
     }
 }

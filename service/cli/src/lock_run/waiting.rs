@@ -8,14 +8,14 @@ use holdfast_api::locks::HolderView;
 use holdfast_api::terminal::printable;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::lock_run::say;
+use crate::lock_run::notify;
 
 /// How often the line on a terminal moves.
 const TICK_PERIOD: Duration = Duration::from_millis(120);
 
 /// The place in the queue, on standard error. Dropping it takes its line off the terminal.
 #[derive(Debug)]
-pub(super) struct WaitingLine {
+pub(super) struct WaitProgress {
     line: ProgressBar,
     what: String,
     /// The place and the holders' claims that were shown last, and how.
@@ -23,7 +23,7 @@ pub(super) struct WaitingLine {
     text: String,
 }
 
-impl WaitingLine {
+impl WaitProgress {
     /// Begins; nothing is shown before the first look.
     pub(super) fn start(what: &str) -> Self {
         let line = ProgressBar::new_spinner();
@@ -46,17 +46,17 @@ impl WaitingLine {
         let now = Some((view.position, holders));
         if self.shown != now {
             self.shown = now;
-            say(&format!("waiting for {text}"));
+            notify(&format!("waiting for {text}"));
         }
     }
 
     /// What was seen last.
-    pub(super) fn last_seen(&self) -> &str {
+    pub(super) fn last_status(&self) -> &str {
         &self.text
     }
 }
 
-impl Drop for WaitingLine {
+impl Drop for WaitProgress {
     fn drop(&mut self) {
         self.line.finish_and_clear();
     }

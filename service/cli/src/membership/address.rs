@@ -17,12 +17,12 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One member, and its view of the cluster.
-struct Node {
+struct MemberNode {
     at: Cluster,
     view: ClusterView,
 }
 
-impl Node {
+impl MemberNode {
     /// Reads the view again, and returns whether the same node responded.
     async fn refresh(&mut self) -> bool {
         let view = quick_view(&self.at).await.filter(|view| view.node_id == self.view.node_id);
@@ -62,8 +62,8 @@ impl Cluster {
         let others = first.view.members.iter().filter(|member| moved.iter().all(|node| node.id != member.id));
         let others = join_all(others.map(|member| self.member_node(member))).await;
         nodes.extend(others.into_iter().flatten());
-        if !nodes.iter().any(Node::leads) {
-            introduce(&nodes, &moved).await?;
+        if !nodes.iter().any(MemberNode::leads) {
+            distribute_addresses(&nodes, &moved).await?;
         }
         let leader = wait_for_leader(nodes).await?;
         let mut membership = MembershipView {
@@ -94,8 +94,8 @@ impl Cluster {
         ))
     }
 
-    async fn named_nodes(&self, urls: &[String]) -> Result<Vec<Node>, Fatal> {
-        let mut nodes: Vec<Node> = Vec::new();
+    async fn named_nodes(&self, urls: &[String]) -> Result<Vec<MemberNode>, Fatal> {
+        let mut nodes: Vec<MemberNode> = Vec::new();
         for url in urls {
             let at = Self::behind(self.endpoints.at_node(url)?);
             let view = at.view().await?;
@@ -121,16 +121,16 @@ impl Cluster {
                     "list each moved member of one cluster once",
                 ));
             }
-            nodes.push(Node { at, view });
+            nodes.push(MemberNode { at, view });
         }
         Ok(nodes)
     }
 
     /// Returns a member if it responds at the API address that the membership has.
-    async fn member_node(&self, member: &MemberView) -> Option<Node> {
+    async fn member_node(&self, member: &MemberView) -> Option<MemberNode> {
         let at = Self::behind(self.endpoints.at_node(&member.api).ok()?);
         let view = quick_view(&at).await.filter(|view| view.node_id == member.id)?;
-        Some(Node { at, view })
+        Some(MemberNode { at, view })
     }
 }
 
@@ -146,7 +146,7 @@ fn has_moved(node: &NodeView, members: &[MemberView]) -> bool {
 }
 
 /// Gives every node the addresses of the moved ones, so that they can elect a leader.
-async fn introduce(nodes: &[Node], moved: &[NodeView]) -> Result<(), Fatal> {
+async fn distribute_addresses(nodes: &[MemberNode], moved: &[NodeView]) -> Result<(), Fatal> {
     for node in nodes {
         let others = moved.iter().filter(|other| other.id != node.view.node_id);
         for other in others.filter(|other| has_moved(other, &node.view.members)) {
@@ -156,15 +156,15 @@ async fn introduce(nodes: &[Node], moved: &[NodeView]) -> Result<(), Fatal> {
     Ok(())
 }
 
-async fn wait_for_leader(mut nodes: Vec<Node>) -> Result<Node, Fatal> {
-    let began = Instant::now();
+async fn wait_for_leader(mut nodes: Vec<MemberNode>) -> Result<MemberNode, Fatal> {
+    let started_at = Instant::now();
     loop {
-        let responded = join_all(nodes.iter_mut().map(Node::refresh)).await;
+        let responded = join_all(nodes.iter_mut().map(MemberNode::refresh)).await;
         let leaders = nodes.iter().enumerate().filter(|(index, node)| responded[*index] && node.leads());
         if let Some(index) = leaders.max_by_key(|(_, node)| node.view.term).map(|(index, _)| index) {
             return Ok(nodes.swap_remove(index));
         }
-        if ELECTION_TIMEOUT <= began.elapsed() {
+        if ELECTION_TIMEOUT <= started_at.elapsed() {
             let names: Vec<&str> = nodes.iter().map(|node| node.view.name.as_str()).collect();
             return Err(Fatal::new(
                 ExitReason::Unavailable,

@@ -13,8 +13,8 @@ use crate::{
         WriteOptions,
         tests::{
             TTL, USABLE, client, client_on, held, json, keepalive_view, listed,
-            scripted::{Piece, Response, Server, Step, StreamEnd},
-            session_view, soon, unhedged,
+            mock_server::{MockAction, MockResponse, MockServer, StreamChunk, StreamEnd},
+            session_view, unhedged, with_timeout,
         },
     },
     config::TxnRequest,
@@ -29,24 +29,24 @@ fn problem(status: u16, applied: &str, retryable: bool) -> Value {
     })
 }
 
-fn rejected(status: u16, applied: &str, retryable: bool) -> Step {
-    Step::Answer(json(status, &problem(status, applied, retryable)))
+fn rejected(status: u16, applied: &str, retryable: bool) -> MockAction {
+    MockAction::Respond(json(status, &problem(status, applied, retryable)))
 }
 
-fn ok(body: &impl Serialize) -> Step {
-    Step::Answer(json(200, body))
+fn ok(body: &impl Serialize) -> MockAction {
+    MockAction::Respond(json(200, body))
 }
 
-fn no_content() -> Step {
-    Step::Answer(Response::new(204))
+fn no_content() -> MockAction {
+    MockAction::Respond(MockResponse::new(204))
 }
 
 /// Sends a write, and returns its result and the number of attempts.
-async fn write(script: Vec<Step>, idempotency_key: IdempotencyKey) -> (Result<(), ClientError>, usize) {
-    let server = Server::start(script).await;
+async fn write(script: Vec<MockAction>, idempotency_key: IdempotencyKey) -> (Result<(), ClientError>, usize) {
+    let server = MockServer::start(script).await;
     let options = WriteOptions { idempotency_key, ..WriteOptions::default() };
     let result = client(&[&server]).delete_config("default", "a", &options).await;
-    (result.map(drop), server.seen().len())
+    (result.map(drop), server.requests().len())
 }
 
 #[tokio::test]
@@ -90,7 +90,8 @@ async fn an_unknown_code_is_retried_only_if_that_cannot_apply_the_write_twice() 
 
 #[tokio::test]
 async fn an_unknown_code_does_not_settle_an_earlier_attempt() {
-    let (result, _) = write(vec![Step::Close, rejected(409, "no", false)], IdempotencyKey::Random).await;
+    let (result, _) =
+        write(vec![MockAction::Close, rejected(409, "no", false)], IdempotencyKey::Random).await;
     assert_eq!(result.unwrap_err().applied(), Applied::Unknown);
 }
 
@@ -99,7 +100,7 @@ async fn a_known_code_survives_unknown_details() {
     let mut body = json!(Problem::new(ErrorCode::ClaimEnded, "over"));
     body["reason"] = json!("preempted");
     body["stuck"] = json!([{"session": "s", "namespace": "default", "waits_for": {"barrier": "b"}}]);
-    let (result, _) = write(vec![Step::Answer(json(410, &body))], IdempotencyKey::Random).await;
+    let (result, _) = write(vec![MockAction::Respond(json(410, &body))], IdempotencyKey::Random).await;
     let Err(ClientError::Problem(problem)) = result else { panic!("{result:?}") };
     assert_eq!(*problem, Problem::new(ErrorCode::ClaimEnded, "over"));
 }
@@ -131,7 +132,7 @@ async fn check<T: Serialize>(
         *sent.pointer_mut(pointer).expect(pointer) = json!("brand-new");
         *expected.pointer_mut(pointer).unwrap() = json!(substitute);
     }
-    let server = Server::start([ok(&sent)]).await;
+    let server = MockServer::start([ok(&sent)]).await;
     let reported = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&reported);
     let builder = Client::builder([server.address()])
@@ -178,7 +179,7 @@ fn the_types_are_decoded_strictly_outside_the_client() {
 async fn a_claim_in_an_unknown_state_yields_no_guard_and_is_deleted() {
     let mut claim = json!(held("mine", "s"));
     claim["state"] = json!("reserved");
-    let server = Server::start([ok(&claim), no_content()]).await;
+    let server = MockServer::start([ok(&claim), no_content()]).await;
     let error = client(&[&server]).lock("default", "a").claim("mine").acquire().await.unwrap_err();
     assert!(matches!(error, ClientError::Protocol { status: 200, .. }), "{error}");
     assert_eq!(server.lines()[1], "DELETE /v1/namespaces/default/locks/a/claims/mine");
@@ -191,8 +192,8 @@ async fn a_keepalive_with_unknown_claims_renews_the_lease_but_confirms_only_held
     renewed["claims"].as_array_mut().unwrap().push(barrier);
     let mut suspended = renewed.clone();
     suspended["claims"][0]["state"] = json!("suspended");
-    let created = [json(201, &session_view("s")), json(201, &held("mine", "s"))].map(Step::Answer);
-    let server = Server::start(created.into_iter().chain([ok(&renewed), ok(&suspended)])).await;
+    let created = [json(201, &session_view("s")), json(201, &held("mine", "s"))].map(MockAction::Respond);
+    let server = MockServer::start(created.into_iter().chain([ok(&renewed), ok(&suspended)])).await;
     let clock = Arc::new(ManualClock::default());
     let client = client_on(&clock, &[&server]);
     let session = client.session(TTL).id("s").start().await.unwrap();
@@ -202,7 +203,7 @@ async fn a_keepalive_with_unknown_claims_renews_the_lease_but_confirms_only_held
     assert_eq!(guard.remaining(), USABLE);
     clock.advance(TTL / 10);
     session.renew().await.unwrap();
-    assert_eq!((soon(guard.lost()).await, session.remaining()), (Lost::ClaimEnded, USABLE));
+    assert_eq!((with_timeout(guard.lost()).await, session.remaining()), (Lost::ClaimEnded, USABLE));
 }
 
 fn changes(revision: u64, changes: &[Value]) -> String {
@@ -212,8 +213,8 @@ fn changes(revision: u64, changes: &[Value]) -> String {
     )
 }
 
-fn stream(events: &[&str]) -> Step {
-    Step::Stream(vec![Piece::text(events.concat())], StreamEnd::Finish)
+fn stream(events: &[&str]) -> MockAction {
+    MockAction::Stream(vec![StreamChunk::text(events.concat())], StreamEnd::Finish)
 }
 
 #[tokio::test]
@@ -225,22 +226,22 @@ async fn unknown_events_advance_every_kind_of_watch() {
             ["event: hello\ndata: no id\n\n", "id: ab-5\nx-trace: 1\nevent: audit\ndata: ?\n\n", &end(true)];
         [stream(&first), stream(&["id: ab-4\nevent: audit\ndata: old\n\n", &unknown_op, &end(false)])]
     };
-    async fn follow<C: crate::client::Watched>(server: &Server, mut watch: crate::client::Watch<C>) {
+    async fn follow<C: crate::client::Watched>(server: &MockServer, mut watch: crate::client::Watch<C>) {
         for expected in [5, 6] {
-            let item = soon(watch.next()).await.unwrap();
+            let item = with_timeout(watch.next()).await.unwrap();
             assert!(
                 matches!(item, WatchItem::Progress(Progress { revision }) if revision == expected),
                 "{item:?}"
             );
             assert_eq!(watch.position(), Some(EventId { history_id: 0xab, revision: expected }));
         }
-        assert_eq!(server.seen().last().unwrap().headers["last-event-id"], "ab-5");
-        let error = soon(watch.next()).await.unwrap_err();
+        assert_eq!(server.requests().last().unwrap().headers["last-event-id"], "ab-5");
+        let error = with_timeout(watch.next()).await.unwrap_err();
         assert!(
             matches!(&error, WatchError::Failed(ClientError::Problem(end)) if end.code_text() == "brand-new")
         );
     }
-    let server = Server::start((0..4).flat_map(|_| script())).await;
+    let server = MockServer::start((0..4).flat_map(|_| script())).await;
     let (client, query) = (client(&[&server]), EventsQuery::default());
     follow(&server, client.watch_config("default", &WatchQuery::default())).await;
     follow(&server, client.watch_lock("default", "a", &query)).await;
@@ -251,11 +252,12 @@ async fn unknown_events_advance_every_kind_of_watch() {
 #[tokio::test]
 async fn an_unknown_event_does_not_replace_the_initial_state() {
     let state = "id: ab-5\nevent: state\ndata: {\"revision\":5,\"items\":[],\"more\":false}\n\n";
-    let server = Server::start([stream(&["id: ab-5\nevent: hello\ndata: 1\n\n"]), stream(&[state])]).await;
+    let server =
+        MockServer::start([stream(&["id: ab-5\nevent: hello\ndata: 1\n\n"]), stream(&[state])]).await;
     let query = WatchQuery { initial: Some(Initial::State), ..WatchQuery::default() };
-    let item = soon(client(&[&server]).watch_config("default", &query).next()).await.unwrap();
+    let item = with_timeout(client(&[&server]).watch_config("default", &query).next()).await.unwrap();
     assert!(matches!(item, WatchItem::State(_)), "{item:?}");
-    assert!(!server.seen()[1].headers.contains_key("last-event-id"));
+    assert!(!server.requests()[1].headers.contains_key("last-event-id"));
 }
 
 #[tokio::test]
@@ -264,13 +266,18 @@ async fn known_changes_are_delivered_beside_unknown_ones_and_malformed_ones_are_
     let ended = json!({"op": "session-ended", "session": "s", "reason": "preempted"});
     let malformed = changes(5, &[json!({"op": "session-ended"})]);
     let mixed = changes(5, &[json!({"op": "brand-new"}), barrier, ended]);
-    let server = Server::start([stream(&[&malformed]), stream(&[&mixed])]).await;
+    let server = MockServer::start([stream(&[&malformed]), stream(&[&mixed])]).await;
     let mut watch = client(&[&server]).watch_session("s", &EventsQuery::default());
-    assert!(matches!(soon(watch.next()).await, Err(WatchError::Failed(ClientError::Protocol { .. }))));
-    let WatchItem::Change(event) = soon(watch.next()).await.unwrap() else { panic!("expected a change") };
+    assert!(matches!(
+        with_timeout(watch.next()).await,
+        Err(WatchError::Failed(ClientError::Protocol { .. }))
+    ));
+    let WatchItem::Change(event) = with_timeout(watch.next()).await.unwrap() else {
+        panic!("expected a change")
+    };
     assert_eq!(
         event.changes,
         [SessionChange::SessionEnded { session: "s".to_owned(), reason: EndReason::Expired }]
     );
-    assert!(matches!(soon(watch.next()).await, Err(WatchError::Ended)));
+    assert!(matches!(with_timeout(watch.next()).await, Err(WatchError::Ended)));
 }

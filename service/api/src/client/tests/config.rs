@@ -8,8 +8,8 @@ use crate::{
         ClientError, IdempotencyKey, InvalidRequest, TxnOptions, WriteCondition, WriteOptions,
         tests::{
             client, held, json,
-            scripted::{Response, Server, Step},
-            soon,
+            mock_server::{MockAction, MockResponse, MockServer},
+            with_timeout,
         },
     },
     config::{
@@ -21,7 +21,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn history_and_diff_are_asked_for_at_the_key() {
+async fn history_and_diff_requests_have_the_key_in_their_path() {
     let history =
         ConfigHistory { key: "a/b c".to_owned(), versions: Vec::new(), revision: 9, next_cursor: None };
     let diff = ConfigDiff {
@@ -33,7 +33,9 @@ async fn history_and_diff_are_asked_for_at_the_key() {
         from_sha256: None,
         to_sha256: None,
     };
-    let server = Server::start([Step::Answer(json(200, &history)), Step::Answer(json(200, &diff))]).await;
+    let server =
+        MockServer::start([MockAction::Respond(json(200, &history)), MockAction::Respond(json(200, &diff))])
+            .await;
     let client = client(&[&server]);
     let query = HistoryQuery { limit: Some(2), ..HistoryQuery::default() };
     assert_eq!(client.config_history("default", "a/b c", &query).await.unwrap().value, history);
@@ -51,7 +53,7 @@ async fn history_and_diff_are_asked_for_at_the_key() {
 #[tokio::test]
 async fn a_rollback_is_a_guarded_write_that_replays() {
     let write = ConfigWrite { key: "a".to_owned(), create_revision: 1, mod_revision: 9, version: 3 };
-    let server = Server::start([Step::Close, Step::Answer(json(200, &write))]).await;
+    let server = MockServer::start([MockAction::Close, MockAction::Respond(json(200, &write))]).await;
     let options = WriteOptions {
         condition: WriteCondition::Revision(ETag(8)),
         guard: Some(WriteGuard::election("leader", 7)),
@@ -60,9 +62,9 @@ async fn a_rollback_is_a_guarded_write_that_replays() {
     };
     let client = client(&[&server]);
     let request = RollbackRequest { to_revision: 3 };
-    let answer = client.rollback_config("default", "a", &request, &options).await.unwrap();
-    assert_eq!(answer.value, write);
-    let seen = server.seen();
+    let response = client.rollback_config("default", "a", &request, &options).await.unwrap();
+    assert_eq!(response.value, write);
+    let seen = server.requests();
     assert_eq!(seen[0].content(), seen[1].content());
     assert_eq!(seen[1].line(), "POST /v1/namespaces/default/rollback/a");
     assert_eq!(seen[1].json(), json!({"to_revision": 3}));
@@ -75,8 +77,8 @@ async fn a_rollback_is_a_guarded_write_that_replays() {
 
 #[tokio::test]
 async fn a_transaction_replays_under_the_callers_key() {
-    let answer = TxnAnswer { succeeded: false, revision: 9, results: Vec::new() };
-    let server = Server::start([Step::Close, Step::Answer(json(200, &answer))]).await;
+    let response = TxnAnswer { succeeded: false, revision: 9, results: Vec::new() };
+    let server = MockServer::start([MockAction::Close, MockAction::Respond(json(200, &response))]).await;
     let request =
         TxnRequest { success: vec![TxnOp::Delete(TxnKey { key: "a".to_owned() })], ..TxnRequest::default() };
     let options = TxnOptions {
@@ -84,8 +86,8 @@ async fn a_transaction_replays_under_the_callers_key() {
         idempotency_key: IdempotencyKey::Given("mine".to_owned()),
     };
     let value = client(&[&server]).txn("default", &request, &options).await.unwrap().value;
-    assert_eq!(value, answer);
-    let seen = server.seen();
+    assert_eq!(value, response);
+    let seen = server.requests();
     assert_eq!(seen[0].content(), seen[1].content());
     assert_eq!(seen[1].line(), "POST /v1/namespaces/default/txn");
     assert_eq!(seen[1].json(), json!({"success": [{"delete": {"key": "a"}}]}));
@@ -94,9 +96,9 @@ async fn a_transaction_replays_under_the_callers_key() {
 }
 
 #[tokio::test]
-async fn only_a_put_gives_an_item_to_a_session() {
-    let written = Response::new(201).header("ETag", "\"9\"");
-    let server = Server::start([Step::Answer(written)]).await;
+async fn only_a_put_accepts_a_session() {
+    let written = MockResponse::new(201).header("ETag", "\"9\"");
+    let server = MockServer::start([MockAction::Respond(written)]).await;
     let client = client(&[&server]);
     let options = WriteOptions { session: Some("s:1".to_owned()), ..WriteOptions::default() };
     client.put_config("default", "a", "v", "text/plain", &options).await.unwrap();
@@ -111,7 +113,7 @@ async fn only_a_put_gives_an_item_to_a_session() {
 }
 
 #[tokio::test]
-async fn candidates_are_claims_at_another_place() {
+async fn candidate_calls_use_the_election_paths() {
     let claim = held("me", "s-1");
     let view = ElectionView {
         namespace: "default".to_owned(),
@@ -122,12 +124,12 @@ async fn candidates_are_claims_at_another_place() {
         last_token: 0,
         delay_remaining_ms: None,
     };
-    let server = Server::start([
-        Step::Answer(json(201, &claim)),
-        Step::Answer(json(201, &claim)),
-        Step::Answer(json(200, &claim)),
-        Step::Answer(json(200, &view)),
-        Step::Answer(Response::new(204)),
+    let server = MockServer::start([
+        MockAction::Respond(json(201, &claim)),
+        MockAction::Respond(json(201, &claim)),
+        MockAction::Respond(json(200, &claim)),
+        MockAction::Respond(json(200, &view)),
+        MockAction::Respond(MockResponse::new(204)),
     ])
     .await;
     let client = client(&[&server]);
@@ -140,26 +142,30 @@ async fn candidates_are_claims_at_another_place() {
     ));
     assert_eq!(client.get_election("default", "a/b", &query).await.unwrap().value, view);
     client.delete_candidate("default", "a/b", "me").await.unwrap();
-    let place = "/v1/namespaces/default/elections/a%2Fb";
+    let path_prefix = "/v1/namespaces/default/elections/a%2Fb";
     assert_eq!(
         server.lines(),
         [
-            format!("PUT {place}/candidates/me"),
-            format!("POST {place}/candidates"),
-            format!("GET {place}/candidates/me"),
-            format!("GET {place}"),
-            format!("DELETE {place}/candidates/me"),
+            format!("PUT {path_prefix}/candidates/me"),
+            format!("POST {path_prefix}/candidates"),
+            format!("GET {path_prefix}/candidates/me"),
+            format!("GET {path_prefix}"),
+            format!("DELETE {path_prefix}/candidates/me"),
         ]
     );
 }
 
 #[tokio::test]
-async fn a_leader_holds_its_election_as_a_lock_is_held() {
-    let server =
-        Server::start([Step::Answer(json(201, &held("me", "c-42"))), Step::Answer(Response::new(204))]).await;
-    let guard = soon(client(&[&server]).campaign("default", "a").claim("me").acquire()).await.unwrap();
+async fn a_campaign_returns_a_lock_guard() {
+    let server = MockServer::start([
+        MockAction::Respond(json(201, &held("me", "c-42"))),
+        MockAction::Respond(MockResponse::new(204)),
+    ])
+    .await;
+    let guard =
+        with_timeout(client(&[&server]).campaign("default", "a").claim("me").acquire()).await.unwrap();
     assert!(guard.is_held());
-    soon(guard.release()).await.unwrap();
-    let place = "/v1/namespaces/default/elections/a/candidates/me";
-    assert_eq!(server.lines(), [format!("PUT {place}"), format!("DELETE {place}")]);
+    with_timeout(guard.release()).await.unwrap();
+    let path_prefix = "/v1/namespaces/default/elections/a/candidates/me";
+    assert_eq!(server.lines(), [format!("PUT {path_prefix}"), format!("DELETE {path_prefix}")]);
 }

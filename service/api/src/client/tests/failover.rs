@@ -16,9 +16,9 @@ use crate::{
     client::{
         Call, Client, WatchItem,
         tests::{
-            PATIENCE, client, held, json, keepalive_view, problem, refusing,
-            scripted::{Piece, Response, Server, Step, StreamEnd},
-            soon, unhedged,
+            TEST_TIMEOUT, client, held, json, keepalive_view,
+            mock_server::{MockAction, MockResponse, MockServer, StreamChunk, StreamEnd},
+            problem, refusing, unhedged, with_timeout,
         },
     },
     query::WatchQuery,
@@ -28,18 +28,18 @@ const SHORT: Duration = Duration::from_millis(50);
 const CLAIM: &str = "/v1/namespaces/default/locks/a/claims/mine";
 
 /// Returns a client that can get past a silent node only by hedging.
-fn hedging(server: &Server) -> Client {
-    let mut client = client(&[server]).with_attempt_timeout(PATIENCE * 2).with_deadline(PATIENCE * 2);
-    client.limits.hedge = SHORT;
+fn hedging(server: &MockServer) -> Client {
+    let mut client = client(&[server]).with_attempt_timeout(TEST_TIMEOUT * 2).with_deadline(TEST_TIMEOUT * 2);
+    client.timeouts.hedge = SHORT;
     client
 }
 
-fn renewed() -> Step {
-    Step::Answer(json(200, &keepalive_view(Vec::new())))
+fn renewed() -> MockAction {
+    MockAction::Respond(json(200, &keepalive_view(Vec::new())))
 }
 
-fn connections(server: &Server) -> usize {
-    server.seen().iter().map(|seen| seen.connection).collect::<BTreeSet<_>>().len()
+fn connections(server: &MockServer) -> usize {
+    server.requests().iter().map(|seen| seen.connection).collect::<BTreeSet<_>>().len()
 }
 
 fn waiting() -> ClaimRequest {
@@ -49,7 +49,12 @@ fn waiting() -> ClaimRequest {
 #[tokio::test]
 async fn a_retry_uses_a_new_connection_even_if_the_node_keeps_the_old_one_open() {
     let no_leader = problem(Problem::new(ErrorCode::NoLeader, "cut off").with_retry_after_ms(1));
-    let server = Server::start([Step::Answer(no_leader), Step::Answer(Response::new(502)), renewed()]).await;
+    let server = MockServer::start([
+        MockAction::Respond(no_leader),
+        MockAction::Respond(MockResponse::new(502)),
+        renewed(),
+    ])
+    .await;
     client(&[&server]).keepalive("s").await.unwrap();
     assert_eq!(connections(&server), 3);
 }
@@ -57,25 +62,26 @@ async fn a_retry_uses_a_new_connection_even_if_the_node_keeps_the_old_one_open()
 #[tokio::test]
 async fn three_connections_are_tried_before_the_pause_that_a_closing_node_asks_for() {
     let no_leader = Problem::new(ErrorCode::NoLeader, "cut off").with_retry_after_ms(60_000);
-    let closing = || Step::Answer(problem(no_leader.clone()).header("Connection", "close"));
-    let server = Server::start([closing(), closing(), closing(), renewed()]).await;
+    let closing = || MockAction::Respond(problem(no_leader.clone()).header("Connection", "close"));
+    let server = MockServer::start([closing(), closing(), closing(), renewed()]).await;
     let error = client(&[&server]).keepalive("s").await.unwrap_err();
     assert_eq!((error.code(), connections(&server)), (Some(ErrorCode::NoLeader), 3));
 }
 
 #[tokio::test]
 async fn a_keepalive_gets_past_several_silent_connections() {
-    let server = Server::start([Step::Hang, Step::Hang, Step::Hang, renewed()]).await;
-    soon(hedging(&server).keepalive("s")).await.unwrap();
+    let server = MockServer::start([MockAction::Hang, MockAction::Hang, MockAction::Hang, renewed()]).await;
+    with_timeout(hedging(&server).keepalive("s")).await.unwrap();
     assert!(4 <= connections(&server));
 }
 
 #[tokio::test]
 async fn a_slow_attempt_still_wins_when_its_hedges_fail() {
     let (respond, signal) = oneshot::channel();
-    let server = Server::start([Step::AnswerWhen(signal, json(200, &keepalive_view(Vec::new())))]).await;
+    let server =
+        MockServer::start([MockAction::RespondWhen(signal, json(200, &keepalive_view(Vec::new())))]).await;
     let client = hedging(&server);
-    let (renewed, ()) = tokio::join!(soon(client.keepalive("s")), async {
+    let (renewed, ()) = tokio::join!(with_timeout(client.keepalive("s")), async {
         server.wait_for(3).await;
         respond.send(()).unwrap();
     });
@@ -84,21 +90,22 @@ async fn a_slow_attempt_still_wins_when_its_hedges_fail() {
 
 #[tokio::test]
 async fn a_watch_opens_past_a_silent_connection() {
-    let progress = Piece::text("id: ab-5\nevent: progress\ndata: {\"revision\":5}\n\n");
-    let server = Server::start([Step::Hang, Step::Stream(vec![progress], StreamEnd::Stay)]).await;
+    let progress = StreamChunk::text("id: ab-5\nevent: progress\ndata: {\"revision\":5}\n\n");
+    let server =
+        MockServer::start([MockAction::Hang, MockAction::Stream(vec![progress], StreamEnd::Stay)]).await;
     let mut watch = hedging(&server).watch_config("default", &WatchQuery::default());
-    assert!(matches!(soon(watch.next()).await.unwrap(), WatchItem::Progress(_)));
+    assert!(matches!(with_timeout(watch.next()).await.unwrap(), WatchItem::Progress(_)));
 }
 
 #[tokio::test]
 async fn a_wait_on_a_silent_node_keeps_its_session_and_is_repeated_after_the_grant() {
     let queued = json!({ "state": "queued", "claim": "mine", "session": "c-42", "position": 1 });
-    let granted = || Step::Answer(json(200, &held("mine", "c-42")));
-    let script = [Step::Hang, Step::Answer(json(200, &queued)), renewed(), granted(), granted()];
-    let server = Server::start(script).await;
+    let granted = || MockAction::Respond(json(200, &held("mine", "c-42")));
+    let script = [MockAction::Hang, MockAction::Respond(json(200, &queued)), renewed(), granted(), granted()];
+    let server = MockServer::start(script).await;
     let mut client = client(&[&server]);
-    client.limits.overdue = SHORT * 4;
-    let claim = soon(client.put_claim("default", "a", "mine", &waiting())).await.unwrap();
+    client.timeouts.overdue = SHORT * 4;
+    let claim = with_timeout(client.put_claim("default", "a", "mine", &waiting())).await.unwrap();
     assert_eq!(claim.value, held("mine", "c-42"));
     let (put, get) = (format!("PUT {CLAIM}"), format!("GET {CLAIM}"));
     assert_eq!(server.lines()[..5], [&*put, &*get, "POST /v1/sessions/c-42/keepalive", &*get, &*put]);
@@ -106,12 +113,13 @@ async fn a_wait_on_a_silent_node_keeps_its_session_and_is_repeated_after_the_gra
 
 #[tokio::test]
 async fn a_rejection_is_not_definite_while_a_silent_node_has_the_same_request() {
-    let rejected = |code| Step::Answer(problem(Problem::new(code, "no")));
-    let script = [Step::Hang, rejected(ErrorCode::ClaimNotFound), rejected(ErrorCode::LockHeld)];
-    let server = Server::start(script).await;
+    let rejected = |code| MockAction::Respond(problem(Problem::new(code, "no")));
+    let script = [MockAction::Hang, rejected(ErrorCode::ClaimNotFound), rejected(ErrorCode::LockHeld)];
+    let server = MockServer::start(script).await;
     let mut client = client(&[&server]);
-    client.limits.overdue = SHORT * 4;
-    let error = soon(client.put_claim("default", "a", "mine", &ClaimRequest::default())).await.unwrap_err();
+    client.timeouts.overdue = SHORT * 4;
+    let error =
+        with_timeout(client.put_claim("default", "a", "mine", &ClaimRequest::default())).await.unwrap_err();
     assert_eq!((error.code(), error.applied()), (Some(ErrorCode::LockHeld), Applied::Unknown));
 }
 
@@ -128,11 +136,11 @@ fn a_retry_waits_only_for_the_time_that_is_left() {
 
 #[tokio::test]
 async fn a_dropped_wait_with_a_generated_id_deletes_its_claim() {
-    let gone = || Step::Answer(Response::new(204));
-    let server = Server::start([Step::Hang, gone(), Step::Hang, gone()]).await;
+    let deleted = || MockAction::Respond(MockResponse::new(204));
+    let server = MockServer::start([MockAction::Hang, deleted(), MockAction::Hang, deleted()]).await;
     let (client, request) = (client(&[&server]), waiting());
     tokio::select! {
-        result = client.lock("default", "a").wait(PATIENCE).acquire() => panic!("{result:?}"),
+        result = client.lock("default", "a").wait(TEST_TIMEOUT).acquire() => panic!("{result:?}"),
         _ = server.wait_for(1) => {}
     }
     server.wait_for(2).await;
@@ -147,7 +155,7 @@ async fn a_dropped_wait_with_a_generated_id_deletes_its_claim() {
 
 #[tokio::test]
 async fn the_retry_callback_gets_the_endpoint_of_each_failed_attempt() {
-    let server = Server::start([renewed()]).await;
+    let server = MockServer::start([renewed()]).await;
     let (_socket, refusing) = refusing();
     let failures = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&failures);

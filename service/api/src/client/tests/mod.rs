@@ -5,7 +5,7 @@ mod compat;
 mod config;
 mod failover;
 mod guard;
-mod scripted;
+mod mock_server;
 mod session;
 mod transport;
 mod watch;
@@ -17,35 +17,35 @@ use serde::Serialize;
 use crate::{
     Problem,
     claims::{ClaimView, ContestName, HeldClaim},
-    client::{Client, ClientBuilder, ManualClock, tests::scripted::Server},
+    client::{Client, ClientBuilder, ManualClock, tests::mock_server::MockServer},
     sessions::{ClaimRef, KeepaliveView, LiveState, SessionView},
 };
-use scripted::Response;
+use mock_server::MockResponse;
 
 const TTL: Duration = Duration::from_secs(10);
 /// What the lease of `TTL` leaves to its holder.
 const USABLE: Duration = Duration::from_millis(9_890);
 
 /// How long something that must happen may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Fails instead of waiting for ever.
-async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.expect("this must happen soon")
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("this must happen soon")
 }
 
-fn client(servers: &[&Server]) -> Client {
+fn client(servers: &[&MockServer]) -> Client {
     client_on(&Arc::new(ManualClock::default()), servers)
 }
 
-fn client_on(clock: &Arc<ManualClock>, servers: &[&Server]) -> Client {
+fn client_on(clock: &Arc<ManualClock>, servers: &[&MockServer]) -> Client {
     unhedged(Client::builder(servers.iter().map(|server| server.address())).clock(Arc::clone(clock) as _))
 }
 
 /// Builds a client that sends one attempt at a time, however busy the machine is.
 fn unhedged(mut builder: ClientBuilder) -> Client {
-    builder.limits.hedge = PATIENCE;
-    builder.limits.overdue = PATIENCE;
+    builder.timeouts.hedge = TEST_TIMEOUT;
+    builder.timeouts.overdue = TEST_TIMEOUT;
     builder.build().unwrap()
 }
 
@@ -58,12 +58,14 @@ fn refusing() -> (tokio::net::TcpSocket, String) {
     (socket, address)
 }
 
-fn json(status: u16, body: &impl Serialize) -> Response {
-    Response::new(status).header("Content-Type", "application/json").body(serde_json::to_vec(body).unwrap())
+fn json(status: u16, body: &impl Serialize) -> MockResponse {
+    MockResponse::new(status)
+        .header("Content-Type", "application/json")
+        .body(serde_json::to_vec(body).unwrap())
 }
 
-fn problem(problem: Problem) -> Response {
-    Response::new(problem.status())
+fn problem(problem: Problem) -> MockResponse {
+    MockResponse::new(problem.status())
         .header("Content-Type", "application/problem+json")
         .body(serde_json::to_vec(&problem).unwrap())
 }

@@ -12,9 +12,9 @@ use crate::{
     client::{
         AttemptError, Client, ClientError, ProtocolError, StreamFault, Watch, WatchError, WatchItem, Watched,
         tests::{
-            client, problem, refusing,
-            scripted::{Piece, Response, Seen, Server, Step, StreamEnd},
-            soon, unhedged,
+            client,
+            mock_server::{MockAction, MockResponse, MockServer, RecordedRequest, StreamChunk, StreamEnd},
+            problem, refusing, unhedged, with_timeout,
         },
     },
     query::{EventsQuery, Initial, WatchQuery},
@@ -47,8 +47,8 @@ fn state(revision: u64, keys: &[&str], more: bool) -> String {
     format!("{id}event: state\ndata: {data}\n\n")
 }
 
-fn stream(text: impl AsRef<str>, end: StreamEnd) -> Step {
-    Step::Stream(vec![Piece::text(text.as_ref())], end)
+fn stream(text: impl AsRef<str>, end: StreamEnd) -> MockAction {
+    MockAction::Stream(vec![StreamChunk::text(text.as_ref())], end)
 }
 
 fn position(revision: u64) -> EventId {
@@ -75,35 +75,35 @@ fn short(item: &WatchItem<Change>) -> String {
 async fn items(watch: &mut Watch<Change>, count: usize) -> Vec<String> {
     let mut items = Vec::new();
     for _ in 0..count {
-        items.push(short(&soon(watch.next()).await.unwrap()));
+        items.push(short(&with_timeout(watch.next()).await.unwrap()));
     }
     items
 }
 
-fn asked_after(seen: &Seen) -> Option<&str> {
+fn last_event_id(seen: &RecordedRequest) -> Option<&str> {
     seen.headers.get("last-event-id").map(String::as_str)
 }
 
 #[tokio::test]
-async fn events_come_in_order_and_a_state_comes_whole() {
+async fn events_are_ordered_and_state_batches_are_merged() {
     let text = [state(4, &["a", "b"], true), state(4, &["c"], false), change(5), progress(7)].concat();
-    let server = Server::start([stream(text, StreamEnd::Stay)]).await;
+    let server = MockServer::start([stream(text, StreamEnd::Stay)]).await;
     let query = WatchQuery { initial: Some(Initial::State), ..WatchQuery::default() };
     let mut watch = client(&[&server]).watch_config("default", &query);
     assert_eq!(items(&mut watch, 3).await, ["state 4 a,b,c", "change 5", "progress 7"]);
     assert_eq!(watch.position(), Some(position(7)));
-    let seen = &server.seen()[0];
+    let seen = &server.requests()[0];
     assert_eq!(seen.line(), "GET /v1/namespaces/default/watch?initial=state");
-    assert_eq!((seen.headers["accept"].as_str(), asked_after(seen)), ("text/event-stream", None));
+    assert_eq!((seen.headers["accept"].as_str(), last_event_id(seen)), ("text/event-stream", None));
 }
 
 #[tokio::test]
-async fn a_connection_that_breaks_within_a_frame_is_taken_up_after_the_last_whole_one() {
+async fn a_watch_resumes_after_the_last_complete_frame() {
     let whole = change(6);
     for cut in 1..whole.len() {
         let text = change(5) + &whole[..cut];
-        let first = Server::start([stream(text, StreamEnd::Break)]).await;
-        let second = Server::start([stream([change(6), change(7)].concat(), StreamEnd::Stay)]).await;
+        let first = MockServer::start([stream(text, StreamEnd::Break)]).await;
+        let second = MockServer::start([stream([change(6), change(7)].concat(), StreamEnd::Stay)]).await;
         let query = WatchQuery {
             prefix: vec!["a/".to_owned(), "b/".to_owned()],
             from_revision: Some(5),
@@ -116,14 +116,14 @@ async fn a_connection_that_breaks_within_a_frame_is_taken_up_after_the_last_whol
             ["GET /v1/namespaces/default/watch?prefix=a%2F&prefix=b%2F&from_revision=5"]
         );
         assert_eq!(second.lines(), ["GET /v1/namespaces/default/watch?prefix=a%2F&prefix=b%2F"]);
-        assert_eq!(asked_after(&second.seen()[0]), Some("ab-5"));
+        assert_eq!(last_event_id(&second.requests()[0]), Some("ab-5"));
     }
 }
 
 #[tokio::test]
-async fn what_comes_again_after_a_reconnect_is_given_out_once() {
+async fn duplicates_after_a_reconnect_are_dropped() {
     let again = [progress(4), change(4), change(5), progress(5), change(6)].concat();
-    let server = Server::start([
+    let server = MockServer::start([
         stream([change(4), change(5)].concat(), StreamEnd::Finish),
         stream(again, StreamEnd::Stay),
     ])
@@ -133,8 +133,8 @@ async fn what_comes_again_after_a_reconnect_is_given_out_once() {
 }
 
 #[tokio::test]
-async fn half_a_state_is_asked_for_again() {
-    let server = Server::start([
+async fn a_partial_state_is_requested_again() {
+    let server = MockServer::start([
         stream(state(4, &["a"], true), StreamEnd::Break),
         stream([state(9, &["b"], true), state(9, &["c"], false)].concat(), StreamEnd::Stay),
     ])
@@ -142,26 +142,26 @@ async fn half_a_state_is_asked_for_again() {
     let query = WatchQuery { initial: Some(Initial::State), ..WatchQuery::default() };
     let mut watch = client(&[&server]).watch_config("default", &query);
     assert_eq!(items(&mut watch, 1).await, ["state 9 b,c"]);
-    let seen = server.seen();
+    let seen = server.requests();
     assert_eq!(seen[0].line(), seen[1].line());
-    assert_eq!(asked_after(&seen[1]), None);
+    assert_eq!(last_event_id(&seen[1]), None);
 }
 
 #[tokio::test]
-async fn a_stream_that_the_service_ends_for_now_goes_on_elsewhere() {
+async fn a_retryable_stream_error_resumes_on_another_endpoint() {
     let leaving =
         Problem::new(ErrorCode::ShuttingDown, "going").with_resume(position(5)).with_retry_after_ms(60_000);
-    let first = Server::start([stream(change(5) + &error(&leaving), StreamEnd::Finish)]).await;
-    let second = Server::start([stream(change(6), StreamEnd::Stay)]).await;
+    let first = MockServer::start([stream(change(5) + &error(&leaving), StreamEnd::Finish)]).await;
+    let second = MockServer::start([stream(change(6), StreamEnd::Stay)]).await;
     let mut watch = watch_of(&client(&[&first, &second]));
     assert_eq!(items(&mut watch, 2).await, ["change 5", "change 6"]);
-    assert_eq!(asked_after(&second.seen()[0]), Some("ab-5"));
+    assert_eq!(last_event_id(&second.requests()[0]), Some("ab-5"));
 }
 
 #[tokio::test]
-async fn a_slow_reader_is_told_where_to_go_on() {
+async fn a_slow_reader_resumes_at_the_reported_position() {
     let slow = Problem::new(ErrorCode::Overloaded, "slow reader").with_resume(position(7));
-    let server = Server::start([
+    let server = MockServer::start([
         stream(error(&slow), StreamEnd::Finish),
         stream(change(8), StreamEnd::Break),
         stream(error(&slow), StreamEnd::Finish),
@@ -170,15 +170,15 @@ async fn a_slow_reader_is_told_where_to_go_on() {
     .await;
     let mut watch = watch_of(&client(&[&server]));
     assert_eq!(items(&mut watch, 2).await, ["change 8", "change 9"]);
-    let seen = server.seen();
-    let asked: Vec<_> = seen.iter().map(asked_after).collect();
+    let seen = server.requests();
+    let asked: Vec<_> = seen.iter().map(last_event_id).collect();
     assert_eq!(asked, [None, Some("ab-7"), Some("ab-8"), Some("ab-8")], "a position never goes back");
 }
 
 #[tokio::test]
-async fn a_position_within_a_state_is_not_believed() {
+async fn a_resume_position_within_the_state_is_ignored() {
     let slow = Problem::new(ErrorCode::Overloaded, "slow reader").with_resume(position(4));
-    let server = Server::start([
+    let server = MockServer::start([
         stream(state(4, &["a"], true) + &error(&slow), StreamEnd::Finish),
         stream(state(5, &["a"], false), StreamEnd::Stay),
     ])
@@ -186,17 +186,17 @@ async fn a_position_within_a_state_is_not_believed() {
     let query = WatchQuery { initial: Some(Initial::State), ..WatchQuery::default() };
     let mut watch = client(&[&server]).watch_config("default", &query);
     assert_eq!(items(&mut watch, 1).await, ["state 5 a"]);
-    assert_eq!(asked_after(&server.seen()[1]), None);
+    assert_eq!(last_event_id(&server.requests()[1]), None);
 }
 
 #[tokio::test]
-async fn a_node_that_cannot_serve_at_the_moment_is_passed_over() {
+async fn an_unavailable_node_is_skipped() {
     let electing = Problem::new(ErrorCode::NoLeader, "electing").with_retry_after_ms(1);
-    let server = Server::start([
-        Step::Answer(problem(electing.clone())),
-        Step::Answer(Response::new(502)),
+    let server = MockServer::start([
+        MockAction::Respond(problem(electing.clone())),
+        MockAction::Respond(MockResponse::new(502)),
         stream(change(5), StreamEnd::Break),
-        Step::Answer(problem(electing)),
+        MockAction::Respond(problem(electing)),
         stream(change(6), StreamEnd::Stay),
     ])
     .await;
@@ -206,16 +206,19 @@ async fn a_node_that_cannot_serve_at_the_moment_is_passed_over() {
 }
 
 /// What a watch ends with that is refused with this problem, at once and within the stream.
-async fn ends_with(refusal: &Problem) -> [WatchError; 2] {
-    let at_once = Server::start([Step::Answer(problem(refusal.clone()))]).await;
-    let within = Server::start([stream(change(5) + &error(refusal), StreamEnd::Finish)]).await;
+async fn ends_with(rejection: &Problem) -> [WatchError; 2] {
+    let at_once = MockServer::start([MockAction::Respond(problem(rejection.clone()))]).await;
+    let within = MockServer::start([stream(change(5) + &error(rejection), StreamEnd::Finish)]).await;
     let mut watch = watch_of(&client(&[&within]));
     assert_eq!(items(&mut watch, 1).await, ["change 5"]);
-    [soon(watch_of(&client(&[&at_once])).next()).await.unwrap_err(), soon(watch.next()).await.unwrap_err()]
+    [
+        with_timeout(watch_of(&client(&[&at_once])).next()).await.unwrap_err(),
+        with_timeout(watch.next()).await.unwrap_err(),
+    ]
 }
 
 #[tokio::test]
-async fn compacted_revisions_are_for_the_caller() {
+async fn compaction_is_returned_to_the_caller() {
     let compacted = Problem::new(ErrorCode::RevisionCompacted, "gone").with_revision(42);
     for error in ends_with(&compacted).await {
         assert!(matches!(&error, WatchError::Compacted(problem) if problem.revision == Some(42)), "{error}");
@@ -224,20 +227,20 @@ async fn compacted_revisions_are_for_the_caller() {
 }
 
 #[tokio::test]
-async fn another_history_is_for_the_caller() {
+async fn a_changed_history_is_returned_to_the_caller() {
     for error in ends_with(&Problem::new(ErrorCode::HistoryChanged, "restored")).await {
         assert!(matches!(error, WatchError::HistoryChanged(_)), "{error}");
     }
     let text = change(5) + &change(6).replace("ab-6", "ac-6");
-    let server = Server::start([stream(text, StreamEnd::Stay)]).await;
+    let server = MockServer::start([stream(text, StreamEnd::Stay)]).await;
     let mut watch = watch_of(&client(&[&server]));
     assert_eq!(items(&mut watch, 1).await, ["change 5"]);
-    let error = soon(watch.next()).await.unwrap_err();
+    let error = with_timeout(watch.next()).await.unwrap_err();
     assert!(matches!(error, WatchError::HistoryChanged(_)), "{error}");
 }
 
 #[tokio::test]
-async fn what_is_gone_is_for_the_caller() {
+async fn a_missing_namespace_or_session_is_returned_to_the_caller() {
     for code in [ErrorCode::NamespaceNotFound, ErrorCode::SessionNotFound, ErrorCode::SessionExpired] {
         for error in ends_with(&Problem::new(code, "gone")).await {
             assert!(matches!(&error, WatchError::Gone(problem) if problem.code() == code), "{error}");
@@ -246,7 +249,7 @@ async fn what_is_gone_is_for_the_caller() {
 }
 
 #[tokio::test]
-async fn a_refused_request_is_for_the_caller() {
+async fn a_rejected_request_is_returned_to_the_caller() {
     for error in ends_with(&Problem::new(ErrorCode::FutureRevision, "not yet")).await {
         assert!(matches!(error, WatchError::Failed(ClientError::Problem(_))), "{error}");
         assert_eq!(error.code(), Some(ErrorCode::FutureRevision));
@@ -254,44 +257,44 @@ async fn a_refused_request_is_for_the_caller() {
 }
 
 #[tokio::test]
-async fn a_watch_can_go_on_after_an_error_and_after_an_earlier_watch() {
+async fn a_watch_resumes_after_an_error_and_from_a_given_position() {
     let missing = problem(Problem::new(ErrorCode::NamespaceNotFound, "gone"));
-    let server = Server::start([Step::Answer(missing), stream(change(8), StreamEnd::Stay)]).await;
+    let server = MockServer::start([MockAction::Respond(missing), stream(change(8), StreamEnd::Stay)]).await;
     let query = WatchQuery { from_revision: Some(3), ..WatchQuery::default() };
     let mut watch = client(&[&server]).watch_config("default", &query).after(position(7));
-    assert!(matches!(soon(watch.next()).await, Err(WatchError::Gone(_))));
+    assert!(matches!(with_timeout(watch.next()).await, Err(WatchError::Gone(_))));
     assert_eq!(items(&mut watch, 1).await, ["change 8"]);
-    for seen in server.seen() {
+    for seen in server.requests() {
         assert_eq!(
-            (seen.line().as_str(), asked_after(&seen)),
+            (seen.line().as_str(), last_event_id(&seen)),
             ("GET /v1/namespaces/default/watch", Some("ab-7"))
         );
     }
 }
 
 #[tokio::test]
-async fn a_silent_connection_is_given_up_even_if_something_keeps_it_open() {
-    let silent = vec![Piece::text(change(5)), Piece::text(": still here\n\n: still here")];
-    let first = Server::start([Step::Stream(silent, StreamEnd::Stay)]).await;
-    let second = Server::start([stream(change(6), StreamEnd::Stay)]).await;
+async fn comments_do_not_keep_a_silent_connection_alive() {
+    let silent = vec![StreamChunk::text(change(5)), StreamChunk::text(": still here\n\n: still here")];
+    let first = MockServer::start([MockAction::Stream(silent, StreamEnd::Stay)]).await;
+    let second = MockServer::start([stream(change(6), StreamEnd::Stay)]).await;
     let client = unhedged(Client::builder([first.address(), second.address()]).silence_limit(SILENCE));
     let mut watch = watch_of(&client);
     assert_eq!(items(&mut watch, 2).await, ["change 5", "change 6"]);
-    first.wait_until_left(1).await;
+    first.wait_for_closed_streams(1).await;
 }
 
 #[tokio::test]
-async fn what_has_come_is_given_out_however_late_the_caller_asks() {
-    let (go_on, wait) = oneshot::channel();
-    let pieces = vec![Piece::text(change(5)), Piece::Wait(wait), Piece::text(change(6))];
-    let server = Server::start([Step::Stream(pieces, StreamEnd::Stay)]).await;
+async fn buffered_events_are_delivered_to_a_late_caller() {
+    let (resume, wait) = oneshot::channel();
+    let chunks = vec![StreamChunk::text(change(5)), StreamChunk::Wait(wait), StreamChunk::text(change(6))];
+    let server = MockServer::start([MockAction::Stream(chunks, StreamEnd::Stay)]).await;
     let client = unhedged(Client::builder([server.address()]).silence_limit(SILENCE));
     let mut watch = watch_of(&client);
     assert_eq!(items(&mut watch, 1).await, ["change 5"]);
-    go_on.send(()).unwrap();
+    resume.send(()).unwrap();
     tokio::time::sleep(SILENCE * 5 / 4).await;
     assert_eq!(items(&mut watch, 1).await, ["change 6"]);
-    assert_eq!(server.seen().len(), 1);
+    assert_eq!(server.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -300,15 +303,15 @@ async fn before_the_first_item_the_deadline_ends_a_watch() {
     let client = Client::builder([refusing]).deadline(Duration::from_millis(60)).build().unwrap();
     let mut watch = watch_of(&client);
     for _ in 0..2 {
-        let error = soon(watch.next()).await.unwrap_err();
+        let error = with_timeout(watch.next()).await.unwrap_err();
         let unreachable = matches!(error, WatchError::Failed(ClientError::Unreachable { attempts: 1.., .. }));
         assert!(unreachable, "{error}");
     }
 }
 
 #[tokio::test]
-async fn after_the_first_item_a_watch_waits_for_as_long_as_it_takes_and_says_why() {
-    let server = Server::start([stream(change(5), StreamEnd::Break)]).await;
+async fn after_the_first_item_a_watch_retries_forever_and_reports_the_error() {
+    let server = MockServer::start([stream(change(5), StreamEnd::Break)]).await;
     let client = unhedged(Client::builder([server.address()]).deadline(Duration::from_millis(1)));
     let mut watch = watch_of(&client);
     assert_eq!(items(&mut watch, 1).await, ["change 5"]);
@@ -321,48 +324,53 @@ async fn after_the_first_item_a_watch_waits_for_as_long_as_it_takes_and_says_why
 }
 
 #[tokio::test]
-async fn a_dropped_wait_loses_nothing() {
-    let (go_on, wait) = oneshot::channel();
+async fn next_is_cancel_safe() {
+    let (resume, wait) = oneshot::channel();
     let text = change(6);
     let (begin, rest) = text.split_at(20);
-    let pieces =
-        vec![Piece::text(change(5) + begin), Piece::Wait(wait), Piece::text(rest), Piece::text(change(7))];
-    let server = Server::start([Step::Stream(pieces, StreamEnd::Stay)]).await;
+    let chunks = vec![
+        StreamChunk::text(change(5) + begin),
+        StreamChunk::Wait(wait),
+        StreamChunk::text(rest),
+        StreamChunk::text(change(7)),
+    ];
+    let server = MockServer::start([MockAction::Stream(chunks, StreamEnd::Stay)]).await;
     let mut watch = watch_of(&client(&[&server]));
     assert_eq!(items(&mut watch, 1).await, ["change 5"]);
     assert!(tokio::time::timeout(Duration::from_millis(20), watch.next()).await.is_err());
-    go_on.send(()).unwrap();
+    resume.send(()).unwrap();
     assert_eq!(items(&mut watch, 2).await, ["change 6", "change 7"]);
-    assert_eq!(server.seen().len(), 1);
+    assert_eq!(server.requests().len(), 1);
 }
 
 #[tokio::test]
 async fn dropping_a_watch_closes_its_connection() {
-    let server = Server::start([stream(change(5), StreamEnd::Stay)]).await;
+    let server = MockServer::start([stream(change(5), StreamEnd::Stay)]).await;
     let mut watch = watch_of(&client(&[&server]));
     assert_eq!(items(&mut watch, 1).await, ["change 5"]);
     drop(watch);
-    server.wait_until_left(1).await;
+    server.wait_for_closed_streams(1).await;
 }
 
 #[tokio::test]
-async fn a_revision_before_the_first_one_wanted_is_left_out() {
-    let server = Server::start([stream([progress(5), change(6), change(9)].concat(), StreamEnd::Stay)]).await;
+async fn changes_before_from_revision_are_skipped() {
+    let server =
+        MockServer::start([stream([progress(5), change(6), change(9)].concat(), StreamEnd::Stay)]).await;
     let query = WatchQuery { from_revision: Some(9), ..WatchQuery::default() };
     let mut watch = client(&[&server]).watch_config("default", &query);
     assert_eq!(items(&mut watch, 2).await, ["progress 5", "change 9"]);
 }
 
 async fn fault(text: &str, initial: Option<Initial>) -> ProtocolError {
-    let server = Server::start([stream(text, StreamEnd::Stay)]).await;
+    let server = MockServer::start([stream(text, StreamEnd::Stay)]).await;
     let query = WatchQuery { initial, ..WatchQuery::default() };
-    let error = soon(client(&[&server]).watch_config("default", &query).next()).await.unwrap_err();
+    let error = with_timeout(client(&[&server]).watch_config("default", &query).next()).await.unwrap_err();
     let WatchError::Failed(ClientError::Protocol { status: 200, detail }) = error else { panic!("{error}") };
     detail
 }
 
 #[tokio::test]
-async fn a_stream_that_is_not_of_this_api_ends_the_watch() {
+async fn a_malformed_stream_ends_the_watch() {
     let is = |expected: StreamFault, found: ProtocolError| {
         assert!(matches!(&found, ProtocolError::Stream(fault) if *fault == expected), "{found}");
     };
@@ -375,9 +383,9 @@ async fn a_stream_that_is_not_of_this_api_ends_the_watch() {
     is(StreamFault::State, fault(&moved, Some(Initial::State)).await);
     let data = fault("id: ab-5\nevent: change\ndata: {}\n\n", None).await;
     assert!(matches!(data, ProtocolError::Body(_)), "{data}");
-    let page = Response::new(200).header("Content-Type", "text/html").body("<html>");
-    let server = Server::start([Step::Answer(page)]).await;
-    let error = soon(watch_of(&client(&[&server])).next()).await.unwrap_err();
+    let page = MockResponse::new(200).header("Content-Type", "text/html").body("<html>");
+    let server = MockServer::start([MockAction::Respond(page)]).await;
+    let error = with_timeout(watch_of(&client(&[&server])).next()).await.unwrap_err();
     let header = ProtocolError::Header("Content-Type").to_string();
     assert!(error.to_string().contains(&header), "{error}");
 }
@@ -391,7 +399,8 @@ fn event<C: Watched>(item: WatchItem<C>) -> Vec<C> {
 async fn locks_and_elections_are_watched_in_the_same_way() {
     let data = json!({"revision": 5, "changes": [{"op": "queued", "claim": "c", "session": "s"}]});
     let text = format!("id: ab-5\nevent: change\ndata: {data}\n\n");
-    let server = Server::start([stream(&text, StreamEnd::Finish), stream(&text, StreamEnd::Finish)]).await;
+    let server =
+        MockServer::start([stream(&text, StreamEnd::Finish), stream(&text, StreamEnd::Finish)]).await;
     let client = client(&[&server]);
     let query = EventsQuery { from_revision: Some(5), ..EventsQuery::default() };
     let queued = LockChange::Queued {
@@ -401,11 +410,12 @@ async fn locks_and_elections_are_watched_in_the_same_way() {
         permits: None,
     };
     let mut lock = client.watch_lock("default", "jobs/a", &query);
-    assert_eq!(event(soon(lock.next()).await.unwrap()), std::slice::from_ref(&queued));
+    assert_eq!(event(with_timeout(lock.next()).await.unwrap()), std::slice::from_ref(&queued));
     let mut election = client.watch_election("default", "jobs/a", &query);
-    assert_eq!(event(soon(election.next()).await.unwrap()), [queued]);
-    let place = |kind: &str| format!("GET /v1/namespaces/default/{kind}/jobs%2Fa/events?from_revision=5");
-    assert_eq!(server.lines(), [place("locks"), place("elections")]);
+    assert_eq!(event(with_timeout(election.next()).await.unwrap()), [queued]);
+    let path_prefix =
+        |kind: &str| format!("GET /v1/namespaces/default/{kind}/jobs%2Fa/events?from_revision=5");
+    assert_eq!(server.lines(), [path_prefix("locks"), path_prefix("elections")]);
 }
 
 #[tokio::test]
@@ -413,13 +423,13 @@ async fn the_watch_of_a_session_ends_with_it() {
     let data =
         json!({"revision": 5, "changes": [{"op": "session-ended", "session": "s", "reason": "expired"}]});
     let server =
-        Server::start([stream(format!("id: ab-5\nevent: change\ndata: {data}\n\n"), StreamEnd::Finish)])
+        MockServer::start([stream(format!("id: ab-5\nevent: change\ndata: {data}\n\n"), StreamEnd::Finish)])
             .await;
     let mut watch = client(&[&server]).watch_session("s", &EventsQuery::default());
     let ended = SessionChange::SessionEnded { session: "s".to_owned(), reason: EndReason::Expired };
-    assert_eq!(event(soon(watch.next()).await.unwrap()), [ended]);
+    assert_eq!(event(with_timeout(watch.next()).await.unwrap()), [ended]);
     for _ in 0..2 {
-        assert!(matches!(soon(watch.next()).await, Err(WatchError::Ended)));
+        assert!(matches!(with_timeout(watch.next()).await, Err(WatchError::Ended)));
     }
     assert_eq!(server.lines(), ["GET /v1/sessions/s/events"]);
 }

@@ -11,8 +11,8 @@ use std::process::{Command, ExitCode, Stdio};
 
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
-use crate::lock_run::link::receive_descriptor;
-use crate::lock_run::{Exit, guard, terminal};
+use crate::lock_run::channel::receive_descriptor;
+use crate::lock_run::{RunExit, guard, terminal};
 use crate::output;
 
 /// This program, whatever has become of its file.
@@ -27,16 +27,16 @@ pub(super) const RETURN_TERMINAL: &str = "__lock-return-terminal";
 /// Carries out the hidden step that the arguments name, if they do.
 pub fn run_hidden() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
-    let step = args.next()?;
-    let exit = match step.to_str()? {
+    let reexec = args.next()?;
+    let exit = match reexec.to_str()? {
         GUARD => guard::run(args),
         COMMAND => become_command(args),
         RETURN_TERMINAL => return_terminal(args),
         _ => return None,
     };
     Some(exit.unwrap_or_else(|error| {
-        output::complaint(&format!("holdfast: {}: {error}", step.display()));
-        ExitCode::from(Exit::Failed.code())
+        output::complaint(&format!("holdfast: {}: {error}", reexec.display()));
+        ExitCode::from(RunExit::Failed.code())
     }))
 }
 
@@ -69,7 +69,7 @@ fn become_command(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCo
     let Some(program) = args.next() else { return Err(ErrorKind::InvalidInput.into()) };
     let error = Command::new(&program).args(args).stdin(Stdio::from(stdin)).exec();
     output::complaint(&format!("holdfast: cannot run {}: {error}", program.display()));
-    let exit = if error.kind() == ErrorKind::NotFound { Exit::NotFound } else { Exit::NotExecutable };
+    let exit = if error.kind() == ErrorKind::NotFound { RunExit::NotFound } else { RunExit::NotExecutable };
     Ok(ExitCode::from(exit.code()))
 }
 

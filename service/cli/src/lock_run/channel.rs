@@ -16,12 +16,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 
-use crate::lock_run::signals::Relayed;
+use crate::lock_run::signals::ForwardedSignal;
 
 /// What main tells the guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "order", rename_all = "kebab-case")]
-pub(super) enum Order {
+#[serde(tag = "request", rename_all = "kebab-case")]
+pub(super) enum GuardRequest {
     /// The command may begin.
     Go {
         /// The process group that the terminal goes back to, if the command has it.
@@ -35,7 +35,7 @@ pub(super) enum Order {
     /// The command is to get this signal.
     Signal {
         /// Which.
-        signal: Relayed,
+        signal: ForwardedSignal,
     },
     /// The stopped command goes on.
     Continue {
@@ -48,8 +48,8 @@ pub(super) enum Order {
 
 /// What the guard tells main.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "report", rename_all = "kebab-case")]
-pub(super) enum Report {
+#[serde(tag = "event", rename_all = "kebab-case")]
+pub(super) enum GuardEvent {
     /// The command waits to begin.
     Started {
         /// Its process id, which is also that of its process group.
@@ -66,7 +66,7 @@ pub(super) enum Report {
         signal: i32,
     },
     /// The lease is nearly over: the command was told to end.
-    ExitReason,
+    Terminating,
     /// Processes that outlived the command did not exit in time, and were sent SIGTERM.
     Leftovers,
     /// The command is dead.
@@ -82,12 +82,12 @@ pub(super) enum Report {
 
 /// One end of the socket.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct GuardChannel {
     lines: Lines<BufReader<tokio::net::UnixStream>>,
     writer: UnixStream,
 }
 
-impl Link {
+impl GuardChannel {
     /// Takes the socket over. Needs a runtime.
     ///
     /// # Errors
@@ -107,7 +107,7 @@ impl Link {
 
     /// Sends a message, and never waits: the other side may be stopped. The few messages of a run fit into the socket's
     /// buffer; one that does not, or that nobody reads any more, is lost, and the end of the socket tells the rest.
-    pub(super) fn tell(&self, message: &impl Serialize) {
+    pub(super) fn send(&self, message: &impl Serialize) {
         let mut line = serde_json::to_vec(message).expect("messages hold only plain data");
         line.push(b'\n');
         let _: rustix::io::Result<usize> =
@@ -153,25 +153,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn messages_arrive_in_order_and_the_end_of_one_side_is_seen_by_the_other() {
+    async fn messages_arrive_in_order_until_the_peer_closes() {
         let (ours, theirs) = UnixStream::pair().unwrap();
-        let ours = Link::new(ours).unwrap();
-        let mut theirs = Link::new(theirs).unwrap();
-        let orders = [
-            Order::Lease { end_ms: 1 },
-            Order::Signal { signal: Relayed::Term },
-            Order::Go { terminal_home: Some(7) },
-            Order::Kill,
+        let ours = GuardChannel::new(ours).unwrap();
+        let mut theirs = GuardChannel::new(theirs).unwrap();
+        let requests = [
+            GuardRequest::Lease { end_ms: 1 },
+            GuardRequest::Signal { signal: ForwardedSignal::Term },
+            GuardRequest::Go { terminal_home: Some(7) },
+            GuardRequest::Kill,
         ];
-        for order in &orders {
-            ours.tell(order);
+        for request in &requests {
+            ours.send(request);
         }
         drop(ours);
-        for order in orders {
-            assert_eq!(theirs.next().await, Some(order));
+        for request in requests {
+            assert_eq!(theirs.next().await, Some(request));
         }
-        assert_eq!(theirs.next::<Order>().await, None);
-        theirs.tell(&Report::ExitReason);
+        assert_eq!(theirs.next::<GuardRequest>().await, None);
+        theirs.send(&GuardEvent::Terminating);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use crate::client::tests::PATIENCE;
+use crate::client::tests::TEST_TIMEOUT;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
@@ -14,26 +14,26 @@ use tokio::{
 };
 
 /// What the server does with one request, after it has read it whole.
-pub(super) enum Step {
-    Answer(Response),
+pub(super) enum MockAction {
+    Respond(MockResponse),
     /// Answers when the other end of the channel is told to.
-    AnswerWhen(oneshot::Receiver<()>, Response),
+    RespondWhen(oneshot::Receiver<()>, MockResponse),
     /// Closes the connection without an answer.
     Close,
     /// Never answers.
     Hang,
     /// Answers with a stream of events.
-    Stream(Vec<Piece>, StreamEnd),
+    Stream(Vec<StreamChunk>, StreamEnd),
 }
 
 /// A part of a stream, sent by itself.
-pub(super) enum Piece {
+pub(super) enum StreamChunk {
     Bytes(Vec<u8>),
     /// Waits until the other end of the channel is told.
     Wait(oneshot::Receiver<()>),
 }
 
-impl Piece {
+impl StreamChunk {
     pub(super) fn text(text: impl Into<Vec<u8>>) -> Self {
         Self::Bytes(text.into())
     }
@@ -51,13 +51,13 @@ pub(super) enum StreamEnd {
 }
 
 #[derive(Clone)]
-pub(super) struct Response {
+pub(super) struct MockResponse {
     status: u16,
     headers: Vec<(&'static str, String)>,
     body: Vec<u8>,
 }
 
-impl Response {
+impl MockResponse {
     pub(super) fn new(status: u16) -> Self {
         Self { status, headers: Vec::new(), body: Vec::new() }
     }
@@ -89,7 +89,7 @@ impl Response {
 
 /// A request as it came in. Header names are in lower case; `host` is left out, because it names the endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct RecordedRequest {
     pub(super) method: String,
     pub(super) path: String,
     pub(super) headers: BTreeMap<String, String>,
@@ -97,7 +97,7 @@ pub(super) struct Seen {
     pub(super) connection: usize,
 }
 
-impl Seen {
+impl RecordedRequest {
     pub(super) fn line(&self) -> String {
         format!("{} {}", self.method, self.path)
     }
@@ -112,42 +112,42 @@ impl Seen {
     }
 }
 
-pub(super) struct Server {
+pub(super) struct MockServer {
     address: String,
-    seen: watch::Sender<Vec<Seen>>,
+    seen: watch::Sender<Vec<RecordedRequest>>,
     /// How many streams that stay were closed by the client.
-    left: watch::Sender<usize>,
+    closed_streams: watch::Sender<usize>,
     task: JoinHandle<()>,
 }
 
-impl Server {
+impl MockServer {
     /// Listens on a free port. A request beyond the script is closed without an answer, and is seen.
-    pub(super) async fn start(script: impl IntoIterator<Item = Step>) -> Self {
+    pub(super) async fn start(script: impl IntoIterator<Item = MockAction>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let script = Arc::new(Mutex::new(script.into_iter().collect::<VecDeque<_>>()));
-        let (seen, left) = (watch::Sender::new(Vec::new()), watch::Sender::new(0));
-        let task = tokio::spawn(accept(listener, script, seen.clone(), left.clone()));
-        Self { address, seen, left, task }
+        let (seen, closed_streams) = (watch::Sender::new(Vec::new()), watch::Sender::new(0));
+        let task = tokio::spawn(accept(listener, script, seen.clone(), closed_streams.clone()));
+        Self { address, seen, closed_streams, task }
     }
 
     pub(super) fn address(&self) -> String {
         self.address.clone()
     }
 
-    pub(super) fn seen(&self) -> Vec<Seen> {
+    pub(super) fn requests(&self) -> Vec<RecordedRequest> {
         self.seen.borrow().clone()
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
-        self.seen().iter().map(Seen::line).collect()
+        self.requests().iter().map(RecordedRequest::line).collect()
     }
 
     /// Waits until so many requests have come in.
-    pub(super) async fn wait_for(&self, count: usize) -> Vec<Seen> {
+    pub(super) async fn wait_for(&self, count: usize) -> Vec<RecordedRequest> {
         let mut seen = self.seen.subscribe();
         let enough = seen.wait_for(|seen| count <= seen.len());
-        let waited = tokio::time::timeout(PATIENCE, enough).await;
+        let waited = tokio::time::timeout(TEST_TIMEOUT, enough).await;
         waited
             .unwrap_or_else(|_| panic!("{count} requests expected, seen: {:?}", self.lines()))
             .unwrap()
@@ -155,14 +155,18 @@ impl Server {
     }
 
     /// Waits until the client has closed so many streams that stay.
-    pub(super) async fn wait_until_left(&self, count: usize) {
-        let mut left = self.left.subscribe();
-        let waited = tokio::time::timeout(PATIENCE, left.wait_for(|left| count <= *left)).await;
+    pub(super) async fn wait_for_closed_streams(&self, count: usize) {
+        let mut closed_streams = self.closed_streams.subscribe();
+        let waited = tokio::time::timeout(
+            TEST_TIMEOUT,
+            closed_streams.wait_for(|closed_streams| count <= *closed_streams),
+        )
+        .await;
         waited.unwrap_or_else(|_| panic!("the client must close its stream")).unwrap();
     }
 }
 
-impl Drop for Server {
+impl Drop for MockServer {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -170,23 +174,23 @@ impl Drop for Server {
 
 async fn accept(
     listener: TcpListener,
-    script: Arc<Mutex<VecDeque<Step>>>,
-    seen: watch::Sender<Vec<Seen>>,
-    left: watch::Sender<usize>,
+    script: Arc<Mutex<VecDeque<MockAction>>>,
+    seen: watch::Sender<Vec<RecordedRequest>>,
+    closed_streams: watch::Sender<usize>,
 ) {
     let mut connections = JoinSet::new();
     for number in 0.. {
         let (stream, _) = listener.accept().await.unwrap();
-        connections.spawn(serve(stream, number, Arc::clone(&script), seen.clone(), left.clone()));
+        connections.spawn(serve(stream, number, Arc::clone(&script), seen.clone(), closed_streams.clone()));
     }
 }
 
 async fn serve(
     stream: TcpStream,
     connection: usize,
-    script: Arc<Mutex<VecDeque<Step>>>,
-    seen: watch::Sender<Vec<Seen>>,
-    left: watch::Sender<usize>,
+    script: Arc<Mutex<VecDeque<MockAction>>>,
+    seen: watch::Sender<Vec<RecordedRequest>>,
+    closed_streams: watch::Sender<usize>,
 ) {
     let mut stream = BufReader::new(stream);
     while let Some(request) = read_request(&mut stream, connection).await {
@@ -194,14 +198,14 @@ async fn serve(
         let step = script.lock().unwrap().pop_front();
         seen.send_modify(|seen| seen.push(request));
         let response = match step {
-            Some(Step::Answer(response)) => response,
-            Some(Step::AnswerWhen(told, response)) => {
-                told.await.unwrap();
+            Some(MockAction::Respond(response)) => response,
+            Some(MockAction::RespondWhen(signal, response)) => {
+                signal.await.unwrap();
                 response
             }
-            Some(Step::Hang) => std::future::pending().await,
-            Some(Step::Stream(pieces, end)) => {
-                if send_stream(&mut stream, pieces, end).await.is_none() {
+            Some(MockAction::Hang) => std::future::pending().await,
+            Some(MockAction::Stream(chunks, end)) => {
+                if send_stream(&mut stream, chunks, end).await.is_none() {
                     return;
                 }
                 match end {
@@ -209,13 +213,13 @@ async fn serve(
                     StreamEnd::Break => return,
                     StreamEnd::Stay => {
                         if matches!(stream.read(&mut [0]).await, Ok(0) | Err(_)) {
-                            left.send_modify(|left| *left += 1);
+                            closed_streams.send_modify(|closed_streams| *closed_streams += 1);
                         }
                         return;
                     }
                 }
             }
-            Some(Step::Close) | None => return,
+            Some(MockAction::Close) | None => return,
         };
         if stream.write_all(&response.encode()).await.is_err() {
             return;
@@ -224,14 +228,18 @@ async fn serve(
 }
 
 /// Sends a stream; none when the client has closed the connection.
-async fn send_stream(stream: &mut BufReader<TcpStream>, pieces: Vec<Piece>, end: StreamEnd) -> Option<()> {
+async fn send_stream(
+    stream: &mut BufReader<TcpStream>,
+    chunks: Vec<StreamChunk>,
+    end: StreamEnd,
+) -> Option<()> {
     let head =
         "HTTP/1.1 200 Scripted\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
     stream.write_all(head.as_bytes()).await.ok()?;
-    for piece in pieces {
-        match piece {
-            Piece::Wait(told) => told.await.ok()?,
-            Piece::Bytes(bytes) => {
+    for part in chunks {
+        match part {
+            StreamChunk::Wait(signal) => signal.await.ok()?,
+            StreamChunk::Bytes(bytes) => {
                 let chunk = [format!("{:x}\r\n", bytes.len()).as_bytes(), &bytes, b"\r\n"].concat();
                 stream.write_all(&chunk).await.ok()?;
             }
@@ -244,7 +252,7 @@ async fn send_stream(stream: &mut BufReader<TcpStream>, pieces: Vec<Piece>, end:
 }
 
 /// The next request, or `None` when the client has closed the connection.
-async fn read_request(stream: &mut BufReader<TcpStream>, connection: usize) -> Option<Seen> {
+async fn read_request(stream: &mut BufReader<TcpStream>, connection: usize) -> Option<RecordedRequest> {
     let line = read_line(stream).await?;
     let mut parts = line.split(' ');
     let (method, path) = (parts.next()?.to_owned(), parts.next()?.to_owned());
@@ -261,7 +269,7 @@ async fn read_request(stream: &mut BufReader<TcpStream>, connection: usize) -> O
     let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
     let mut body = vec![0; length];
     stream.read_exact(&mut body).await.ok()?;
-    Some(Seen { method, path, headers, body, connection })
+    Some(RecordedRequest { method, path, headers, body, connection })
 }
 
 async fn read_line(stream: &mut BufReader<TcpStream>) -> Option<String> {

@@ -12,7 +12,7 @@ use holdfast_api::terminal::printable;
 use holdfast_core::limits;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::config::item::{GuardArg, owner, place};
+use crate::config::item::{GuardArg, describe_key, owner};
 use crate::config::value;
 use crate::target::Target;
 use crate::{names, output};
@@ -67,21 +67,21 @@ pub(super) async fn history(args: HistoryArgs, target: &Target) -> Result<(), Fa
     let wanted = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let page_limit = limit.map(|limit| limit.min(u32::try_from(limits::PAGE_ROWS_MAX).unwrap_or(u32::MAX)));
     let mut query = HistoryQuery { limit: page_limit, ..HistoryQuery::default() };
-    let mut whole: Option<ConfigHistory> = None;
+    let mut merged: Option<ConfigHistory> = None;
     loop {
         let page = target.client().config_history(&target.namespace, &key, &query).await;
-        let what = format!("get the history of {}", place(target, &key));
+        let what = format!("get the history of {}", describe_key(target, &key));
         let mut page = page.map_err(|error| target.failed(&what, &error))?.value;
         query.cursor = page.next_cursor.take();
-        match &mut whole {
-            None => whole = Some(page),
-            Some(whole) => whole.versions.append(&mut page.versions),
+        match &mut merged {
+            None => merged = Some(page),
+            Some(merged) => merged.versions.append(&mut page.versions),
         }
-        if let Some(whole) = &mut whole
-            && (query.cursor.is_none() || wanted <= whole.versions.len())
+        if let Some(merged) = &mut merged
+            && (query.cursor.is_none() || wanted <= merged.versions.len())
         {
-            whole.versions.truncate(wanted);
-            return output::answer(target.output, whole, show_history);
+            merged.versions.truncate(wanted);
+            return output::answer(target.output, merged, show_history);
         }
     }
 }
@@ -110,7 +110,7 @@ pub(super) async fn diff(args: DiffArgs, target: &Target) -> Result<ExitCode, Fa
     let DiffArgs { key, from, to } = args;
     let query = DiffQuery { from, to, consistency: None, min_revision: None };
     let diff = target.client().diff_config(&target.namespace, &key, &query).await;
-    let what = format!("compare versions of {}", place(target, &key));
+    let what = format!("compare versions of {}", describe_key(target, &key));
     let diff = diff.map_err(|error| target.failed(&what, &error))?.value;
     output::answer(target.output, &diff, |diff: &ConfigDiff| output::bytes(diff_text(diff).as_bytes()))?;
     Ok(if diff.equal { ExitCode::SUCCESS } else { ExitCode::from(ExitReason::Refused.code()) })
@@ -166,7 +166,7 @@ pub(super) async fn rollback(args: RollbackArgs, target: &Target) -> Result<(), 
         WriteOptions { condition, guard: guard.into_guard(), managed_by, ..WriteOptions::default() };
     let request = RollbackRequest { to_revision: to };
     let written = target.client().rollback_config(&target.namespace, &key, &request, &options).await;
-    let what = format!("roll back {}", place(target, &key));
+    let what = format!("roll back {}", describe_key(target, &key));
     let written = written.map_err(|error| target.failed(&what, &error))?.value;
     output::answer(target.output, &written, |written| {
         let key = printable(&written.key);
@@ -184,7 +184,7 @@ mod tests {
     const UNIFIED: &str = "--- a\n+++ b\n@@ -1 +1 @@\n-x\ty\x1b[2J\n+z\n same";
 
     #[test]
-    fn a_difference_is_colored_and_cannot_drive_the_terminal() {
+    fn a_diff_is_colored_and_escaped() {
         let colored = "\x1b[1m--- a\x1b[0m\n\x1b[1m+++ b\x1b[0m\n\x1b[36m@@ -1 +1 @@\x1b[0m\n\
             \x1b[31m-x\ty\\u{1b}[2J\x1b[0m\n\x1b[32m+z\x1b[0m\n same";
         assert_eq!(for_terminal(UNIFIED, true), colored);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_cannot_be_compared_are_told_by_their_digests() {
+    fn values_without_a_text_diff_are_shown_by_their_digests() {
         let diff = ConfigDiff {
             key: "a".to_owned(),
             from: 3,

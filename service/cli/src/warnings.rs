@@ -15,16 +15,19 @@ const REPEAT_AFTER: Duration = Duration::from_secs(30);
 
 /// Warns about the first failure of each endpoint, and again from time to time while it keeps failing.
 #[derive(Debug, Default)]
-pub(crate) struct RetryWarnings {
+pub(crate) struct ClientWarnings {
     warned_at: Mutex<HashMap<String, Instant>>,
     is_muted: AtomicBool,
 }
 
-impl RetryWarnings {
+impl ClientWarnings {
     /// Reports a failed attempt.
     pub(crate) fn report(&self, endpoint: &str, error: &AttemptError) {
         if self.is_due(endpoint, Instant::now()) {
-            output::warning(&format!("{endpoint}: {}; retrying", printable(&failure::of_attempt(error))));
+            output::warning(&format!(
+                "{endpoint}: {}; retrying",
+                printable(&failure::describe_attempt(error))
+            ));
         }
     }
 
@@ -60,7 +63,7 @@ mod tests {
 
     #[test]
     fn each_endpoint_is_reported_at_once_and_then_rarely() {
-        let (warnings, start) = (RetryWarnings::default(), Instant::now());
+        let (warnings, start) = (ClientWarnings::default(), Instant::now());
         assert!(warnings.is_due("a", start) && warnings.is_due("b", start));
         assert!(!warnings.is_due("a", start + REPEAT_AFTER / 2));
         assert!(warnings.is_due("a", start + REPEAT_AFTER));

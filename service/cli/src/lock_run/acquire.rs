@@ -12,36 +12,39 @@ use holdfast_api::query::{Consistency, ReadQuery};
 use holdfast_api::{ErrorCode, Problem};
 use tokio::time::Instant;
 
-use crate::lock_run::signals::{Relayed, Signals};
-use crate::lock_run::waiting::{WaitingLine, held_by};
-use crate::lock_run::{Exit, Failure, Run, Wait, brief, say, terminal};
+use crate::lock_run::signals::{ForwardedSignal, Signals};
+use crate::lock_run::waiting::{WaitProgress, held_by};
+use crate::lock_run::{LockRun, RunError, RunExit, WaitLimit, brief, notify, terminal};
 
 /// How long a call tries to find a leader before the cluster counts as unreachable: two elections fit in.
-const REACH_PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one request waits for the grant; then the next one goes on in the same place of the queue.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How much later than asked for an answer to a waiting request may come.
-const ANSWER_LATE_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_DELAY_MAX: Duration = Duration::from_secs(1);
 /// How often the place in the queue is looked at, to be shown.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POSITION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long leaving the queue may take.
-const WITHDRAW_PATIENCE: Duration = Duration::from_secs(2);
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Takes the lock.
-pub(super) async fn take(run: &Run<'_>, signals: &mut Signals) -> Result<(Session, LockGuard), Failure> {
-    let client = run.target.session_client(REACH_PATIENCE);
+pub(super) async fn acquire(
+    run: &LockRun<'_>,
+    signals: &mut Signals,
+) -> Result<(Session, LockGuard), RunError> {
+    let client = run.target.session_client(REQUEST_TIMEOUT);
     let mut session = client.session(run.timing.ttl());
     if let Some(name) = process_name() {
         session = session.name(name);
     }
     let session = tokio::select! {
-        started = Box::pin(session.start()) => started.map_err(|error| refused(run, &error))?,
-        signal = asked_to_end(signals) => return Err(signalled(run, signal)),
+        started = Box::pin(session.start()) => started.map_err(|error| request_failed(run, &error))?,
+        signal = termination_signal(signals) => return Err(signalled(run, signal)),
     };
     let contender = Contender { run, client, session: &session, claim: random_id() };
     let guard = tokio::select! {
-        guard = Box::pin(contender.compete()) => guard,
-        signal = asked_to_end(signals) => Err(signalled(run, signal)),
+        guard = Box::pin(contender.acquire()) => guard,
+        signal = termination_signal(signals) => Err(signalled(run, signal)),
     };
     match guard {
         Ok(guard) => {
@@ -50,7 +53,7 @@ pub(super) async fn take(run: &Run<'_>, signals: &mut Signals) -> Result<(Sessio
         }
         Err(failure) => {
             // With the session ends the claim. If nobody answers, both end one TTL later.
-            let _ = tokio::time::timeout(WITHDRAW_PATIENCE, Box::pin(session.end())).await;
+            let _ = tokio::time::timeout(WITHDRAW_TIMEOUT, Box::pin(session.end())).await;
             Err(failure)
         }
     }
@@ -68,48 +71,48 @@ fn random_id() -> String {
 }
 
 /// Waits for a signal that asks to end. Ctrl-Z does what it always does.
-async fn asked_to_end(signals: &mut Signals) -> Relayed {
+async fn termination_signal(signals: &mut Signals) -> ForwardedSignal {
     loop {
         let signal = signals.next().await;
-        if signal.asks_to_end() {
+        if signal.is_termination() {
             return signal;
         }
-        if signal == Relayed::Tstp {
+        if signal == ForwardedSignal::Tstp {
             terminal::stop_self();
         }
     }
 }
 
-fn signalled(run: &Run<'_>, signal: Relayed) -> Failure {
+fn signalled(run: &LockRun<'_>, signal: ForwardedSignal) -> RunError {
     let reason =
         format!("interrupted by a signal before {} was granted; the command did not run", run.what());
-    Failure::new(Exit::Signalled(signal), reason)
+    RunError::new(RunExit::Signalled(signal), reason)
 }
 
 /// What a refusal, or no answer, means for the run.
-fn refused(run: &Run<'_>, error: &ClientError) -> Failure {
+fn request_failed(run: &LockRun<'_>, error: &ClientError) -> RunError {
     let reason = run.target.failed(&format!("acquire {}", run.what()), error).reason;
-    Failure::new(exit_of(error), reason)
+    RunError::new(exit_of(error), reason)
 }
 
-fn exit_of(error: &ClientError) -> Exit {
+fn exit_of(error: &ClientError) -> RunExit {
     match error {
         ClientError::Problem(problem) => exit_of_code(problem.code()),
         ClientError::OutcomeUnknown { .. }
         | ClientError::Unreachable { .. }
-        | ClientError::Protocol { .. } => Exit::Unreachable,
-        ClientError::InvalidRequest(_) => Exit::Failed,
+        | ClientError::Protocol { .. } => RunExit::Unreachable,
+        ClientError::InvalidRequest(_) => RunExit::Failed,
     }
 }
 
-const fn exit_of_code(code: ErrorCode) -> Exit {
+const fn exit_of_code(code: ErrorCode) -> RunExit {
     match code {
         ErrorCode::LockHeld
         | ErrorCode::LockModeConflict
         | ErrorCode::WaitTimeout
         | ErrorCode::QueueFull
-        | ErrorCode::ClaimEnded => Exit::NotAcquired,
-        ErrorCode::Unauthenticated | ErrorCode::Forbidden => Exit::Denied,
+        | ErrorCode::ClaimEnded => RunExit::NotAcquired,
+        ErrorCode::Unauthenticated | ErrorCode::Forbidden => RunExit::Denied,
         ErrorCode::Overloaded
         | ErrorCode::NoLeader
         | ErrorCode::ShuttingDown
@@ -119,7 +122,7 @@ const fn exit_of_code(code: ErrorCode) -> Exit {
         | ErrorCode::DiskReserve
         // The session ended while this process waited by it: the cluster did not hear from it for a TTL.
         | ErrorCode::SessionNotFound
-        | ErrorCode::SessionExpired => Exit::Unreachable,
+        | ErrorCode::SessionExpired => RunExit::Unreachable,
         ErrorCode::InvalidJson
         | ErrorCode::InvalidField
         | ErrorCode::InvalidName
@@ -150,43 +153,43 @@ const fn exit_of_code(code: ErrorCode) -> Exit {
         | ErrorCode::MembershipChanged
         | ErrorCode::UnsupportedMediaType
         | ErrorCode::OutOfRange
-        | ErrorCode::IdempotencyKeyReused => Exit::Failed,
+        | ErrorCode::IdempotencyKeyReused => RunExit::Failed,
     }
 }
 
 /// This process in its contest for the lock.
 struct Contender<'a> {
-    run: &'a Run<'a>,
+    run: &'a LockRun<'a>,
     client: Client,
     session: &'a Session,
     claim: String,
 }
 
 impl Contender<'_> {
-    async fn compete(&self) -> Result<LockGuard, Failure> {
+    async fn acquire(&self) -> Result<LockGuard, RunError> {
         // The try has its own claim id, because the client deletes it if one of its attempts got no response.
         match Box::pin(self.request().acquire()).await {
             Ok(guard) => return Ok(guard),
             Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::LockHeld => {
-                if self.run.wait == Wait::For(Duration::ZERO) {
+                if self.run.wait == WaitLimit::For(Duration::ZERO) {
                     return Err(self.held(&problem));
                 }
             }
-            Err(error) => return Err(refused(self.run, &error)),
+            Err(error) => return Err(request_failed(self.run, &error)),
         }
         let since = Instant::now();
         self.queue(since).await?;
         // The claim is granted: the same request again is answered with its token, and makes the lease count.
         let request = self.request().claim(&self.claim);
-        let guard = Box::pin(request.acquire()).await.map_err(|error| refused(self.run, &error))?;
+        let guard = Box::pin(request.acquire()).await.map_err(|error| request_failed(self.run, &error))?;
         let token = guard.fencing_token();
-        say(&format!("{} granted after {}, token {token}", self.run.what(), brief(since.elapsed())));
+        notify(&format!("{} granted after {}, token {token}", self.run.what(), brief(since.elapsed())));
         Ok(guard)
     }
 
     fn request(&self) -> LockRequest {
         let (namespace, name) = (&self.run.target.namespace, &self.run.name);
-        let request = match self.run.contest {
+        let request = match self.run.kind {
             ContestKind::Lock => self.client.lock(namespace, name),
             ContestKind::Election => self.client.campaign(namespace, name),
         };
@@ -202,51 +205,51 @@ impl Contender<'_> {
         }
     }
 
-    fn held(&self, problem: &Problem) -> Failure {
+    fn held(&self, problem: &Problem) -> RunError {
         let holders = problem.holders.as_deref().unwrap_or_default();
         let what = self.run.what();
-        Failure::new(
-            Exit::NotAcquired,
+        RunError::new(
+            RunExit::NotAcquired,
             format!("{what} is {}; the command did not run", held_by(holders, problem.delay_remaining_ms)),
         )
     }
 
     /// Waits in the queue until the claim is granted.
-    async fn queue(&self, since: Instant) -> Result<(), Failure> {
+    async fn queue(&self, since: Instant) -> Result<(), RunError> {
         let until = match self.run.wait {
-            Wait::For(wait) => since.checked_add(wait),
-            Wait::Forever => None,
+            WaitLimit::For(wait) => since.checked_add(wait),
+            WaitLimit::Forever => None,
         };
-        let mut line = WaitingLine::start(&self.run.what());
+        let mut progress = WaitProgress::start(&self.run.what());
         // The first request only asks for the place.
         let mut wait = Duration::ZERO;
-        let mut patience = REACH_PATIENCE;
+        let mut timeout = REQUEST_TIMEOUT;
         loop {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 lost = self.session.lost() => return Err(self.lost_while_waiting(lost)),
-                answer = tokio::time::timeout(patience, self.put(wait)) => answer,
-                never = self.look_on(&mut line) => match never {},
+                response = tokio::time::timeout(timeout, self.put(wait)) => response,
+                never = self.show_position(&mut progress) => match never {},
             };
-            match answer {
+            match response {
                 Ok(Ok(ClaimView::Held(_))) => return Ok(()),
-                Ok(Ok(ClaimView::Queued(view))) => line.show(&view),
+                Ok(Ok(ClaimView::Queued(view))) => progress.show(&view),
                 Ok(Ok(ClaimView::Released(_) | ClaimView::Lost(_))) => {
                     let reason = format!("the claim on {} was ended by another client", self.run.what());
-                    return Err(Failure::new(Exit::NotAcquired, reason));
+                    return Err(RunError::new(RunExit::NotAcquired, reason));
                 }
                 // As long as the session lives, so does the place in the queue.
-                Ok(Err(error)) if passes(&error) => {}
-                Ok(Err(error)) => return Err(refused(self.run, &error)),
+                Ok(Err(error)) if is_transient(&error) => {}
+                Ok(Err(error)) => return Err(request_failed(self.run, &error)),
                 Err(_elapsed) => {}
             }
             let left =
                 until.map_or(REQUEST_WAIT_MAX, |until| until.saturating_duration_since(Instant::now()));
             if left.is_zero() {
-                return Err(self.waited_in_vain(&line));
+                return Err(self.wait_timed_out(&progress));
             }
             wait = left.min(REQUEST_WAIT_MAX);
-            patience = wait + ANSWER_LATE_MAX;
+            timeout = wait + RESPONSE_DELAY_MAX;
         }
     }
 
@@ -262,43 +265,43 @@ impl Contender<'_> {
             ..ClaimRequest::default()
         };
         let (namespace, name) = (&self.run.target.namespace, &self.run.name);
-        let answer = match self.run.contest {
+        let response = match self.run.kind {
             ContestKind::Lock => self.client.put_claim(namespace, name, &self.claim, &request).await,
             ContestKind::Election => self.client.put_candidate(namespace, name, &self.claim, &request).await,
         };
-        Ok(answer?.value)
+        Ok(response?.value)
     }
 
     /// Shows how the queue moves. Never ends.
-    async fn look_on(&self, line: &mut WaitingLine) -> Infallible {
+    async fn show_position(&self, progress: &mut WaitProgress) -> Infallible {
         let stale = ReadQuery { consistency: Some(Consistency::Stale), ..ReadQuery::default() };
         let (namespace, name) = (&self.run.target.namespace, &self.run.name);
         loop {
-            tokio::time::sleep(LOOK_PERIOD).await;
-            let look = match self.run.contest {
+            tokio::time::sleep(POSITION_POLL_INTERVAL).await;
+            let read = match self.run.kind {
                 ContestKind::Lock => self.client.get_claim(namespace, name, &self.claim, &stale).await,
                 ContestKind::Election => {
                     self.client.get_candidate(namespace, name, &self.claim, &stale).await
                 }
             };
             // What cannot be seen now may be seen at the next look; the waiting request decides.
-            if let Ok(view) = look
+            if let Ok(view) = read
                 && let ClaimView::Queued(queued) = view.value
             {
-                line.show(&queued);
+                progress.show(&queued);
             }
         }
     }
 
-    fn lost_while_waiting(&self, lost: Lost) -> Failure {
+    fn lost_while_waiting(&self, lost: Lost) -> RunError {
         let what = self.run.what();
         match lost {
-            Lost::SessionEnded | Lost::ClaimEnded => Failure::new(
-                Exit::NotAcquired,
+            Lost::SessionEnded | Lost::ClaimEnded => RunError::new(
+                RunExit::NotAcquired,
                 format!("the session was ended while waiting for {what}; the command did not run"),
             ),
-            Lost::LeaseRanOut | Lost::GivenUp => Failure::new(
-                Exit::Unreachable,
+            Lost::LeaseRanOut | Lost::GivenUp => RunError::new(
+                RunExit::Unreachable,
                 format!(
                     "no response from the cluster for {} while waiting for {what}; the command did not \
                      run\n  next:  `holdfast cluster status` shows whether the cluster has a quorum",
@@ -308,23 +311,23 @@ impl Contender<'_> {
         }
     }
 
-    fn waited_in_vain(&self, line: &WaitingLine) -> Failure {
+    fn wait_timed_out(&self, progress: &WaitProgress) -> RunError {
         let wait = match self.run.wait {
-            Wait::For(wait) => brief(wait),
-            Wait::Forever => "an unlimited wait".to_owned(),
+            WaitLimit::For(wait) => brief(wait),
+            WaitLimit::Forever => "an unlimited wait".to_owned(),
         };
         let what = self.run.what();
         let reason = format!(
             "{what} was not granted within {wait}: {}; the command did not run\n  next:  increase --wait; {}",
-            line.last_seen(),
-            self.run.look_advice()
+            progress.last_status(),
+            self.run.holder_advice()
         );
-        Failure::new(Exit::NotAcquired, reason)
+        RunError::new(RunExit::NotAcquired, reason)
     }
 }
 
 /// Whether the same request may be answered otherwise in a while.
-fn passes(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     match error {
         ClientError::Problem(problem) => problem.retryable,
         ClientError::OutcomeUnknown { .. } | ClientError::Unreachable { .. } => true,
