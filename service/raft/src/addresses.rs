@@ -16,13 +16,13 @@ use holdfast_peer::address_book::Source;
 use holdfast_storage::record::Kind;
 use openraft::ChangeMembers;
 
-use crate::codec::{Encoded, Malformed, Reader, put_text};
+use crate::codec::{Encoded, Malformed, PayloadReader, put_text};
 use crate::membership::check;
-use crate::network::decode_answer;
+use crate::network::decode_response;
 use crate::status::Status;
 use crate::{Handle, MembershipError};
 
-/// The request for a node's [`Advertised`] address.
+/// The request for a node's [`AdvertisedAddress`] address.
 pub(super) const KIND_ADVERTISED: u8 = 0x32;
 
 /// The time that a process at a member's old address has to respond.
@@ -30,16 +30,16 @@ const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The peer address that a process advertises.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Advertised(String);
+pub(super) struct AdvertisedAddress(String);
 
-impl Encoded for Advertised {
+impl Encoded for AdvertisedAddress {
     const KIND: Kind = Kind { what: "advertised address", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_text(out, &self.0);
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         input.text().map(Self)
     }
 }
@@ -105,7 +105,7 @@ impl Handle {
             MembershipError::Unverified(format!("cannot verify that node {id} is at {peer}: {error}"))
         })?;
         let is_same_socket = known.peer == peer || pool.address_book().borrow().dialed(id) == Some(at);
-        if !is_same_socket && current.is_some_and(|Advertised(current)| current != peer) {
+        if !is_same_socket && current.is_some_and(|AdvertisedAddress(current)| current != peer) {
             return Err(MembershipError::Unverified(format!(
                 "node {id} is still running at its old address {}; stop that process, or restart it so that it \
                  advertises {peer}",
@@ -117,7 +117,7 @@ impl Handle {
 
     /// Returns the address that the process advertises to which this node connects as that member. The address is empty if the
     /// process cannot report it, and there is none if no process responds.
-    async fn advertised_by(&self, id: NodeId, member: &Member) -> Option<Advertised> {
+    async fn advertised_by(&self, id: NodeId, member: &Member) -> Option<AdvertisedAddress> {
         if id == self.status().node {
             return Some(self.advertised());
         }
@@ -125,12 +125,12 @@ impl Handle {
         peer.reset_backoff();
         let response =
             peer.call(CallChannel::Control, KIND_ADVERTISED, Bytes::new(), OLD_ADDRESS_TIMEOUT).await;
-        Some(decode_answer(&response.ok()?).unwrap_or_default())
+        Some(decode_response(&response.ok()?).unwrap_or_default())
     }
 
     /// Returns the peer address that this process advertises.
-    pub(super) fn advertised(&self) -> Advertised {
-        Advertised(self.inner.advertised.get().cloned().unwrap_or_default())
+    pub(super) fn advertised(&self) -> AdvertisedAddress {
+        AdvertisedAddress(self.inner.advertised.get().cloned().unwrap_or_default())
     }
 
     /// Keeps this node connected to the members at their current addresses. `own` has the addresses that it advertises. Runs
@@ -184,12 +184,12 @@ fn warn_if_moved(own: &Member, recorded: &Member) {
 
 #[cfg(test)]
 mod tests {
-    use super::Advertised;
+    use super::AdvertisedAddress;
     use crate::codec;
 
     #[test]
     fn golden_bytes_of_an_advertised_address() {
-        let advertised = Advertised("db:7701".to_owned());
+        let advertised = AdvertisedAddress("db:7701".to_owned());
         let record = codec::encode(&[], &advertised);
         assert_eq!((record[0], &record[5..]), (1, &b"\x07\0\0\0db:7701"[..]));
         assert_eq!(codec::decode(&[], &record), Ok(advertised));

@@ -5,7 +5,7 @@ use holdfast_core::{LeaderId, LogTime, Revision};
 
 /// How far a node has applied the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct AppliedMark {
+pub struct AppliedPosition {
     /// The leadership of the last applied entry.
     pub leader: Option<LeaderId>,
     /// Its index.

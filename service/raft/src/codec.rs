@@ -48,7 +48,7 @@ pub(crate) trait Encoded: Sized {
     fn write(&self, out: &mut Vec<u8>);
 
     /// Reads the payload, which [`decode`] checks to be used up.
-    fn read(input: &mut Reader) -> Result<Self, Malformed>;
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed>;
 }
 
 /// A row for the disk: the checksum covers `key` too. On a wire the key is empty.
@@ -61,7 +61,7 @@ pub(crate) fn encode<T: Encoded>(key: &[u8], value: &T) -> Bytes {
 /// # Errors
 /// [`RecordError`] when the record is damaged or newer than this build.
 pub(crate) fn decode<T: Encoded>(key: &[u8], record: &Bytes) -> Result<T, RecordError> {
-    let mut input = Reader(T::KIND.open(key, record)?);
+    let mut input = PayloadReader(T::KIND.open(key, record)?);
     match T::read(&mut input) {
         Ok(value) if input.0.is_empty() => Ok(value),
         Ok(_) | Err(Malformed) => Err(T::KIND.damaged(None)),
@@ -74,16 +74,16 @@ pub(crate) struct Malformed;
 
 /// What is left of a payload.
 #[derive(Debug)]
-pub(crate) struct Reader(Bytes);
+pub(crate) struct PayloadReader(Bytes);
 
-impl Reader {
+impl PayloadReader {
     /// Everything that is left.
     pub(crate) fn rest(&mut self) -> Bytes {
         std::mem::take(&mut self.0)
     }
 }
 
-impl Reader {
+impl PayloadReader {
     fn u8(&mut self) -> Result<u8, Malformed> {
         self.0.try_get_u8().map_err(|_| Malformed)
     }
@@ -168,7 +168,7 @@ impl Encoded for LogId {
         out.put_u64_le(self.index);
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         Ok(Self::new(input.leader_id()?, input.u64()?))
     }
 }
@@ -181,7 +181,7 @@ impl Encoded for Vote {
         out.put_u8(u8::from(self.committed));
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         Ok(Self { leader_id: input.leader_id()?, committed: input.bool()? })
     }
 }
@@ -210,7 +210,7 @@ impl Encoded for Membership {
         }
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         let mut configs = Vec::new();
         for _ in 0..input.u32()? {
             let mut voters = BTreeSet::new();
@@ -243,7 +243,7 @@ impl Encoded for StoredMembership {
         self.membership().write(out);
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         Ok(Self::new(input.option(LogId::read)?, Membership::read(input)?))
     }
 }
@@ -256,7 +256,7 @@ impl Encoded for SnapshotMeta {
         self.last_membership.write(out);
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         Ok(Self { last_log_id: input.option(LogId::read)?, last_membership: StoredMembership::read(input)? })
     }
 }
@@ -293,7 +293,7 @@ fn entry_of(log_id: LogId, tag: u8, body: Bytes) -> Result<Entry, Malformed> {
         BLANK if body.is_empty() => Payload::Blank,
         NORMAL => Payload::Normal(ProposalBytes(body)),
         MEMBERSHIP => {
-            let mut input = Reader(body);
+            let mut input = PayloadReader(body);
             let membership = Membership::read(&mut input)?;
             if !input.0.is_empty() {
                 return Err(Malformed);
@@ -325,8 +325,8 @@ pub(crate) fn decode_entry(key: &[u8], index: u64, row: &Bytes) -> Result<Entry,
         Err(RecordError::Damaged { .. }) => return Err(damaged),
         Err(newer @ RecordError::Newer { .. }) => return Err(newer),
     };
-    let mut input = Reader(payload);
-    let read = |input: &mut Reader| {
+    let mut input = PayloadReader(payload);
+    let read = |input: &mut PayloadReader| {
         let log_id = LogId::read(input)?;
         let tag = input.u8()?;
         entry_of(log_id, tag, std::mem::take(&mut input.0))
@@ -369,14 +369,14 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest) -> Vec<Bytes> {
 /// # Errors
 /// [`RecordError`] when the frame is damaged or newer than this build.
 pub(crate) fn decode_append(frame: &Bytes) -> Result<AppendEntriesRequest, RecordError> {
-    let mut input = Reader(APPEND_REQUEST.open(&[], frame)?);
+    let mut input = PayloadReader(APPEND_REQUEST.open(&[], frame)?);
     match read_append(&mut input) {
         Ok(request) if input.0.is_empty() => Ok(request),
         Ok(_) | Err(Malformed) => Err(APPEND_REQUEST.damaged(None)),
     }
 }
 
-fn read_append(input: &mut Reader) -> Result<AppendEntriesRequest, Malformed> {
+fn read_append(input: &mut PayloadReader) -> Result<AppendEntriesRequest, Malformed> {
     let vote = Vote::read(input)?;
     let prev_log_id = input.option(LogId::read)?;
     let leader_commit = input.option(LogId::read)?;
@@ -409,7 +409,7 @@ impl Encoded for AppendEntriesResponse {
         }
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         match input.u8()? {
             0 => Ok(Self::Success),
             1 => Ok(Self::PartialSuccess(input.option(LogId::read)?)),
@@ -440,7 +440,7 @@ impl Encoded for StreamAppendResult {
         }
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         match input.u8()? {
             0 => Ok(Ok(input.option(LogId::read)?)),
             1 => Ok(Err(StreamAppendError::Conflict(LogId::read(input)?))),
@@ -460,7 +460,7 @@ impl Encoded for VoteRequest {
         out.put_u8(u8::from(*leadership_transfer));
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         Ok(Self {
             vote: Vote::read(input)?,
             last_log_id: input.option(LogId::read)?,
@@ -479,7 +479,7 @@ impl Encoded for VoteResponse {
         put_option(out, last_log_id.as_ref());
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         Ok(Self {
             vote: Vote::read(input)?,
             vote_granted: input.bool()?,
@@ -497,7 +497,7 @@ impl Encoded for TransferLeaderRequest {
         put_option(out, self.last_log_id());
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         let from = Vote::read(input)?;
         let to = NodeId::new(input.u64()?).map_err(|_| Malformed)?;
         Ok(Self::new(from, to, input.option(LogId::read)?))
@@ -523,7 +523,7 @@ impl Encoded for TransferLeaderResponse {
         }
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         match input.u8()? {
             0 => Ok(Ok(())),
             1 => Ok(Err(TransferLeaderError::VoteChanged {
@@ -546,7 +546,7 @@ impl Encoded for SnapshotResponse {
         self.vote.write(out);
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         Ok(Self::new(Vote::read(input)?))
     }
 }

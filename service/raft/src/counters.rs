@@ -59,7 +59,7 @@ impl RaftCounters {
     }
 
     /// A snapshot of so many bytes begins to arrive.
-    pub(super) fn snapshot_arrives(&self, total: u64) {
+    pub(super) fn snapshot_started(&self, total: u64) {
         *self.lock_arriving() = Some(IncomingBytes { done: 0, total });
     }
 
@@ -133,7 +133,7 @@ impl RaftCounters {
         *self.lock_arriving()
     }
 
-    pub(super) fn state_counted(&self) {
+    pub(super) fn scan_completed(&self) {
         self.state_counts.fetch_add(1, Ordering::Relaxed);
     }
 

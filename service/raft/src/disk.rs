@@ -17,21 +17,21 @@ use holdfast_storage::space::Fullness;
 use holdfast_storage::state_db::StateDb;
 
 use crate::StateReader;
-use crate::codec::{Encoded, Malformed, Reader};
+use crate::codec::{Encoded, Malformed, PayloadReader};
 use crate::handle::Handle;
-use crate::network::{KIND_DISK, decode_answer};
-use crate::retention::Admission;
+use crate::network::{KIND_DISK, decode_response};
+use crate::retention::LogAdmission;
 
 /// How long a member may take to say how its disk does. It reads that from memory.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a node without room keeps the leader waiting that wants to send it something: it would ask again at once.
-pub(super) const FULL_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const FULL_BACKOFF: Duration = Duration::from_secs(1);
 /// A log with less on the disk is not worth a snapshot.
 const LOG_BYTES_MIN: u64 = 16 << 20;
 /// How long the snapshot may take for which the log is given up.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the log may take to be purged: followers that are just being sent it are waited for.
-const PURGE_PATIENCE: Duration = Duration::from_secs(30);
+const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a node's disk does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Encoded for DiskReport {
         out.extend_from_slice(&micros.to_le_bytes());
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         let payload = input.rest();
         let [takes_data, micros @ ..] = <[u8; 9]>::try_from(&payload[..]).map_err(|_| Malformed)?;
         let takes_data = match takes_data {
@@ -66,12 +66,12 @@ impl Encoded for DiskReport {
 
 /// What a node knows of the disks of its cluster.
 #[derive(Debug, Default)]
-pub(super) struct Disks {
+pub(super) struct DiskState {
     own_sync: Mutex<Option<Duration>>,
     /// On the leader: so many others have no room that no majority could take more data.
     others_are_full: AtomicBool,
     /// What this node's log accepts.
-    pub(super) log: Admission,
+    pub(super) log: LogAdmission,
 }
 
 impl Handle {
@@ -110,8 +110,8 @@ impl Handle {
         member: &Member,
     ) -> Option<DiskReport> {
         let peer = peers.peer(node, &member.peer);
-        let asked = peer.call(CallChannel::Control, KIND_DISK, Bytes::new(), REPORT_TIMEOUT).await;
-        decode_answer(&asked.ok()?).ok()
+        let response = peer.call(CallChannel::Control, KIND_DISK, Bytes::new(), REPORT_TIMEOUT).await;
+        decode_response(&response.ok()?).ok()
     }
 
     /// The databases of this node.
@@ -120,7 +120,7 @@ impl Handle {
     }
 
     /// Whether the disks have no room for what a command adds. What frees something always has room.
-    pub(super) fn lacks_room_for(&self, command: &Command) -> bool {
+    pub(super) fn lacks_space_for(&self, command: &Command) -> bool {
         self.is_full() && self.adds_data(command)
     }
 
@@ -144,16 +144,16 @@ impl Handle {
                 txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Put { .. }))
             }
             // A repetition of one that is there renews it or waits on.
-            Command::CreateSession { id, .. } => !self.is_there(|view| Ok(view.session(id)?.is_some())),
-            Command::Acquire(acquire) => !self.is_there(|view| Ok(view.claim(&acquire.claim)?.is_some())),
+            Command::CreateSession { id, .. } => !self.exists(|view| Ok(view.session(id)?.is_some())),
+            Command::Acquire(acquire) => !self.exists(|view| Ok(view.claim(&acquire.claim)?.is_some())),
             Command::AcquireSet(acquire) => {
-                !self.is_there(|view| Ok(view.lock_set(&acquire.namespace, &acquire.claim)?.is_some()))
+                !self.exists(|view| Ok(view.lock_set(&acquire.namespace, &acquire.claim)?.is_some()))
             }
         }
     }
 
-    fn is_there(&self, look: impl FnOnce(&View<'_, StateReader<'_>>) -> Result<bool, Fault>) -> bool {
-        self.read(look).unwrap_or(false)
+    fn exists(&self, lookup: impl FnOnce(&View<'_, StateReader<'_>>) -> Result<bool, Fault>) -> bool {
+        self.read(lookup).unwrap_or(false)
     }
 
     /// Gives up what this node can do without: the log that a snapshot can stand for, and older snapshots. A member that lacks
@@ -167,7 +167,7 @@ impl Handle {
         }
         let mut status = self.watch_status();
         let made = status.wait_for(|now| Some(applied) <= now.snapshot_index);
-        if !matches!(tokio::time::timeout(SNAPSHOT_PATIENCE, made).await, Ok(Ok(_))) {
+        if !matches!(tokio::time::timeout(SNAPSHOT_TIMEOUT, made).await, Ok(Ok(_))) {
             return;
         }
         let snapshots = Arc::clone(snapshots);
@@ -176,7 +176,7 @@ impl Handle {
             return;
         }
         let purged = status.wait_for(|now| Some(applied) <= now.purged_index);
-        if !matches!(tokio::time::timeout(PURGE_PATIENCE, purged).await, Ok(Ok(_))) {
+        if !matches!(tokio::time::timeout(PURGE_TIMEOUT, purged).await, Ok(Ok(_))) {
             return;
         }
         // Whether or not it succeeds is for the log to tell.

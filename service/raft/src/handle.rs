@@ -16,17 +16,17 @@ use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::sync::{Semaphore, watch};
 
-use crate::agreement::Agreement;
-use crate::applied::AppliedMark;
+use crate::applied::AppliedPosition;
+use crate::consistency::ConsistencyCheck;
 use crate::counters::{IncomingBytes, RaftCounters};
-use crate::disk::Disks;
+use crate::disk::DiskState;
+use crate::fast_failover::SuspendedLease;
 use crate::level::{LevelUnsupported, Levels, level_of};
 use crate::log_store::LogStore;
-use crate::proposer::{Proposer, Turn};
-use crate::rounds::Rounds;
+use crate::proposer::{ProposalPriority, Proposer};
+use crate::read_index::ReadIndexBatcher;
 use crate::state_machine::leader_of;
 use crate::status::Status;
-use crate::succession::SuspendedLease;
 use crate::{HoldfastRaft, StateReader};
 
 /// Proposals in flight on one node. Beyond that, more waiting does not make anything faster.
@@ -107,7 +107,7 @@ impl From<Fault> for ReadError {
 }
 
 /// What only ends things goes before new work, and gets through when there is too much of that.
-fn turn_of(command: &Command) -> Turn {
+fn priority_of(command: &Command) -> ProposalPriority {
     match command {
         Command::EndSession { .. }
         | Command::Release { .. }
@@ -116,7 +116,7 @@ fn turn_of(command: &Command) -> Turn {
         | Command::Expire(_)
         | Command::Tick
         | Command::Compact(_)
-        | Command::Found { .. } => Turn::First,
+        | Command::Found { .. } => ProposalPriority::High,
         Command::CreateNamespace { .. }
         | Command::DeleteNamespace { .. }
         | Command::CreateSession { .. }
@@ -126,13 +126,13 @@ fn turn_of(command: &Command) -> Turn {
         | Command::RollbackConfig(_)
         | Command::Txn(_)
         | Command::AcquireSet(_)
-        | Command::Proclaim(_) => Turn::InOrder,
+        | Command::Proclaim(_) => ProposalPriority::Normal,
     }
 }
 
 /// What a round confirms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Leading {
+pub(super) struct ConfirmedReadIndex {
     /// The leadership that lasted when the round began.
     leader: LeaderId,
     /// The index of what was committed then.
@@ -140,12 +140,12 @@ pub(super) struct Leading {
 }
 
 /// One round that confirms that this node leads.
-pub(super) async fn confirm(raft: &HoldfastRaft) -> Result<Leading, ReadError> {
+pub(super) async fn confirm(raft: &HoldfastRaft) -> Result<ConfirmedReadIndex, ReadError> {
     let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(READ_TIMEOUT);
     match raft.get_read_linearizer(option).await {
         Ok(linearizer) => {
             let read = linearizer.read_log_id().log_id();
-            Ok(Leading { leader: leader_of(read), committed: read.index })
+            Ok(ConfirmedReadIndex { leader: leader_of(read), committed: read.index })
         }
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => Err(ReadError::NotLeading),
         Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ReadError::NoQuorum),
@@ -173,22 +173,22 @@ pub(super) struct Inner {
     pub(super) data: Arc<DataDir>,
     pub(super) log: LogStore,
     pub(super) state: StateHandle,
-    pub(super) disks: Disks,
+    pub(super) disks: DiskState,
     status: watch::Receiver<Arc<Status>>,
-    applied: watch::Receiver<AppliedMark>,
+    applied: watch::Receiver<AppliedPosition>,
     pub(super) in_flight: Semaphore,
     reserve: Semaphore,
     clock: Mutex<Option<ClockBase>>,
     pub(super) proposer: Arc<Proposer>,
-    rounds: Rounds<Leading>,
+    read_index: ReadIndexBatcher<ConfirmedReadIndex>,
     /// Whether this node leads without a majority; kept by `majority`.
-    pub(super) cut_off: watch::Sender<bool>,
+    pub(super) quorum_lost: watch::Sender<bool>,
     /// Whether this node was removed from its cluster; kept by `removal`.
     pub(super) removed: watch::Sender<bool>,
     /// When a leader last sent something to this node.
-    leader_heard: Mutex<Option<Instant>>,
+    last_leader_contact: Mutex<Option<Instant>>,
     pub(super) counters: Arc<RaftCounters>,
-    agreement: Agreement,
+    consistency: ConsistencyCheck,
     pub(super) levels: Arc<Levels>,
 }
 
@@ -200,12 +200,12 @@ pub(super) struct HandleParts {
     pub(super) log: LogStore,
     pub(super) state: StateHandle,
     pub(super) counters: Arc<RaftCounters>,
-    pub(super) agreement: Agreement,
+    pub(super) consistency: ConsistencyCheck,
     pub(super) levels: Arc<Levels>,
     pub(super) status: watch::Receiver<Arc<Status>>,
-    pub(super) applied: watch::Receiver<AppliedMark>,
-    pub(super) rounds: Rounds<Leading>,
-    pub(super) cut_off: watch::Sender<bool>,
+    pub(super) applied: watch::Receiver<AppliedPosition>,
+    pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
+    pub(super) quorum_lost: watch::Sender<bool>,
 }
 
 /// The reading of the replicated clock when a leadership began to serve: the leader adds its own monotonic time.
@@ -226,12 +226,12 @@ impl Handle {
             log,
             state,
             counters,
-            agreement,
+            consistency,
             levels,
             status,
             applied,
-            rounds,
-            cut_off,
+            read_index,
+            quorum_lost,
         } = parts;
         let (in_flight, reserve) = (Semaphore::new(IN_FLIGHT_MAX), Semaphore::new(IN_FLIGHT_RESERVE));
         Self {
@@ -243,19 +243,19 @@ impl Handle {
                 data,
                 log,
                 state,
-                disks: Disks::default(),
+                disks: DiskState::default(),
                 status,
                 applied,
                 in_flight,
                 reserve,
                 clock: Mutex::default(),
                 proposer: Arc::default(),
-                rounds,
-                cut_off,
+                read_index,
+                quorum_lost,
                 removed: watch::Sender::default(),
-                leader_heard: Mutex::default(),
+                last_leader_contact: Mutex::default(),
                 counters,
-                agreement,
+                consistency,
                 levels,
             }),
         }
@@ -272,14 +272,14 @@ impl Handle {
     }
 
     /// A leader sent something.
-    pub(super) fn hear_leader(&self) {
-        *self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    pub(super) fn record_leader_contact(&self) {
+        *self.inner.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
     /// How long no leader sent anything to this node. The consensus itself remembers a leader that is dead until it knows
     /// another one.
     pub fn leader_silence(&self) -> Option<Duration> {
-        let heard = *self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = *self.inner.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
         heard.map(|at| at.elapsed())
     }
 
@@ -289,7 +289,7 @@ impl Handle {
     }
 
     /// What this node has applied.
-    pub fn applied(&self) -> AppliedMark {
+    pub fn applied(&self) -> AppliedPosition {
         *self.inner.applied.borrow()
     }
 
@@ -301,8 +301,8 @@ impl Handle {
     }
 
     /// What this node knows of the members' states.
-    pub(super) fn agreement(&self) -> &Agreement {
-        &self.inner.agreement
+    pub(super) fn consistency(&self) -> &ConsistencyCheck {
+        &self.inner.consistency
     }
 
     /// Proposals that have no outcome yet.
@@ -343,7 +343,7 @@ impl Handle {
         replay: Option<ReplayKey>,
     ) -> Result<Applied, ProposeError> {
         let Some(leader) = self.inner.status.borrow().leading else { return Err(ProposeError::NotLeading) };
-        if self.lacks_room_for(&command) {
+        if self.lacks_space_for(&command) {
             return Err(ProposeError::DiskReserve);
         }
         let level = level_of(&command);
@@ -354,10 +354,10 @@ impl Handle {
                 raised => raised?,
             }
         }
-        let turn = turn_of(&command);
-        let permit = self.inner.in_flight.try_acquire().or_else(|full| match turn {
-            Turn::First => self.inner.reserve.try_acquire(),
-            Turn::InOrder => Err(full),
+        let priority = priority_of(&command);
+        let permit = self.inner.in_flight.try_acquire().or_else(|full| match priority {
+            ProposalPriority::High => self.inner.reserve.try_acquire(),
+            ProposalPriority::Normal => Err(full),
         });
         let Ok(permit) = permit else { return Err(ProposeError::Overloaded) };
         let proposal = Proposal { level, time: self.time_of(leader), replay, command };
@@ -365,19 +365,19 @@ impl Handle {
         if limits::ENTRY_BYTES_MAX < bytes.len() {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max: limits::ENTRY_BYTES_MAX });
         }
-        if turn == Turn::InOrder && !self.log_admits(bytes.len()) {
+        if priority == ProposalPriority::Normal && !self.log_admits(bytes.len()) {
             return Err(ProposeError::Overloaded);
         }
-        let mut proposed = self.inner.proposer.propose(&self.raft, bytes, turn);
+        let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority);
         // Looked at after it was handed in: whoever refuses those that wait has seen it, or is seen here.
-        if self.has_lost_quorum() && proposed.take_back() {
+        if self.has_lost_quorum() && proposed.cancel() {
             return Err(ProposeError::NoQuorum);
         }
         let outcome = tokio::time::timeout(PROPOSE_TIMEOUT, proposed.outcome()).await;
         drop(permit);
         match outcome {
             Ok(outcome) => outcome,
-            Err(_) if proposed.take_back() => Err(ProposeError::NoQuorum),
+            Err(_) if proposed.cancel() => Err(ProposeError::NoQuorum),
             Err(_) => Err(ProposeError::Unknown { reason: "timed out waiting for a quorum".to_owned() }),
         }
     }
@@ -412,7 +412,7 @@ impl Handle {
             return Err(ReadError::NoQuorum);
         }
         let confirmed = async {
-            let Leading { leader, committed } = self.inner.rounds.confirm().await?;
+            let ConfirmedReadIndex { leader, committed } = self.inner.read_index.confirm().await?;
             if catches_up(before, leader) {
                 let mut applied = self.inner.applied.clone();
                 let reached = applied.wait_for(|mark| Some(committed) <= mark.index).await;

@@ -23,8 +23,8 @@ use openraft::impls::ProgressResponder;
 use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock, watch};
 use tokio::time::Instant;
 
-use crate::codec::{Encoded, Malformed, Reader};
-use crate::network::decode_answer;
+use crate::codec::{Encoded, Malformed, PayloadReader};
+use crate::network::decode_response;
 use crate::status::Status;
 use crate::types::{self, ProposalBytes};
 use crate::{Handle, MembershipError, ProposeError, proposer};
@@ -58,7 +58,7 @@ impl Encoded for Level {
         out.put_u32_le(self.0);
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         input.u32().map(Self)
     }
 }
@@ -180,7 +180,7 @@ async fn request_report(pool: &PeerPool, peer: &Peer, node: NodeId, member: &Mem
     match peer.call(CallChannel::Control, KIND_LEVEL, Bytes::new(), LEVEL_REPORT_TIMEOUT).await {
         // The first release refuses this kind of call.
         Ok(response) => {
-            let supported = decode_answer(&response).unwrap_or(Level::FIRST);
+            let supported = decode_response(&response).unwrap_or(Level::FIRST);
             LevelReport::of(node, member, pool.software_of(node).as_deref(), supported)
         }
         Err(_) => LevelReport::silent(node, member),

@@ -11,24 +11,25 @@
 //! ```
 
 mod addresses;
-mod agreement;
 mod applied;
-mod arrivals;
-mod catching_up;
+mod catch_up_tracker;
 mod codec;
 mod config;
+mod connectivity;
+mod consistency;
 mod counters;
 mod disk;
 mod export;
+mod fast_failover;
 mod forward;
 mod handle;
+mod hash_tracker;
 mod heartbeats;
+mod integrity_scan;
 mod level;
-mod lineage;
 mod locations;
 mod log_regression;
 mod log_store;
-mod majority;
 mod membership;
 #[cfg(test)]
 mod membership_test;
@@ -37,24 +38,23 @@ mod peers;
 #[cfg(test)]
 mod peers_test;
 mod proposer;
-mod reach;
+mod quorum;
+mod read_index;
 mod rebuild;
-mod recent;
 mod removal;
+mod restore;
 mod retention;
-mod rounds;
-mod scan;
+mod row_cache;
 mod snapshot;
+mod snapshot_receiver;
 mod start;
 mod state_machine;
 mod status;
-mod succession;
 mod tables;
 #[cfg(test)]
 mod tables_test;
 mod transfer;
 mod types;
-mod witness;
 
 pub use applied::Notice;
 pub use config::RaftConfig;
@@ -64,10 +64,10 @@ pub use export::Export;
 pub use forward::{ForwardError, ForwardHandler};
 pub use handle::{Handle, ProposeError, ReadError};
 pub use level::{LevelReport, LevelUnsupported, supported_level};
-pub use lineage::{begin_lineage, revision_of, settle_restored};
 pub use membership::MembershipError;
 pub use peers::RaftPeers;
 pub use rebuild::RebuildError;
+pub use restore::{begin_lineage, revision_of, settle_restored};
 pub use start::{StartError, Started, start};
 pub use status::{Membership, Role, Status};
 pub use tables::StateReader;

@@ -16,11 +16,11 @@ use holdfast_storage::record::Kind;
 use tokio::task::JoinSet;
 
 use crate::Handle;
-use crate::codec::{self, Encoded, Malformed, Reader, put_len, put_text};
-use crate::network::decode_answer;
+use crate::codec::{self, Encoded, Malformed, PayloadReader, put_len, put_text};
+use crate::network::decode_response;
 use crate::status::Role;
 
-/// An exchange of [`Locations`]. Only the leader's request has any.
+/// An exchange of [`MemberLocations`]. Only the leader's request has any.
 pub(super) const KIND_LOCATIONS: u8 = 0x31;
 
 /// The interval of the leader's reports while nothing changes, and the timeout of each.
@@ -28,9 +28,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The peer addresses at which a node last connected to the members that have DNS names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Locations(Vec<(NodeId, SocketAddr)>);
+pub(super) struct MemberLocations(Vec<(NodeId, SocketAddr)>);
 
-impl Encoded for Locations {
+impl Encoded for MemberLocations {
     const KIND: Kind = Kind { what: "member locations", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -41,7 +41,7 @@ impl Encoded for Locations {
         }
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         let locations =
             (0..input.u32()?).map(|_| Ok((input.node()?, input.text()?.parse().map_err(|_| Malformed)?)));
         locations.collect::<Result<_, _>>().map(Self)
@@ -50,7 +50,7 @@ impl Encoded for Locations {
 
 impl Handle {
     /// Records the leader's report, and returns this node's.
-    pub(super) fn exchange_locations(&self, Locations(locations): Locations) -> Locations {
+    pub(super) fn exchange_locations(&self, MemberLocations(locations): MemberLocations) -> MemberLocations {
         for (node, at) in locations {
             self.inner.pool.note_address(node, Source::Reported, at);
         }
@@ -67,7 +67,8 @@ impl Handle {
             while calls.try_join_next().is_some() {}
             let status = self.status();
             let members = &status.membership.members;
-            let locations = if status.role == Role::Leader { self.locations() } else { Locations::default() };
+            let locations =
+                if status.role == Role::Leader { self.locations() } else { MemberLocations::default() };
             if members.contains_key(&status.node) && (has_changed || !locations.0.is_empty()) {
                 let report = codec::encode(&[], &locations);
                 for (node, member) in members.iter().filter(|(node, _)| **node != status.node) {
@@ -94,7 +95,8 @@ impl Handle {
     /// Sends a report. The response only fills gaps: members that disagree must not overwrite each other endlessly.
     async fn call_member(self, peer: Peer, report: Bytes) {
         let response = peer.call(CallChannel::Control, KIND_LOCATIONS, report, REPORT_INTERVAL).await;
-        let Some(Locations(locations)) = response.ok().and_then(|response| decode_answer(&response).ok())
+        let Some(MemberLocations(locations)) =
+            response.ok().and_then(|response| decode_response(&response).ok())
         else {
             return;
         };
@@ -104,22 +106,22 @@ impl Handle {
         }
     }
 
-    fn locations(&self) -> Locations {
+    fn locations(&self) -> MemberLocations {
         let status = self.status();
         let address_book = self.inner.pool.address_book().borrow();
         let named =
             status.membership.members.iter().filter(|(_, member)| port_of_name(&member.peer).is_some());
-        Locations(named.filter_map(|(node, _)| Some((*node, address_book.dialed(*node)?))).collect())
+        MemberLocations(named.filter_map(|(node, _)| Some((*node, address_book.dialed(*node)?))).collect())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Locations, NodeId, codec};
+    use super::{MemberLocations, NodeId, codec};
 
     #[test]
     fn golden_bytes_of_a_report() {
-        let report = Locations(vec![(NodeId::new(7).unwrap(), "10.0.0.7:7701".parse().unwrap())]);
+        let report = MemberLocations(vec![(NodeId::new(7).unwrap(), "10.0.0.7:7701".parse().unwrap())]);
         let record = codec::encode(&[], &report);
         assert_eq!(
             (record[0], &record[5..]),

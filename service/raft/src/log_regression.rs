@@ -39,9 +39,9 @@ impl LogRegressionCheck {
     pub(super) async fn heartbeat(
         &self,
         matching: Option<LogId>,
-        answered: &AppendEntriesResponse,
+        response: &AppendEntriesResponse,
     ) -> Result<(), StorageError> {
-        match (answered, matching) {
+        match (response, matching) {
             (AppendEntriesResponse::Conflict, Some(acknowledged)) => {
                 return Err(self.log.fail_as_reverted(acknowledged).await);
             }
@@ -55,8 +55,8 @@ impl LogRegressionCheck {
 
     /// Waits until the answer to an append may be sent. A conflict is also how a leader finds out where two logs part, and only a
     /// heartbeat tells that from a loss: so it waits for the first one.
-    pub(super) async fn append(&self, answered: &AppendEntriesResponse) {
-        if *answered == AppendEntriesResponse::Conflict {
+    pub(super) async fn append(&self, response: &AppendEntriesResponse) {
+        if *response == AppendEntriesResponse::Conflict {
             // It cannot fail while the sender is borrowed.
             let _ = self.has_passed.subscribe().wait_for(|has_passed| *has_passed).await;
         }

@@ -27,9 +27,9 @@ use crate::types::{LogId, TypeConfig};
 /// How long a change may take before its outcome is called unknown: two entries and a slow disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a step waits for a member that has not answered since the step was asked for.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a half-done change of this very leadership may stand before it counts as left behind.
-const JOINT_PATIENCE: Duration = Duration::from_secs(2);
+const JOINT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Why a membership step did not happen.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -133,7 +133,7 @@ impl Handle {
     /// Removes a member for ever. A leader that is to go hands over first and leaves the removal to its successor.
     ///
     /// # Errors
-    /// As [`Handle::add_learner`]; `NotLeading` after the leadership was handed over.
+    /// As [`Handle::add_learner`]; `NotLeading` after the leadership was transferred.
     pub async fn remove(&self, id: NodeId, expected: &str) -> Result<(), MembershipError> {
         if id == self.leading()?.node {
             let (status, _) =
@@ -185,10 +185,10 @@ impl Handle {
             }
             match decide(&status, &self.members(&status, begun)?) {
                 Err(MembershipError::Refused(refusal))
-                    if refusal.may_pass() && begun.elapsed() < ANSWER_PATIENCE => {}
+                    if refusal.may_pass() && begun.elapsed() < LIVENESS_TIMEOUT => {}
                 decided => return decided.map(|decided| (status, decided)),
             }
-            if let Ok(Err(_)) = tokio::time::timeout_at(begun + ANSWER_PATIENCE, watch.changed()).await {
+            if let Ok(Err(_)) = tokio::time::timeout_at(begun + LIVENESS_TIMEOUT, watch.changed()).await {
                 return Err(MembershipError::NotLeading);
             }
         }
@@ -201,8 +201,8 @@ impl Handle {
         // An id that was removed is remembered once the entry that removed it is applied.
         let is_applied = in_force.is_some_and(|id| Some(id.index()) <= applied);
         let removed = self.read(|view| view.removed_nodes())?.into_iter().collect();
-        let heard = heard_of(status, since);
-        Ok(Members { committed: heard.committed && is_applied, removed, ..heard })
+        let observed = observed_members(status, since);
+        Ok(Members { committed: observed.committed && is_applied, removed, ..observed })
     }
 
     pub(super) async fn change(
@@ -236,14 +236,14 @@ impl Handle {
                 raft.change_membership_if(change, false, preconditions).await
             }
         });
-        let answered = match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
+        let result = match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
             // The task goes on, and ends when its entry is committed or discarded.
             Err(_) => return Err(unknown("timed out waiting for a quorum")),
             Ok(ended) => ended.map_err(unknown)?,
         };
-        let done = match answered {
+        let done = match result {
             Ok(changed) => log_id_text(&changed.log_id),
-            Err(RaftError::APIError(error)) => return Err(self.not_changed(error, from, expected).await),
+            Err(RaftError::APIError(error)) => return Err(self.change_error(error, from, expected).await),
             Err(RaftError::Fatal(fatal)) => return Err(unknown(fatal)),
         };
         // The next step may follow at once: it must not find this one unfinished.
@@ -251,12 +251,12 @@ impl Handle {
         let seen =
             watch.wait_for(|now| now.membership.committed && now.membership.log_id.as_ref() == Some(&done));
         // Committed it is either way; only the sight of it may lag.
-        let _ = tokio::time::timeout(JOINT_PATIENCE, seen).await;
+        let _ = tokio::time::timeout(JOINT_RETRY_DELAY, seen).await;
         Ok(())
     }
 
     /// What a failed change came to. It has two entries, and only a refusal of the first one says that nothing happened.
-    async fn not_changed(
+    async fn change_error(
         &self,
         error: ClientWriteError<TypeConfig>,
         from: LogId,
@@ -304,7 +304,7 @@ impl Handle {
             let id = found.membership.log_id.as_deref().and_then(parse_log_id);
             if id.as_ref().map(leader_of) == found.leading {
                 // This node carries it out itself, and is done before this.
-                tokio::time::sleep(JOINT_PATIENCE).await;
+                tokio::time::sleep(JOINT_RETRY_DELAY).await;
                 if self.status().membership.log_id != found.membership.log_id {
                     continue;
                 }
@@ -319,7 +319,7 @@ impl Handle {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot complete an interrupted membership change yet; retrying");
-                    tokio::time::sleep(JOINT_PATIENCE).await;
+                    tokio::time::sleep(JOINT_RETRY_DELAY).await;
                 }
             }
         }
@@ -327,7 +327,7 @@ impl Handle {
 }
 
 /// What this node has heard of the members, and nothing of its state. Those count as live that have answered since then.
-pub(super) fn heard_of(status: &Status, since: Instant) -> Members {
+pub(super) fn observed_members(status: &Status, since: Instant) -> Members {
     Members {
         leader: status.node,
         voter_sets: status.membership.voter_sets.clone(),
@@ -337,7 +337,7 @@ pub(super) fn heard_of(status: &Status, since: Instant) -> Members {
         removed: BTreeSet::new(),
         last_index: status.last_log_index.unwrap_or(0),
         matched: status.matched.iter().map(|(node, index)| (*node, index.unwrap_or(0))).collect(),
-        live: status.answered_since(since).collect(),
+        live: status.acked_since(since).collect(),
     }
 }
 

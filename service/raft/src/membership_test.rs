@@ -14,10 +14,10 @@ use crate::start;
 use crate::types::{Membership, Payload};
 
 /// Long enough for any step on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn a_change_that_was_left_half_done_is_finished() {
+async fn an_interrupted_joint_change_is_completed() {
     let dir = TempDir::new().unwrap();
     let data = Arc::new(DataDir::open(dir.path(), "n", &Expected::default()).unwrap());
     let node = data.identity().node_id;
@@ -35,7 +35,7 @@ async fn a_change_that_was_left_half_done_is_finished() {
     handle.initialize(Member::default()).await.unwrap();
     let mut status = handle.watch_status();
     let leads = status.wait_for(|now| now.leading.is_some() && now.membership.is_settled());
-    drop(tokio::time::timeout(PATIENCE, leads).await.unwrap().unwrap());
+    drop(tokio::time::timeout(STEP_TIMEOUT, leads).await.unwrap().unwrap());
 
     // The first entry of a change, as a leader leaves it that dies then. The sets are equal: one node alone can commit both.
     let voters = BTreeSet::from([node]);
@@ -43,11 +43,11 @@ async fn a_change_that_was_left_half_done_is_finished() {
     let joint = Membership::new(vec![voters.clone(), voters.clone()], members).unwrap();
     handle.raft.append_membership(joint, Payload::Blank, []).await.unwrap();
     let half_done = status.wait_for(|now| now.membership.is_joint() && now.membership.committed);
-    drop(tokio::time::timeout(PATIENCE, half_done).await.unwrap().unwrap());
+    drop(tokio::time::timeout(STEP_TIMEOUT, half_done).await.unwrap().unwrap());
 
     let finishing = tokio::spawn(handle.clone().finish_joint_changes());
     let finished = status.wait_for(|now| now.membership.is_settled());
-    let finished = tokio::time::timeout(PATIENCE, finished).await.unwrap().unwrap().clone();
+    let finished = tokio::time::timeout(STEP_TIMEOUT, finished).await.unwrap().unwrap().clone();
     assert_eq!(finished.membership.voter_sets, [voters]);
     finishing.abort();
     handle.shutdown().await;

@@ -16,9 +16,9 @@ use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::catching_up::CatchingUp;
-use crate::codec::{self, Encoded, Malformed, Reader};
-use crate::snapshot::{Sending, SnapshotFiles};
+use crate::catch_up_tracker::CatchUpTracker;
+use crate::codec::{self, Encoded, Malformed, PayloadReader};
+use crate::snapshot::{OutgoingSnapshot, SnapshotFiles};
 use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, LogId, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
@@ -40,46 +40,47 @@ pub(crate) const KIND_DISK: u8 = 16;
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes connections to members.
-pub(crate) struct Network {
+pub(crate) struct ConnectionFactory {
     pool: PeerPool,
     node: NodeId,
-    catching_up: Arc<CatchingUp>,
+    catch_up_tracker: Arc<CatchUpTracker>,
 }
 
-impl Network {
+impl ConnectionFactory {
     /// The network of one node.
-    pub(super) fn new(pool: PeerPool, node: NodeId, catching_up: Arc<CatchingUp>) -> Self {
-        Self { pool, node, catching_up }
+    pub(super) fn new(pool: PeerPool, node: NodeId, catch_up_tracker: Arc<CatchUpTracker>) -> Self {
+        Self { pool, node, catch_up_tracker }
     }
 
-    fn connection(&self, target: NodeId, member: &Member, appends: CallChannel) -> Connection {
-        let (peer, catching_up) = (self.pool.peer(target, &member.peer), Arc::clone(&self.catching_up));
-        Connection {
+    fn connection(&self, target: NodeId, member: &Member, appends: CallChannel) -> RaftConnection {
+        let (peer, catch_up_tracker) =
+            (self.pool.peer(target, &member.peer), Arc::clone(&self.catch_up_tracker));
+        RaftConnection {
             node: self.node,
             target,
             pool: self.pool.clone(),
             peer,
             appends,
-            catching_up,
-            has_begun: false,
+            catch_up_tracker,
+            has_offered_snapshot: false,
         }
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Connection;
+impl RaftNetworkFactory<TypeConfig> for ConnectionFactory {
+    type Network = RaftConnection;
 
-    async fn new_client(&mut self, target: NodeId, member: &Member) -> Connection {
+    async fn new_client(&mut self, target: NodeId, member: &Member) -> RaftConnection {
         self.connection(target, member, CallChannel::Append)
     }
 
-    async fn new_heartbeat_client(&mut self, target: NodeId, member: &Member) -> Connection {
+    async fn new_heartbeat_client(&mut self, target: NodeId, member: &Member) -> RaftConnection {
         self.connection(target, member, CallChannel::Control)
     }
 }
 
 /// One use of one peer.
-pub(crate) struct Connection {
+pub(crate) struct RaftConnection {
     node: NodeId,
     target: NodeId,
     pool: PeerPool,
@@ -87,12 +88,12 @@ pub(crate) struct Connection {
     peer: Peer,
     /// Which connection carries appends: heartbeats do not queue behind entries.
     appends: CallChannel,
-    catching_up: Arc<CatchingUp>,
+    catch_up_tracker: Arc<CatchUpTracker>,
     /// Whether a snapshot was offered on it.
-    has_begun: bool,
+    has_offered_snapshot: bool,
 }
 
-impl Connection {
+impl RaftConnection {
     /// Returns the peer at its current address: openraft keeps a connection when the address of its member changes.
     fn peer(&self) -> Peer {
         self.pool.latest(self.target).unwrap_or_else(|| self.peer.clone())
@@ -107,8 +108,8 @@ impl Connection {
         action: RPCTypes,
     ) -> Result<T, RPCError<TypeConfig>> {
         let failed = |error: CallError| self.failed(&error, action, timeout);
-        let answer = self.peer().call(channel, kind, payload, timeout).await.map_err(failed)?;
-        decode_answer(&answer).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+        let response = self.peer().call(channel, kind, payload, timeout).await.map_err(failed)?;
+        decode_response(&response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
     /// What a failed call means to the consensus: unreachable backs off, everything else is tried again at once.
@@ -136,7 +137,7 @@ fn join(chunks: &[Bytes]) -> Bytes {
     frame.freeze()
 }
 
-impl RaftNetworkV2<TypeConfig> for Connection {
+impl RaftNetworkV2<TypeConfig> for RaftConnection {
     type SnapshotData = SnapshotFiles;
 
     async fn append_entries(
@@ -150,18 +151,19 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         };
         let frame = join(&codec::encode_append(&request));
         let call = self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries);
-        let answer: AppendEntriesResponse = self.catching_up.unless_interrupted(&request, call).await?;
-        if self.appends == CallChannel::Append && answer == AppendEntriesResponse::Success {
+        let response: AppendEntriesResponse =
+            self.catch_up_tracker.unless_interrupted(&request, call).await?;
+        if self.appends == CallChannel::Append && response == AppendEntriesResponse::Success {
             let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
             let index = |id: Option<LogId>| id.map(|id| id.index());
-            self.catching_up.acknowledged(
+            self.catch_up_tracker.acknowledged(
                 self.target,
                 index(last),
                 index(request.leader_commit),
                 Instant::now(),
             );
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn vote(
@@ -200,18 +202,18 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
         // Once only: nothing is kept for a member that is not there, however often it is tried.
-        let is_first = !std::mem::replace(&mut self.has_begun, true);
-        if is_first && self.catching_up.expect(self.target, Instant::now()).await {
+        let is_first = !std::mem::replace(&mut self.has_offered_snapshot, true);
+        if is_first && self.catch_up_tracker.register(self.target, Instant::now()).await {
             let newer = std::io::Error::other("a newer snapshot is available");
             return Err(StreamingError::Network(NetworkError::new(&newer)));
         }
-        let Sending { manifest, files } = snapshot
+        let OutgoingSnapshot { manifest, files } = snapshot
             .snapshot
             .to_send()
             .map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
         let header = codec::encode(&[], &SnapshotHeader { vote, manifest });
         let stop = CancellationToken::new();
-        let moved = || self.catching_up.takes_snapshot(self.target, Instant::now());
+        let moved = || self.catch_up_tracker.record_snapshot_progress(self.target, Instant::now());
         let peer = self.peer();
         let sending = peer.send_files(&header, &files, &stop, &moved);
         let sent = tokio::select! {
@@ -222,14 +224,14 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             }
         };
         // The snapshot is held until here, so that nobody removes its files.
-        let answer = sent.map_err(|error| {
+        let response = sent.map_err(|error| {
             if error.is_damage_here() {
                 tracing::warn!(%error, "local snapshot is damaged");
-                snapshot.snapshot.doubt();
+                snapshot.snapshot.mark_suspect();
             }
             transfer_failed(&error)
         })?;
-        decode_answer(&answer).map_err(|error| StreamingError::Network(NetworkError::new(&error)))
+        decode_response(&response).map_err(|error| StreamingError::Network(NetworkError::new(&error)))
     }
 }
 
@@ -264,28 +266,28 @@ impl Encoded for SnapshotHeader {
         out.extend_from_slice(&self.manifest);
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         Ok(Self { vote: Vote::read(input)?, manifest: input.rest() })
     }
 }
 
 /// The first byte of an answer: the message follows.
-const ANSWERED: u8 = 0;
+const RESPONSE_OK: u8 = 0;
 /// The first byte of an answer: the reason follows, as text.
-const FAILED: u8 = 1;
+const RESPONSE_ERROR: u8 = 1;
 
 /// An answer that carries a message.
-pub(crate) fn answer<T: Encoded>(message: &T) -> Bytes {
+pub(crate) fn encode_response<T: Encoded>(message: &T) -> Bytes {
     let record = codec::encode(&[], message);
     let mut out = BytesMut::with_capacity(1 + record.len());
-    out.extend_from_slice(&[ANSWERED]);
+    out.extend_from_slice(&[RESPONSE_OK]);
     out.extend_from_slice(&record);
     out.freeze()
 }
 
 /// An answer that says why there is none.
-pub(crate) fn refuse(reason: &dyn std::fmt::Display) -> Bytes {
-    let mut out = vec![FAILED];
+pub(crate) fn encode_error(reason: &dyn std::fmt::Display) -> Bytes {
+    let mut out = vec![RESPONSE_ERROR];
     out.extend_from_slice(reason.to_string().as_bytes());
     Bytes::from(out)
 }
@@ -294,10 +296,10 @@ pub(crate) fn refuse(reason: &dyn std::fmt::Display) -> Bytes {
 ///
 /// # Errors
 /// The peer's reason, or that its answer cannot be read.
-pub(super) fn decode_answer<T: Encoded>(answer: &Bytes) -> Result<T, AnyError> {
-    match answer.first() {
-        Some(&ANSWERED) => codec::decode(&[], &answer.slice(1..)).map_err(|error| AnyError::new(&error)),
-        Some(&FAILED) => Err(AnyError::error(String::from_utf8_lossy(&answer[1..]).into_owned())),
+pub(super) fn decode_response<T: Encoded>(response: &Bytes) -> Result<T, AnyError> {
+    match response.first() {
+        Some(&RESPONSE_OK) => codec::decode(&[], &response.slice(1..)).map_err(|error| AnyError::new(&error)),
+        Some(&RESPONSE_ERROR) => Err(AnyError::error(String::from_utf8_lossy(&response[1..]).into_owned())),
         Some(_) | None => Err(AnyError::error("unknown response type from peer")),
     }
 }
@@ -307,7 +309,7 @@ mod tests {
     use bytes::Bytes;
     use holdfast_core::NodeId;
 
-    use super::{SnapshotHeader, answer, decode_answer, refuse};
+    use super::{SnapshotHeader, decode_response, encode_error, encode_response};
     use crate::codec;
     use crate::types::{Vote, VoteResponse};
 
@@ -326,14 +328,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_a_message_or_a_reason() {
+    fn a_response_is_a_message_or_an_error() {
         let message = VoteResponse::new(vote(), None, true);
-        let answered = answer(&message);
-        assert_eq!(answered[0], 0);
-        assert_eq!(decode_answer::<VoteResponse>(&answered).unwrap(), message);
-        let refused = decode_answer::<VoteResponse>(&refuse(&"not today")).unwrap_err();
+        let response = encode_response(&message);
+        assert_eq!(response[0], 0);
+        assert_eq!(decode_response::<VoteResponse>(&response).unwrap(), message);
+        let refused = decode_response::<VoteResponse>(&encode_error(&"not today")).unwrap_err();
         assert!(refused.to_string().contains("not today"));
-        assert!(decode_answer::<VoteResponse>(&Bytes::from_static(&[7])).is_err());
-        assert!(decode_answer::<VoteResponse>(&Bytes::new()).is_err());
+        assert!(decode_response::<VoteResponse>(&Bytes::from_static(&[7])).is_err());
+        assert!(decode_response::<VoteResponse>(&Bytes::new()).is_err());
     }
 }

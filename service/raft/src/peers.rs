@@ -16,20 +16,21 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::addresses::KIND_ADVERTISED;
-use crate::agreement::KIND_TESTIMONY;
-use crate::arrivals::Arrivals;
 use crate::codec;
-use crate::disk::FULL_PAUSE;
+use crate::connectivity::KIND_CONNECTIVITY;
+use crate::consistency::KIND_HASH_REPORT;
+use crate::disk::FULL_BACKOFF;
 use crate::forward::{self, ForwardHandler, KIND_FORWARD};
 use crate::level::{KIND_LEVEL, supported_level};
 use crate::locations::KIND_LOCATIONS;
 use crate::log_regression::LogRegressionCheck;
 use crate::network::{
-    KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, answer, refuse,
+    KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, encode_error,
+    encode_response,
 };
-use crate::reach::KIND_REACH;
 use crate::rebuild::KIND_REBUILD;
 use crate::snapshot::{SnapshotFiles, meta_of};
+use crate::snapshot_receiver::SnapshotReceiver;
 use crate::types::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StoredSnapshot};
 use crate::{Handle, HoldfastRaft};
 
@@ -39,7 +40,7 @@ pub struct RaftPeers {
     pool: PeerPool,
     data: Arc<DataDir>,
     snapshots: Arc<SnapshotStore>,
-    arrivals: Arrivals,
+    snapshot_receiver: SnapshotReceiver,
     log_regression: LogRegressionCheck,
     forwarded: Option<ForwardHandler>,
 }
@@ -48,9 +49,9 @@ impl RaftPeers {
     /// The service of one node.
     pub fn new(handle: Handle, pool: PeerPool, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) -> Self {
         let counters = Arc::clone(&handle.inner.counters);
-        let arrivals = Arrivals::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
+        let snapshot_receiver = SnapshotReceiver::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
         let log_regression = LogRegressionCheck::new(handle.inner.log.clone());
-        Self { handle, pool, data, snapshots, arrivals, log_regression, forwarded: None }
+        Self { handle, pool, data, snapshots, snapshot_receiver, log_regression, forwarded: None }
     }
 
     /// Also accepts forwarded client requests, and passes them to `handler`.
@@ -75,27 +76,27 @@ impl RaftPeers {
         Ok(match kind {
             KIND_APPEND => {
                 let request = codec::decode_append(payload)?;
-                self.handle.hear_leader();
+                self.handle.record_leader_contact();
                 // Appends without entries come on the other connection too, and there an answer promises that all before them
                 // is on the disk.
                 if channel == CallChannel::Control && request.entries.is_empty() {
                     return self.heartbeat(request).await;
                 }
                 if !request.entries.is_empty() && Fullness::Spent <= self.data.space().fullness {
-                    tokio::time::sleep(FULL_PAUSE).await;
-                    return Ok(refuse(&"not enough free disk space to append to the Raft log"));
+                    tokio::time::sleep(FULL_BACKOFF).await;
+                    return Ok(encode_error(&"not enough free disk space to append to the Raft log"));
                 }
                 if !request.entries.is_empty() && self.handle.is_log_full() {
-                    tokio::time::sleep(FULL_PAUSE).await;
-                    return Ok(refuse(&"the Raft log is at its size limit"));
+                    tokio::time::sleep(FULL_BACKOFF).await;
+                    return Ok(encode_error(&"the Raft log is at its size limit"));
                 }
-                let answered = self.raft().append_entries(request).await?;
-                self.log_regression.append(&answered).await;
-                answer(&answered)
+                let response = self.raft().append_entries(request).await?;
+                self.log_regression.append(&response).await;
+                encode_response(&response)
             }
             KIND_VOTE | KIND_PRE_VOTE => {
                 let request = codec::decode(&[], payload)?;
-                answer(&match self.handle.reject_under_lease(&request) {
+                encode_response(&match self.handle.reject_under_lease(&request) {
                     Some(rejection) => rejection,
                     None if kind == KIND_VOTE => self.raft().vote(request).await?,
                     None => self.raft().pre_vote(request).await?,
@@ -103,20 +104,22 @@ impl RaftPeers {
             }
             KIND_TRANSFER => {
                 self.handle.inner.suspended_lease.end();
-                answer(&self.raft().handle_transfer_leader(codec::decode(&[], payload)?).await?)
+                encode_response(&self.raft().handle_transfer_leader(codec::decode(&[], payload)?).await?)
             }
-            KIND_REACH => answer(&self.handle.reachable(codec::decode(&[], payload)?).await),
-            KIND_LOCATIONS => answer(&self.handle.exchange_locations(codec::decode(&[], payload)?)),
-            KIND_ADVERTISED => answer(&self.handle.advertised()),
-            KIND_LEVEL => answer(&supported_level()),
-            KIND_DISK => answer(&self.handle.disk_report()),
-            KIND_TESTIMONY => answer(&self.handle.agreement().witness.says().1),
-            KIND_REBUILD if self.handle.status().leading.is_some() => refuse(&"cannot rebuild the leader"),
+            KIND_CONNECTIVITY => encode_response(&self.handle.reachable(codec::decode(&[], payload)?).await),
+            KIND_LOCATIONS => encode_response(&self.handle.exchange_locations(codec::decode(&[], payload)?)),
+            KIND_ADVERTISED => encode_response(&self.handle.advertised()),
+            KIND_LEVEL => encode_response(&supported_level()),
+            KIND_DISK => encode_response(&self.handle.disk_report()),
+            KIND_HASH_REPORT => encode_response(&self.handle.consistency().hash_tracker.report().1),
+            KIND_REBUILD if self.handle.status().leading.is_some() => {
+                encode_error(&"cannot rebuild the leader")
+            }
             KIND_REBUILD => {
-                self.handle.agreement().donor.expect();
-                answer(&self.handle.agreement().witness.says().1)
+                self.handle.consistency().rebuilds.expect_snapshot();
+                encode_response(&self.handle.consistency().hash_tracker.report().1)
             }
-            unknown => refuse(&format_args!("unknown message kind {unknown}")),
+            unknown => encode_error(&format_args!("unknown message kind {unknown}")),
         })
     }
 
@@ -129,56 +132,56 @@ impl RaftPeers {
     ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
         let (leadership, matching) = (request.vote, request.prev_log_id);
         self.handle.inner.suspended_lease.renew(leadership);
-        let taken = self.raft().append_entries(request);
+        let appended = self.raft().append_entries(request);
         // Asked after the heartbeat was handed in, so answered after it was taken. Whoever has voted for another leadership,
         // or has lost a part of its log, gives no sign of life.
         let follows = async {
-            let (tell, told) = oneshot::channel();
-            let asked = self.raft().external_request(move |state| {
+            let (sender, receiver) = oneshot::channel();
+            let queued = self.raft().external_request(move |state| {
                 let follows = *state.vote_ref() == leadership && matching.as_ref() <= state.log_ids.last();
                 // Nobody waits for it when the heartbeat was answered first.
-                let _ = tell.send(follows);
+                let _ = sender.send(follows);
             });
-            asked.await.is_ok() && told.await.unwrap_or(false)
+            queued.await.is_ok() && receiver.await.unwrap_or(false)
         };
-        tokio::pin!(taken, follows);
-        let answered = tokio::select! {
+        tokio::pin!(appended, follows);
+        let response = tokio::select! {
             biased;
-            answered = &mut taken => answered?,
-            follows = &mut follows => if follows { AppendEntriesResponse::Success } else { taken.await? },
+            response = &mut appended => response?,
+            follows = &mut follows => if follows { AppendEntriesResponse::Success } else { appended.await? },
         };
-        self.log_regression.heartbeat(matching, &answered).await?;
-        Ok(answer(&answered))
+        self.log_regression.heartbeat(matching, &response).await?;
+        Ok(encode_response(&response))
     }
 
     async fn install(&self, header: &Bytes) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
         let SnapshotHeader { vote, manifest: _ } = codec::decode(&[], header)?;
-        let (incoming, place) = self.arrivals.take_verified().await?;
+        let (incoming, permit) = self.snapshot_receiver.take_verified().await?;
         let meta = meta_of(incoming.meta())?;
         let last = meta.last_log_id.map_or(0, |id| id.index());
-        let is_ordered = self.handle.is_ordered(last);
-        if is_ordered && self.handle.status().leading.is_some() {
-            return Ok(refuse(&"cannot rebuild a member that has become the leader"));
+        let is_for_rebuild = self.handle.is_for_rebuild(last);
+        if is_for_rebuild && self.handle.status().leading.is_some() {
+            return Ok(encode_error(&"cannot rebuild a member that has become the leader"));
         }
-        let answered = if is_ordered {
+        let response = if is_for_rebuild {
             let (data, store) = (Arc::clone(&self.data), Arc::clone(&self.snapshots));
-            Box::pin(self.handle.take_state(data, store, last, incoming)).await?;
+            Box::pin(self.handle.replace_state(data, store, last, incoming)).await?;
             SnapshotResponse::new(vote)
         } else {
             let snapshot = StoredSnapshot { meta, snapshot: SnapshotFiles::Received(incoming) };
-            let answered = self.raft().install_full_snapshot(vote, snapshot).await?;
+            let response = self.raft().install_full_snapshot(vote, snapshot).await?;
             // The consensus answers at once when the log has all that the snapshot has, and that may not be on the disk yet.
             self.handle.inner.log.wait_synced().await?;
-            answered
+            response
         };
         // It is installed and lies with the others, or this node needs none.
-        self.arrivals.clear().await;
-        drop(place);
-        if is_ordered {
+        self.snapshot_receiver.clear().await;
+        drop(permit);
+        if is_for_rebuild {
             // The consensus must not count on snapshots that went with the state before. It only fails while this node ends.
             let _ = self.raft().trigger().snapshot().await;
         }
-        Ok(answer(&answered))
+        Ok(encode_response(&response))
     }
 }
 
@@ -227,8 +230,8 @@ impl PeerService for RaftPeers {
 
     async fn handle(&self, _from: NodeId, channel: CallChannel, kind: u8, payload: Bytes) -> Bytes {
         match self.call(channel, kind, &payload).await {
-            Ok(answered) => answered,
-            Err(error) => refuse(&error),
+            Ok(response) => response,
+            Err(error) => encode_error(&error),
         }
     }
 
@@ -239,7 +242,7 @@ impl PeerService for RaftPeers {
         }
         let Some(leader) = status.membership.members.get(&from) else { return };
         if self.pool.is_refused_by(from, &leader.peer).await {
-            self.handle.succeed(from).await;
+            self.handle.start_fast_failover(from).await;
         }
     }
 
@@ -256,24 +259,24 @@ impl PeerService for RaftPeers {
         if header.vote < known {
             return Err(format!("node {from} is no longer the leader"));
         }
-        self.arrivals.begin(header.manifest, files, stop).await
+        self.snapshot_receiver.begin(header.manifest, files, stop).await
     }
 
     fn snapshot_progress(&self, bytes: u64) {
-        self.arrivals.advance(bytes);
+        self.snapshot_receiver.advance(bytes);
     }
 
     async fn snapshot_finish(&self, _from: NodeId, header: &Bytes, _dir: &Path) -> Bytes {
         match self.install(header).await {
-            Ok(answered) => answered,
+            Ok(response) => response,
             Err(error) => {
                 tracing::warn!(%error, "failed to install received snapshot");
-                refuse(&error)
+                encode_error(&error)
             }
         }
     }
 
     async fn snapshot_abort(&self, _dir: &Path) {
-        self.arrivals.break_off();
+        self.snapshot_receiver.abort();
     }
 }

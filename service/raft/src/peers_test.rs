@@ -8,7 +8,7 @@ use holdfast_storage::data_dir::{DataDir, Expected};
 use tempfile::TempDir;
 
 use crate::RaftConfig;
-use crate::network::{KIND_APPEND, KIND_PRE_VOTE, decode_answer};
+use crate::network::{KIND_APPEND, KIND_PRE_VOTE, decode_response};
 use crate::peers::RaftPeers;
 use crate::types::{AppendEntriesRequest, AppendEntriesResponse, Vote, VoteRequest, VoteResponse, log_id};
 use crate::{Handle, RaftCounters, codec, start};
@@ -43,76 +43,76 @@ async fn follower(dir: &TempDir) -> (RaftPeers, Handle) {
 }
 
 /// The answer, or why there is none.
-async fn ask(
+async fn send_append(
     peers: &RaftPeers,
     channel: CallChannel,
     request: AppendEntriesRequest,
 ) -> Result<AppendEntriesResponse, String> {
     let payload = codec::encode_append(&request).concat().into();
-    let answer = peers.handle(request.vote.leader_id.node_id, channel, KIND_APPEND, payload).await;
-    decode_answer(&answer).map_err(|error| error.to_string())
+    let response = peers.handle(request.vote.leader_id.node_id, channel, KIND_APPEND, payload).await;
+    decode_response(&response).map_err(|error| error.to_string())
 }
 
 #[tokio::test]
-async fn a_heartbeat_is_a_sign_of_life_for_the_present_leader_only() {
+async fn only_heartbeats_of_the_current_leader_are_acknowledged() {
     let dir = TempDir::new().unwrap();
     let (peers, handle) = follower(&dir).await;
-    let answered = async |request| ask(&peers, CallChannel::Control, request).await.unwrap();
-    assert_eq!(answered(heartbeat(3, None)).await, AppendEntriesResponse::Success);
-    assert_eq!(answered(heartbeat(4, None)).await, AppendEntriesResponse::Success);
+    let respond_to = async |request| send_append(&peers, CallChannel::Control, request).await.unwrap();
+    assert_eq!(respond_to(heartbeat(3, None)).await, AppendEntriesResponse::Success);
+    assert_eq!(respond_to(heartbeat(4, None)).await, AppendEntriesResponse::Success);
     for matching in [None, Some(5)] {
-        let deposed = answered(heartbeat(3, matching)).await;
+        let deposed = respond_to(heartbeat(3, matching)).await;
         assert!(matches!(deposed, AppendEntriesResponse::HigherVote(_)), "{deposed:?}");
     }
-    assert_eq!(handle.log_regression(), None, "a later leader may have taken away what an earlier one sent");
+    assert_eq!(handle.log_regression(), None, "a later leader may have truncated those entries");
     handle.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_leader_that_was_taken_for_dead_regains_its_lease_with_its_next_heartbeat() {
+async fn a_leader_presumed_dead_regains_its_lease_with_its_next_heartbeat() {
     let dir = TempDir::new().unwrap();
     let (peers, handle) = follower(&dir).await;
     let [leader, rival] = [7, 8].map(|id| NodeId::new(id).unwrap());
     let grants_pre_vote = async || {
         let request = codec::encode(&[], &VoteRequest::new(Vote::new(4, rival), None));
         let response = peers.handle(rival, CallChannel::Control, KIND_PRE_VOTE, request).await;
-        decode_answer::<VoteResponse>(&response).unwrap().vote_granted
+        decode_response::<VoteResponse>(&response).unwrap().vote_granted
     };
-    ask(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
+    send_append(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
     drop(handle.watch_status().wait_for(|now| now.leader == Some(leader)).await.unwrap());
     // Twice: the leader may really die later in the same term.
     for _ in 0..2 {
-        handle.succeed(leader).await;
-        ask(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
+        handle.start_fast_failover(leader).await;
+        send_append(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
         assert!(grants_pre_vote().await, "a buffered append does not show that the leader lives");
-        ask(&peers, CallChannel::Control, heartbeat(3, None)).await.unwrap();
+        send_append(&peers, CallChannel::Control, heartbeat(3, None)).await.unwrap();
         assert!(!grants_pre_vote().await);
     }
     handle.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_conflict_is_told_once_a_heartbeat_has_shown_that_nothing_is_lost() {
+async fn a_conflict_is_reported_after_a_heartbeat_rules_out_a_regression() {
     let dir = TempDir::new().unwrap();
     let (peers, handle) = follower(&dir).await;
-    let answers = tokio::join!(
-        ask(&peers, CallChannel::Append, heartbeat(3, Some(5))),
-        ask(&peers, CallChannel::Control, heartbeat(3, None)),
+    let responses = tokio::join!(
+        send_append(&peers, CallChannel::Append, heartbeat(3, Some(5))),
+        send_append(&peers, CallChannel::Control, heartbeat(3, None)),
     );
-    assert_eq!(answers, (Ok(AppendEntriesResponse::Conflict), Ok(AppendEntriesResponse::Success)));
+    assert_eq!(responses, (Ok(AppendEntriesResponse::Conflict), Ok(AppendEntriesResponse::Success)));
     assert_eq!(handle.log_regression(), None);
     handle.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_log_that_lacks_what_it_acknowledged_fails_and_tells_its_leader_no_conflict() {
+async fn a_regressed_log_fails_and_reports_no_conflict() {
     let dir = TempDir::new().unwrap();
     let (peers, handle) = follower(&dir).await;
     // The consensus answers in order, and the append is handed in first.
     let refusal = tokio::select! {
         biased;
-        told = ask(&peers, CallChannel::Append, heartbeat(3, Some(5))) => panic!("the leader was told {told:?}"),
-        refusal = ask(&peers, CallChannel::Control, heartbeat(3, Some(5))) => refusal.unwrap_err(),
+        response = send_append(&peers, CallChannel::Append, heartbeat(3, Some(5))) => panic!("the leader received {response:?}"),
+        refusal = send_append(&peers, CallChannel::Control, heartbeat(3, Some(5))) => refusal.unwrap_err(),
     };
     assert!(refusal.contains("log entry 5 is missing although this node acknowledged it"), "{refusal}");
     assert!(handle.log_regression().is_some());

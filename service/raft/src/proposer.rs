@@ -21,7 +21,7 @@ use openraft::errors::{ClientWriteError, Fatal};
 use openraft::raft::WriteResult;
 use tokio::sync::oneshot;
 
-use crate::types::{ProposalBytes, Response, TypeConfig};
+use crate::types::{ApplyResponse, ProposalBytes, TypeConfig};
 use crate::{HoldfastRaft, ProposeError};
 
 /// Groups under way, when there is enough for more than one.
@@ -32,39 +32,39 @@ const GROUP_PROPOSALS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 /// The clients of the last group ask again at the same time. While requests come in, a group waits for them: so many times it
 /// lets everything else run that is ready, ...
-const GATHERING_MAX: usize = 32;
+const GATHER_YIELDS_MAX: usize = 32;
 /// ... and no longer once so many times in a row nothing came.
-const GATHERING_IN_VAIN_MAX: usize = 3;
+const IDLE_YIELDS_MAX: usize = 3;
 
 /// The way into the log.
 #[derive(Debug, Default)]
 pub(super) struct Proposer {
-    queue: Mutex<Queue>,
+    queue: Mutex<ProposalQueue>,
 }
 
 /// When a proposal's turn comes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum ProposalPriority {
     /// Before new work: it frees something that others may wait for.
-    First,
+    High,
     /// In the order in which proposals came.
-    InOrder,
+    Normal,
 }
 
 /// Invariant: proposals wait only while a group is under way, or a task is about to take them.
 #[derive(Debug, Default)]
-struct Queue {
-    first: VecDeque<Waiting>,
-    in_order: VecDeque<Waiting>,
+struct ProposalQueue {
+    high: VecDeque<QueuedProposal>,
+    normal: VecDeque<QueuedProposal>,
     /// Bytes of those that wait.
     bytes: usize,
     groups: usize,
     next_ticket: u64,
 }
 
-impl Queue {
+impl ProposalQueue {
     fn waiting(&self) -> usize {
-        self.first.len() + self.in_order.len()
+        self.high.len() + self.normal.len()
     }
 
     /// Whether those that wait fill a group.
@@ -79,18 +79,18 @@ impl Queue {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedProposal {
     ticket: u64,
     proposal: Bytes,
-    answer: oneshot::Sender<Result<Applied, ProposeError>>,
+    response: oneshot::Sender<Result<Applied, ProposeError>>,
 }
 
 /// A proposal that was handed in. Dropping it gives it up: it does not enter the log if it has not yet.
 #[must_use = "a proposal that is dropped may never be made"]
-pub(super) struct Proposed<'a> {
+pub(super) struct PendingProposal<'a> {
     proposer: &'a Proposer,
     ticket: u64,
-    answer: oneshot::Receiver<Result<Applied, ProposeError>>,
+    response: oneshot::Receiver<Result<Applied, ProposeError>>,
 }
 
 impl Proposer {
@@ -99,60 +99,60 @@ impl Proposer {
         self: &Arc<Self>,
         raft: &HoldfastRaft,
         proposal: Bytes,
-        turn: Turn,
-    ) -> Proposed<'_> {
-        let (sender, answer) = oneshot::channel();
+        priority: ProposalPriority,
+    ) -> PendingProposal<'_> {
+        let (sender, response) = oneshot::channel();
         let mut queue = self.queue();
         let ticket = queue.next_ticket;
         queue.next_ticket += 1;
-        let line = match turn {
-            Turn::First => &mut queue.first,
-            Turn::InOrder => &mut queue.in_order,
+        let lane = match priority {
+            ProposalPriority::High => &mut queue.high,
+            ProposalPriority::Normal => &mut queue.normal,
         };
         let bytes = proposal.len();
-        line.push_back(Waiting { ticket, proposal, answer: sender });
+        lane.push_back(QueuedProposal { ticket, proposal, response: sender });
         queue.bytes += bytes;
         if queue.may_begin(queue.groups) {
             queue.groups += 1;
             drop(queue);
-            tokio::spawn(make_groups(Arc::clone(self), raft.clone()));
+            tokio::spawn(write_groups(Arc::clone(self), raft.clone()));
         }
-        Proposed { proposer: self, ticket, answer }
+        PendingProposal { proposer: self, ticket, response }
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, ProposalQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets requests that are ready to be read join the next group.
     async fn gather(&self) {
-        let (mut waiting, mut in_vain) = (0, 0);
-        for _ in 0..GATHERING_MAX {
+        let (mut waiting, mut idle_yields) = (0, 0);
+        for _ in 0..GATHER_YIELDS_MAX {
             tokio::task::yield_now().await;
             let before = std::mem::replace(&mut waiting, self.queue().waiting());
-            in_vain = if before < waiting { 0 } else { in_vain + 1 };
-            if in_vain == GATHERING_IN_VAIN_MAX || GROUP_PROPOSALS_MAX <= waiting {
+            idle_yields = if before < waiting { 0 } else { idle_yields + 1 };
+            if idle_yields == IDLE_YIELDS_MAX || GROUP_PROPOSALS_MAX <= waiting {
                 return;
             }
         }
     }
 
     /// Refuses all that wait, because those before them get no answers: none of them enters the log.
-    pub(super) fn refuse_waiting(&self) {
-        let refused: Vec<Waiting> = {
+    pub(super) fn reject_queued(&self) {
+        let refused: Vec<QueuedProposal> = {
             let mut queue = self.queue();
             queue.bytes = 0;
-            let first = std::mem::take(&mut queue.first);
-            first.into_iter().chain(std::mem::take(&mut queue.in_order)).collect()
+            let high = std::mem::take(&mut queue.high);
+            high.into_iter().chain(std::mem::take(&mut queue.normal)).collect()
         };
         for waiting in refused {
             // Whoever asked may be gone.
-            let _ = waiting.answer.send(Err(ProposeError::NoQuorum));
+            let _ = waiting.response.send(Err(ProposeError::NoQuorum));
         }
     }
 
     /// The next group; nothing when nobody waits or another group will take them, and then the caller makes no more.
-    fn next_group(&self) -> Option<Vec<Waiting>> {
+    fn next_group(&self) -> Option<Vec<QueuedProposal>> {
         let mut queue = self.queue();
         if queue.waiting() == 0 || !queue.may_begin(queue.groups - 1) {
             queue.groups -= 1;
@@ -160,7 +160,7 @@ impl Proposer {
         }
         let (mut group, mut bytes) = (Vec::new(), 0);
         while group.len() < GROUP_PROPOSALS_MAX && bytes < GROUP_BYTES_MAX {
-            let Some(next) = queue.first.pop_front().or_else(|| queue.in_order.pop_front()) else { break };
+            let Some(next) = queue.high.pop_front().or_else(|| queue.normal.pop_front()) else { break };
             bytes += next.proposal.len();
             group.push(next);
         }
@@ -169,53 +169,53 @@ impl Proposer {
     }
 }
 
-impl Proposed<'_> {
+impl PendingProposal<'_> {
     /// The outcome, once a majority has the entry and it is applied here.
     ///
     /// # Errors
     /// [`ProposeError`] tells whether it can still happen.
     pub(super) async fn outcome(&mut self) -> Result<Applied, ProposeError> {
         let stopped = || ProposeError::Unknown { reason: "Raft has stopped".to_owned() };
-        (&mut self.answer).await.unwrap_or_else(|_| Err(stopped()))
+        (&mut self.response).await.unwrap_or_else(|_| Err(stopped()))
     }
 
     /// Takes the proposal back; whether it has certainly not entered the log.
-    pub(super) fn take_back(&self) -> bool {
+    pub(super) fn cancel(&self) -> bool {
         let mut queue = self.proposer.queue();
-        let Queue { first, in_order, bytes, .. } = &mut *queue;
-        let taken = [first, in_order].into_iter().find_map(|line| {
-            let place = line.binary_search_by_key(&self.ticket, |waiting| waiting.ticket);
-            place.ok().and_then(|place| line.remove(place))
+        let ProposalQueue { high, normal, bytes, .. } = &mut *queue;
+        let taken = [high, normal].into_iter().find_map(|lane| {
+            let position = lane.binary_search_by_key(&self.ticket, |waiting| waiting.ticket);
+            position.ok().and_then(|position| lane.remove(position))
         });
         *bytes -= taken.as_ref().map_or(0, |waiting| waiting.proposal.len());
         taken.is_some()
     }
 }
 
-impl Drop for Proposed<'_> {
+impl Drop for PendingProposal<'_> {
     fn drop(&mut self) {
         // An answered proposal has left the queue long ago.
-        if !self.answer.is_terminated() {
-            self.take_back();
+        if !self.response.is_terminated() {
+            self.cancel();
         }
     }
 }
 
 /// Makes one group after another until nobody waits.
-async fn make_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
+async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
     loop {
         proposer.gather().await;
         let Some(group) = proposer.next_group() else { return };
-        let (answers, proposals): (Vec<_>, Vec<_>) =
-            group.into_iter().map(|waiting| (waiting.answer, ProposalBytes(waiting.proposal))).unzip();
+        let (responses, proposals): (Vec<_>, Vec<_>) =
+            group.into_iter().map(|waiting| (waiting.response, ProposalBytes(waiting.proposal))).unzip();
         let written = raft.client_write_many(proposals).await;
         // A consensus that stops ends it early, and then it is asked again for each answer that is left.
         let mut results =
             written.unwrap_or_else(|fatal| futures_util::stream::once(async { Err(fatal) }).boxed()).fuse();
-        for answer in answers {
+        for response in responses {
             let result = results.next().await.unwrap_or(Err(Fatal::Stopped));
             // Whoever asked may be gone.
-            let _ = answer.send(outcome(result));
+            let _ = response.send(outcome(result));
         }
     }
 }
@@ -227,8 +227,8 @@ pub(super) fn outcome(
     let unknown = |reason: String| Err(ProposeError::Unknown { reason });
     match result {
         Ok(Ok(written)) => match written.response {
-            Response::Applied(applied) => Ok(*applied),
-            Response::Nothing => unknown("the entry was applied but produced no result".to_owned()),
+            ApplyResponse::Applied(applied) => Ok(*applied),
+            ApplyResponse::Nothing => unknown("the entry was applied but produced no result".to_owned()),
         },
         // Only this very error says that nothing was appended; every other one leaves it open.
         Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeading),
@@ -248,7 +248,8 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::{
-        GROUP_BYTES_MAX, GROUP_PROPOSALS_MAX, GROUPS_MAX, ProposeError, Proposed, Proposer, Waiting,
+        GROUP_BYTES_MAX, GROUP_PROPOSALS_MAX, GROUPS_MAX, PendingProposal, ProposeError, Proposer,
+        QueuedProposal,
     };
 
     /// A proposer with one group under way, so that whoever comes waits.
@@ -258,17 +259,17 @@ mod tests {
         proposer
     }
 
-    fn wait(proposer: &Proposer, ticket: u64, bytes: usize, frees: bool) -> Proposed<'_> {
-        let (sender, answer) = oneshot::channel();
-        let waiting = Waiting { ticket, proposal: Bytes::from(vec![0; bytes]), answer: sender };
+    fn wait(proposer: &Proposer, ticket: u64, bytes: usize, frees: bool) -> PendingProposal<'_> {
+        let (sender, response) = oneshot::channel();
+        let waiting = QueuedProposal { ticket, proposal: Bytes::from(vec![0; bytes]), response: sender };
         let mut queue = proposer.queue();
         queue.bytes += bytes;
         if frees {
-            queue.first.push_back(waiting)
+            queue.high.push_back(waiting)
         } else {
-            queue.in_order.push_back(waiting)
+            queue.normal.push_back(waiting)
         }
-        Proposed { proposer, ticket, answer }
+        PendingProposal { proposer, ticket, response }
     }
 
     fn tickets(proposer: &Proposer) -> Option<Vec<u64>> {
@@ -276,13 +277,13 @@ mod tests {
     }
 
     #[test]
-    fn what_frees_something_goes_first_and_all_else_in_order() {
+    fn high_priority_proposals_go_first_and_each_priority_is_fifo() {
         let proposer = busy();
         let waiting: Vec<_> = (0..6).map(|ticket| wait(&proposer, ticket, 1, ticket % 3 == 2)).collect();
         assert_eq!(tickets(&proposer), Some(vec![2, 5, 0, 1, 3, 4]));
         assert_eq!(tickets(&proposer), None);
         assert_eq!(proposer.queue().groups, 0);
-        assert!(waiting.iter().all(|proposed| !proposed.take_back()), "they are on their way");
+        assert!(waiting.iter().all(|proposed| !proposed.cancel()), "they are in flight");
     }
 
     #[test]
@@ -297,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_full_group_goes_beside_another_one() {
+    fn only_a_full_group_runs_concurrently_with_another() {
         for (number, bytes) in [(GROUP_PROPOSALS_MAX as u64, 1), (2, GROUP_BYTES_MAX / 2)] {
             let proposer = busy();
             let mut waiting: Vec<_> =
@@ -315,23 +316,23 @@ mod tests {
     }
 
     #[test]
-    fn those_that_wait_for_a_lost_majority_are_refused_and_never_enter_the_log() {
+    fn queued_proposals_are_rejected_on_quorum_loss_and_never_appended() {
         let proposer = busy();
         let waiting: Vec<_> = (0..4).map(|ticket| wait(&proposer, ticket, 9, ticket % 2 == 0)).collect();
-        proposer.refuse_waiting();
+        proposer.reject_queued();
         for mut proposed in waiting {
-            assert_eq!(proposed.answer.try_recv(), Ok(Err(ProposeError::NoQuorum)));
+            assert_eq!(proposed.response.try_recv(), Ok(Err(ProposeError::NoQuorum)));
         }
         assert_eq!(proposer.queue().bytes, 0);
         assert_eq!(tickets(&proposer), None);
     }
 
     #[test]
-    fn who_gives_up_in_the_queue_never_enters_the_log() {
+    fn a_cancelled_proposal_is_never_appended() {
         let proposer = busy();
-        let [kept, taken_back, dropped, freeing] =
+        let [kept, cancelled, dropped, freeing] =
             [0, 1, 2, 3].map(|ticket| wait(&proposer, ticket, 1, ticket == 3));
-        assert!(taken_back.take_back() && !taken_back.take_back());
+        assert!(cancelled.cancel() && !cancelled.cancel());
         drop(dropped);
         drop(freeing);
         assert_eq!(tickets(&proposer), Some(vec![0]));

@@ -29,26 +29,26 @@ use openraft::storage::RaftSnapshotBuilder;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::network::{SnapshotHeader, decode_answer};
-use crate::snapshot::{Sending, SnapshotSource};
+use crate::hash_tracker::{HashReport, verify_rows};
+use crate::network::{SnapshotHeader, decode_response};
+use crate::snapshot::{OutgoingSnapshot, SnapshotSource};
 use crate::state_machine::StateMachine;
 use crate::types::SnapshotResponse;
-use crate::witness::{Said, is_sound};
 use crate::{Handle, MembershipError, codec};
 
 /// The order to expect a state.
 pub(super) const KIND_REBUILD: u8 = 0x21;
 
 /// How long a member may take to answer the order.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request waits for a rebuild. One that takes longer goes on, and the next request waits for it again.
-const REBUILD_PATIENCE: Duration = Duration::from_secs(3);
+const REBUILD_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long its outcome is kept for whoever asks next.
-const OUTCOME_KEPT: Duration = Duration::from_secs(60);
+const OUTCOME_TTL: Duration = Duration::from_secs(60);
 /// How long a member may need to apply what the snapshot contains.
-const APPLY_PATIENCE: Duration = Duration::from_secs(10);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a new state catches up with what was applied meanwhile, before nothing is applied for the last of it.
-const ROUNDS: usize = 3;
+const CATCH_UP_ROUNDS: usize = 3;
 
 /// Why nobody can say that a member has another state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,40 +74,40 @@ pub enum RebuildError {
 }
 
 /// What became of a rebuild; nothing while it is under way.
-type Outcome = Option<Result<(), RebuildError>>;
+type RebuildOutcome = Option<Result<(), RebuildError>>;
 
 /// What a node needs to give its state away, and to take another one.
-pub(super) struct Donor {
+pub(super) struct Rebuilds {
     pub(super) source: SnapshotSource,
-    under_way: Mutex<BTreeMap<NodeId, watch::Receiver<Outcome>>>,
+    in_progress: Mutex<BTreeMap<NodeId, watch::Receiver<RebuildOutcome>>>,
     /// Whether the next snapshot that comes is to take the place of the live state.
     is_expecting: AtomicBool,
 }
 
-impl Donor {
+impl Rebuilds {
     pub(super) fn new(source: SnapshotSource) -> Self {
-        Self { source, under_way: Mutex::default(), is_expecting: AtomicBool::new(false) }
+        Self { source, in_progress: Mutex::default(), is_expecting: AtomicBool::new(false) }
     }
 
-    fn under_way(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Receiver<Outcome>>> {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
+    fn in_progress(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Receiver<RebuildOutcome>>> {
+        self.in_progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Forgets an outcome, unless another rebuild of the member has begun since.
-    fn forget(&self, id: NodeId, outcome: &watch::Receiver<Outcome>) {
-        let mut under_way = self.under_way();
-        if under_way.get(&id).is_some_and(|known| known.same_channel(outcome)) {
-            under_way.remove(&id);
+    fn forget(&self, id: NodeId, outcome: &watch::Receiver<RebuildOutcome>) {
+        let mut in_progress = self.in_progress();
+        if in_progress.get(&id).is_some_and(|known| known.same_channel(outcome)) {
+            in_progress.remove(&id);
         }
     }
 
     /// Takes the order.
-    pub(super) fn expect(&self) {
+    pub(super) fn expect_snapshot(&self) {
         self.is_expecting.store(true, Ordering::Relaxed);
     }
 
     /// Whether a state was ordered that has not come yet; the question takes the order back.
-    fn is_expected(&self) -> bool {
+    fn take_expectation(&self) -> bool {
         self.is_expecting.swap(false, Ordering::Relaxed)
     }
 }
@@ -117,14 +117,14 @@ fn failed(reason: impl ToString) -> RebuildError {
 }
 
 /// Lets a member expect a state.
-async fn order(id: NodeId, peer: &Peer) -> Result<(), RebuildError> {
-    let ordered = peer.call(CallChannel::Control, KIND_REBUILD, Bytes::new(), ORDER_TIMEOUT).await;
-    let ordered = ordered.map_err(|error| failed(format!("no response from node {id}: {error}")))?;
-    decode_answer::<Said>(&ordered).map_err(failed)?;
+async fn prepare_member(id: NodeId, peer: &Peer) -> Result<(), RebuildError> {
+    let response = peer.call(CallChannel::Control, KIND_REBUILD, Bytes::new(), PREPARE_TIMEOUT).await;
+    let response = response.map_err(|error| failed(format!("no response from node {id}: {error}")))?;
+    decode_response::<HashReport>(&response).map_err(failed)?;
     Ok(())
 }
 
-fn not_sent(error: TransferError) -> RebuildError {
+fn transfer_error(error: TransferError) -> RebuildError {
     // Once all files are there, the member may put the state in place although nobody hears its answer.
     if matches!(error, TransferError::Broken(_) | TransferError::Cancelled) {
         return RebuildError::Unknown { reason: error.to_string() };
@@ -156,79 +156,86 @@ impl Handle {
             });
         }
         let mut outcome = self.begin_rebuild(id, member, peers);
-        let ended = match tokio::time::timeout(REBUILD_PATIENCE, outcome.wait_for(Option::is_some)).await {
+        let ended = match tokio::time::timeout(REBUILD_WAIT_TIMEOUT, outcome.wait_for(Option::is_some)).await
+        {
             Err(_) => return Ok(false),
             Ok(Ok(ended)) => ended.clone().unwrap_or(Ok(())),
             Ok(Err(_)) => Err(failed("the rebuild was interrupted")),
         };
-        self.agreement().donor.forget(id, &outcome);
+        self.consistency().rebuilds.forget(id, &outcome);
         ended.map(|()| true)
     }
 
     /// Begins to rebuild a member, unless that is under way.
-    fn begin_rebuild(&self, id: NodeId, member: &Member, peers: &PeerPool) -> watch::Receiver<Outcome> {
-        let mut under_way = self.agreement().donor.under_way();
-        if let Some(known) = under_way.get(&id) {
+    fn begin_rebuild(
+        &self,
+        id: NodeId,
+        member: &Member,
+        peers: &PeerPool,
+    ) -> watch::Receiver<RebuildOutcome> {
+        let mut in_progress = self.consistency().rebuilds.in_progress();
+        if let Some(known) = in_progress.get(&id) {
             return known.clone();
         }
-        let (tell, outcome) = watch::channel(None);
-        under_way.insert(id, outcome.clone());
-        let (handle, member, peers, told) = (self.clone(), member.clone(), peers.clone(), outcome.clone());
+        let (sender, outcome) = watch::channel(None);
+        in_progress.insert(id, outcome.clone());
+        let (handle, member, peers, receiver) =
+            (self.clone(), member.clone(), peers.clone(), outcome.clone());
         tokio::spawn(async move {
-            let result = Box::pin(handle.give_state(id, &member, &peers)).await;
+            let result = Box::pin(handle.send_state(id, &member, &peers)).await;
             match &result {
                 Ok(()) => tracing::info!(member = %id, "rebuilt member from this node's state"),
                 Err(error) => tracing::warn!(member = %id, %error, "failed to rebuild member"),
             }
-            tell.send_replace(Some(result));
-            tokio::time::sleep(OUTCOME_KEPT).await;
-            handle.agreement().donor.forget(id, &told);
+            sender.send_replace(Some(result));
+            tokio::time::sleep(OUTCOME_TTL).await;
+            handle.consistency().rebuilds.forget(id, &receiver);
         });
         outcome
     }
 
-    async fn give_state(&self, id: NodeId, member: &Member, peers: &PeerPool) -> Result<(), RebuildError> {
+    async fn send_state(&self, id: NodeId, member: &Member, peers: &PeerPool) -> Result<(), RebuildError> {
         let peer = peers.peer(id, &member.peer);
-        order(id, &peer).await?;
-        let mut builder = self.agreement().donor.source.clone().builder().await;
+        prepare_member(id, &peer).await?;
+        let mut builder = self.consistency().rebuilds.source.clone().builder().await;
         let snapshot = builder.build_snapshot().await.map_err(failed)?;
-        let Sending { manifest, files } = snapshot.snapshot.to_send().map_err(failed)?;
+        let OutgoingSnapshot { manifest, files } = snapshot.snapshot.to_send().map_err(failed)?;
         let vote = self.raft.metrics().borrow_watched().vote;
         let header = codec::encode(&[], &SnapshotHeader { vote, manifest });
         // A member that has restarted meanwhile forgot the order, and would say that it needs no snapshot.
-        order(id, &peer).await?;
+        prepare_member(id, &peer).await?;
         let sent = peer.send_files(&header, &files, &CancellationToken::new(), &|| {}).await;
         // The snapshot is held until here, so that nobody removes its files.
-        let answer = sent.map_err(|error| {
+        let response = sent.map_err(|error| {
             if error.is_damage_here() {
-                snapshot.snapshot.doubt();
+                snapshot.snapshot.mark_suspect();
             }
-            not_sent(error)
+            transfer_error(error)
         })?;
-        decode_answer::<SnapshotResponse>(&answer).map_err(failed)?;
-        self.agreement().forget(id);
+        decode_response::<SnapshotResponse>(&response).map_err(failed)?;
+        self.consistency().clear_result(id);
         Ok(())
     }
 
     /// Whether a snapshot that has come, up to the entry `last`, is one that was ordered. One of many entries that the node
     /// lacks is for the consensus, which needs it, and puts it in place too.
-    pub(super) fn is_ordered(&self, last: u64) -> bool {
+    pub(super) fn is_for_rebuild(&self, last: u64) -> bool {
         let known = self.status().last_log_index.unwrap_or(0);
-        self.agreement().donor.is_expected() && last <= known + CAUGHT_UP_LAG_MAX
+        self.consistency().rebuilds.take_expectation() && last <= known + CAUGHT_UP_LAG_MAX
     }
 
     /// Puts a state that was ordered in the place of this node's own; `last` is the last entry in it.
     ///
     /// # Errors
     /// The state is the one that it was then, unless the error is fatal and ends the node.
-    pub(super) async fn take_state(
+    pub(super) async fn replace_state(
         &self,
         data: Arc<DataDir>,
         store: Arc<SnapshotStore>,
         last: u64,
         incoming: Incoming,
     ) -> io::Result<()> {
-        if tokio::time::timeout(APPLY_PATIENCE, self.wait_applied(last)).await.is_err() {
+        if tokio::time::timeout(APPLY_TIMEOUT, self.wait_applied(last)).await.is_err() {
             let why = format!("the member has not applied entry {last} yet; retry when it has caught up");
             return Err(io::Error::other(why));
         }
@@ -236,26 +243,26 @@ impl Handle {
         self.flush().await;
         let unpacking = tokio::task::spawn_blocking(move || unpack(incoming, &store, &data));
         let (snapshot, state) = unpacking.await.map_err(io::Error::other)??;
-        let beside = self.raft.with_state_machine(move |live| {
-            let beside = live.beside(state);
-            Box::pin(async move { beside })
+        let shadow = self.raft.with_state_machine(move |live| {
+            let shadow = live.shadow(state);
+            Box::pin(async move { shadow })
         });
-        let beside = self.catch_up(beside.await.map_err(stopped)??).await?;
-        let replaced = self.raft.with_state_machine(move |live| Box::pin(live.take_over(beside, snapshot)));
+        let shadow = self.catch_up(shadow.await.map_err(stopped)??).await?;
+        let replaced = self.raft.with_state_machine(move |live| Box::pin(live.take_over(shadow, snapshot)));
         replaced.await.map_err(stopped)??;
         tracing::info!("replaced this node's state with the leader's");
         Ok(())
     }
 
     /// Brings a state near to the live one while that goes on.
-    async fn catch_up(&self, mut beside: StateMachine) -> io::Result<StateMachine> {
-        for _ in 0..ROUNDS {
-            if let Err(error) = beside.catch_up(self.applied().index.unwrap_or(0)).await {
-                beside.discard();
+    async fn catch_up(&self, mut shadow: StateMachine) -> io::Result<StateMachine> {
+        for _ in 0..CATCH_UP_ROUNDS {
+            if let Err(error) = shadow.catch_up(self.applied().index.unwrap_or(0)).await {
+                shadow.discard();
                 return Err(error);
             }
         }
-        Ok(beside)
+        Ok(shadow)
     }
 }
 
@@ -268,7 +275,7 @@ fn stopped(fatal: impl ToString) -> io::Error {
 fn unpack(incoming: Incoming, store: &SnapshotStore, data: &DataDir) -> io::Result<(Arc<Snapshot>, StateDb)> {
     let snapshot = store.accept(incoming).map_err(io::Error::other)?;
     let state = SnapshotStore::unpack(&snapshot, data).map_err(io::Error::other)?;
-    match state.read(|view| is_sound(view, || true)) {
+    match state.read(|view| verify_rows(view, || true)) {
         Ok(Some(true)) => Ok((snapshot, state)),
         Ok(Some(false) | None) | Err(_) => {
             state.retire();

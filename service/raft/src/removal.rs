@@ -19,7 +19,7 @@ use crate::handle::Handle;
 use crate::status::Role;
 
 /// Between two looks whether there is a reason to knock. Knocking costs a member one handshake.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Handle {
     /// Whether this node knows that it was removed from its cluster.
@@ -36,12 +36,12 @@ impl Handle {
     /// there on; the process stays, so that whoever looks is told. `silence_max` is how long a leader may be silent.
     pub async fn learn_removal(self, peers: PeerPool, silence_max: Duration) {
         let started = Instant::now();
-        let mut look = tokio::time::interval(LOOK_PERIOD);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut interval = tokio::time::interval(CHECK_INTERVAL);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = peers.removed() => break,
-                _ = look.tick() => {}
+                _ = interval.tick() => {}
             }
             if self.has_applied_its_removal() {
                 break;

@@ -36,40 +36,40 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The size limit and the throttle for new log entries.
 #[derive(Debug, Default)]
-pub(super) struct Admission(Mutex<Allowance>);
+pub(super) struct LogAdmission(Mutex<LogLimits>);
 
 #[derive(Debug, Default)]
-struct Allowance {
+struct LogLimits {
     /// The size at which the log is full.
     full_bytes: Option<u64>,
-    throttle: Option<Throttle>,
+    throttle: Option<WriteThrottle>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Throttle {
+struct WriteThrottle {
     unit: u64,
     /// When the next large entry is admitted.
     open_at: Instant,
 }
 
-impl Admission {
-    fn allowance(&self) -> MutexGuard<'_, Allowance> {
+impl LogAdmission {
+    fn limits(&self) -> MutexGuard<'_, LogLimits> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn update(&self, full_bytes: u64, throttle: Option<Throttle>) {
-        let mut allowance = self.allowance();
-        let throttle = throttle.map(|new| allowance.throttle.unwrap_or(new));
-        *allowance = Allowance { full_bytes: Some(full_bytes), throttle };
+    fn update(&self, full_bytes: u64, throttle: Option<WriteThrottle>) {
+        let mut limits = self.limits();
+        let throttle = throttle.map(|new| limits.throttle.unwrap_or(new));
+        *limits = LogLimits { full_bytes: Some(full_bytes), throttle };
     }
 
     fn is_full(&self, log_bytes: u64) -> bool {
-        self.allowance().full_bytes.is_some_and(|full| full <= log_bytes)
+        self.limits().full_bytes.is_some_and(|full| full <= log_bytes)
     }
 
     fn passes_throttle(&self, entry_bytes: usize, now: Instant) -> bool {
-        let mut allowance = self.allowance();
-        let Some(throttle) = allowance.throttle.as_mut().filter(|_| UNTHROTTLED_ENTRY_BYTES < entry_bytes)
+        let mut limits = self.limits();
+        let Some(throttle) = limits.throttle.as_mut().filter(|_| UNTHROTTLED_ENTRY_BYTES < entry_bytes)
         else {
             return true;
         };
@@ -109,7 +109,7 @@ impl Handle {
 
     /// Returns `None` when Raft has stopped.
     async fn check_log(&self, settings: &RaftConfig) -> Option<()> {
-        let SnapshotSource { store, catching_up, .. } = &self.agreement().donor.source;
+        let SnapshotSource { store, catch_up_tracker, .. } = &self.consistency().rebuilds.source;
         let (log, unit, now) = (self.inner.log.db(), settings.snapshot_bytes, Instant::now());
         let budget = store.newest().map_or(0, |snapshot| snapshot.size()).max(BUDGET_UNITS * unit);
         let [snapshot, purged] = {
@@ -124,10 +124,10 @@ impl Handle {
             (sizes.bytes_after(None), since_snapshot, snapshot.and_then(|last| sizes.purge_point(last, unit)))
         };
 
-        let is_throttled = budget / 2 <= since_snapshot && catching_up.is_progressing(now);
-        let throttle = is_throttled.then_some(Throttle { unit, open_at: now });
+        let is_throttled = budget / 2 <= since_snapshot && catch_up_tracker.is_progressing(now);
+        let throttle = is_throttled.then_some(WriteThrottle { unit, open_at: now });
         self.inner.disks.log.update(budget + FULL_UNITS * unit, throttle);
-        catching_up.set_over_budget(budget <= since_snapshot);
+        catch_up_tracker.set_over_budget(budget <= since_snapshot);
         if unit <= since_snapshot {
             // The state machine declines while it keeps the log for a member.
             self.raft.trigger().snapshot().await.ok()?;
@@ -149,7 +149,7 @@ impl Handle {
         // A leader postpones this while it replicates any of these entries.
         self.raft.trigger().purge_log(index).await.ok()?;
         if budget + INTERRUPT_UNITS * unit <= total {
-            catching_up.interrupt_replication_up_to(index);
+            catch_up_tracker.interrupt_replication_up_to(index);
         }
         Some(())
     }
@@ -159,12 +159,12 @@ impl Handle {
 mod tests {
     use tokio::time::Instant;
 
-    use super::{Admission, THROTTLED_UNIT_TIME, Throttle, UNTHROTTLED_ENTRY_BYTES};
+    use super::{LogAdmission, THROTTLED_UNIT_TIME, UNTHROTTLED_ENTRY_BYTES, WriteThrottle};
 
     #[test]
     fn the_throttle_limits_the_rate_of_large_entries_only() {
-        let (admission, now) = (Admission::default(), Instant::now());
-        let throttle = |open_at| Some(Throttle { unit: 1 << 20, open_at });
+        let (admission, now) = (LogAdmission::default(), Instant::now());
+        let throttle = |open_at| Some(WriteThrottle { unit: 1 << 20, open_at });
         admission.update(100, throttle(now));
         assert!(admission.is_full(100) && !admission.is_full(99));
         assert!(admission.passes_throttle(1 << 19, now));

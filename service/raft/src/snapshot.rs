@@ -10,7 +10,7 @@ use holdfast_storage::state_db::StateHandle;
 use openraft::storage::RaftSnapshotBuilder;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::catching_up::CatchingUp;
+use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec;
 use crate::counters::RaftCounters;
 use crate::state_machine::applied_row;
@@ -19,7 +19,7 @@ use crate::types::{LogId, SnapshotMeta, StoredSnapshot, TypeConfig};
 /// The files of a snapshot, kept here or just received.
 pub(crate) enum SnapshotFiles {
     /// One of this node's.
-    Kept(Arc<Snapshot>),
+    Local(Arc<Snapshot>),
     /// Received from the leader, with all its files, and not verified yet.
     Received(Incoming),
 }
@@ -27,7 +27,7 @@ pub(crate) enum SnapshotFiles {
 impl std::fmt::Debug for SnapshotFiles {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Kept(snapshot) => write!(f, "Kept({})", snapshot.path().display()),
+            Self::Local(snapshot) => write!(f, "Local({})", snapshot.path().display()),
             Self::Received(_) => f.write_str("Received"),
         }
     }
@@ -38,24 +38,24 @@ impl SnapshotFiles {
     ///
     /// # Errors
     /// When it was received and is not this node's own.
-    pub(super) fn to_send(&self) -> io::Result<Sending> {
+    pub(super) fn to_send(&self) -> io::Result<OutgoingSnapshot> {
         match self {
-            Self::Kept(snapshot) => {
+            Self::Local(snapshot) => {
                 let files = snapshot.files().iter().map(|file| SourceFile {
                     spec: FileSpec { name: file.name.clone(), bytes: file.size },
                     path: snapshot.file_path(file),
                     crc: file.crc,
                 });
-                Ok(Sending { manifest: snapshot.manifest().clone(), files: files.collect() })
+                Ok(OutgoingSnapshot { manifest: snapshot.manifest().clone(), files: files.collect() })
             }
             Self::Received(_) => Err(io::Error::other("cannot send a snapshot that is not installed yet")),
         }
     }
 
     /// A byte of its files is not what it should be.
-    pub(super) fn doubt(&self) {
+    pub(super) fn mark_suspect(&self) {
         match self {
-            Self::Kept(snapshot) => snapshot.doubt(),
+            Self::Local(snapshot) => snapshot.doubt(),
             // It is verified before it is used in any case.
             Self::Received(_) => {}
         }
@@ -63,7 +63,7 @@ impl SnapshotFiles {
 }
 
 /// A snapshot as it goes to another node.
-pub(super) struct Sending {
+pub(super) struct OutgoingSnapshot {
     pub(super) manifest: Bytes,
     pub(super) files: Vec<SourceFile>,
 }
@@ -73,21 +73,21 @@ pub(super) struct Sending {
 pub(super) struct SnapshotSource {
     pub(super) state: StateHandle,
     pub(super) store: Arc<SnapshotStore>,
-    pub(super) catching_up: Arc<CatchingUp>,
+    pub(super) catch_up_tracker: Arc<CatchUpTracker>,
     pub(super) counters: Arc<RaftCounters>,
 }
 
 impl SnapshotSource {
     /// The builder of the next one, as soon as nobody else builds one.
     pub(super) async fn builder(self) -> SnapshotBuilder {
-        let making = self.catching_up.making().await;
-        SnapshotBuilder { source: self, making: Some(making) }
+        let build_lock = self.catch_up_tracker.build_lock().await;
+        SnapshotBuilder { source: self, build_lock: Some(build_lock) }
     }
 
     /// The same for who must not wait; nothing while somebody else builds one.
-    pub(super) fn builder_at_once(self) -> Option<SnapshotBuilder> {
-        let making = self.catching_up.making_at_once()?;
-        Some(SnapshotBuilder { source: self, making: Some(making) })
+    pub(super) fn try_builder(self) -> Option<SnapshotBuilder> {
+        let build_lock = self.catch_up_tracker.try_build_lock()?;
+        Some(SnapshotBuilder { source: self, build_lock: Some(build_lock) })
     }
 }
 
@@ -95,14 +95,14 @@ impl SnapshotSource {
 pub(crate) struct SnapshotBuilder {
     source: SnapshotSource,
     /// Whoever needs a snapshot meanwhile waits for this one. Held until it is built.
-    making: Option<OwnedMutexGuard<()>>,
+    build_lock: Option<OwnedMutexGuard<()>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFiles;
 
     async fn build_snapshot(&mut self) -> Result<StoredSnapshot, io::Error> {
-        let _making = self.making.take();
+        let _build_lock = self.build_lock.take();
         let SnapshotSource { state: live, store: snapshots, counters, .. } = &self.source;
         let snapshot = loop {
             let (state, store) = (live.current(), Arc::clone(snapshots));
@@ -127,7 +127,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         // Who can make one of its own has no use for a part of an older one, unless that is on its way to replace this state.
         if counters.arriving().is_none() {
             let (store, last) = (Arc::clone(snapshots), snapshot.meta.last_log_id);
-            tokio::task::spawn_blocking(move || forget_surpassed(&store, last))
+            tokio::task::spawn_blocking(move || remove_obsolete_incoming(&store, last))
                 .await
                 .map_err(io::Error::other)?;
         }
@@ -136,14 +136,14 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 /// Removes what came of another node's snapshot, if this node has everything up to `last` and that is more. Blocks.
-pub(super) fn forget_surpassed(store: &SnapshotStore, last: Option<LogId>) {
+pub(super) fn remove_obsolete_incoming(store: &SnapshotStore, last: Option<LogId>) {
     store.forget_incoming(|meta| meta_of(meta).map_or(true, |incoming| incoming.last_log_id <= last));
 }
 
 /// A kept snapshot as the consensus knows it.
 pub(super) fn stored(snapshot: Arc<Snapshot>) -> io::Result<StoredSnapshot> {
     let meta = meta_of(snapshot.meta())?;
-    Ok(StoredSnapshot { meta, snapshot: SnapshotFiles::Kept(snapshot) })
+    Ok(StoredSnapshot { meta, snapshot: SnapshotFiles::Local(snapshot) })
 }
 
 /// What a manifest says that its snapshot contains.

@@ -20,22 +20,22 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::RaftConfig;
-use crate::agreement::Agreement;
-use crate::applied::{AppliedMark, NOTICES_MAX, Notice};
-use crate::catching_up::CatchingUp;
+use crate::applied::{AppliedPosition, NOTICES_MAX, Notice};
+use crate::catch_up_tracker::CatchUpTracker;
+use crate::consistency::ConsistencyCheck;
 use crate::counters::RaftCounters;
 use crate::handle::{Handle, HandleParts, confirm};
+use crate::hash_tracker::HashTracker;
 use crate::level::{Levels, supported_level};
 use crate::log_store::LogStore;
 use crate::membership::log_id_text;
-use crate::network::Network;
-use crate::rebuild::Donor;
-use crate::rounds::{self, Rounds};
+use crate::network::ConnectionFactory;
+use crate::read_index::{self, ReadIndexBatcher};
+use crate::rebuild::Rebuilds;
 use crate::snapshot::SnapshotSource;
 use crate::state_machine::{StateMachine, StateMachineParts};
 use crate::status::{Membership, Role, Status};
 use crate::types::{LogId, StoredMembership, TypeConfig, Vote};
-use crate::witness::Witness;
 use crate::{HoldfastRaft, ReadError, codec, heartbeats};
 
 /// How long a follower may take to install a snapshot, in milliseconds.
@@ -44,10 +44,10 @@ const INSTALL_SNAPSHOT_MS: u64 = 300_000;
 const PAYLOAD_ENTRIES: u64 = 300;
 
 /// How often positions in the log and acknowledgements are looked at while they move.
-const POSITIONS_PERIOD: std::time::Duration = std::time::Duration::from_millis(20);
+const PROGRESS_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// How long the consensus may take to report what it found on the disk.
-const RECALL_PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+const VOTE_LOAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Why the consensus could not start.
 #[derive(Debug, thiserror::Error)]
@@ -154,28 +154,28 @@ pub async fn start(
         let data = Arc::clone(&data);
         move || open(&data)
     });
-    let Opened { log, state, snapshots } =
+    let OpenedStores { log, state, snapshots } =
         opened.await.map_err(|error| StartError::Consensus(error.to_string()))??;
     counters.attach_log(log.stats());
-    let (applied, applied_watch) = watch::channel(AppliedMark::default());
-    let (notices, mut told) = mpsc::channel(NOTICES_MAX);
-    let catching_up = Arc::new(CatchingUp::default());
-    let witness = Arc::new(Witness::new(state.clone()));
+    let (applied, applied_watch) = watch::channel(AppliedPosition::default());
+    let (notices, mut notice_receiver) = mpsc::channel(NOTICES_MAX);
+    let catch_up_tracker = Arc::new(CatchUpTracker::default());
+    let hash_tracker = Arc::new(HashTracker::new(state.clone()));
     let source = SnapshotSource {
         state: state.clone(),
         store: Arc::clone(&snapshots),
-        catching_up: Arc::clone(&catching_up),
+        catch_up_tracker: Arc::clone(&catch_up_tracker),
         counters: Arc::clone(&counters),
     };
-    let agreement = Agreement::new(Arc::clone(&witness), Donor::new(source));
-    let withdrawn = witness.watch_withdrawn();
+    let consistency = ConsistencyCheck::new(Arc::clone(&hash_tracker), Rebuilds::new(source));
+    let withdrawn = hash_tracker.watch_withdrawn();
     let parts = StateMachineParts {
         state: state.clone(),
-        witness,
+        hash_tracker,
         data: Arc::clone(&data),
         log: log.clone(),
         snapshots: Arc::clone(&snapshots),
-        catching_up: Arc::clone(&catching_up),
+        catch_up_tracker: Arc::clone(&catch_up_tracker),
         counters: Arc::clone(&counters),
         applied,
         notices,
@@ -185,13 +185,15 @@ pub async fn start(
     let consensus = |error: &dyn std::fmt::Display| StartError::Consensus(error.to_string());
     let config = consensus_config(settings).validate().map_err(|error| consensus(&error))?;
     let voted = log.vote().map_err(|error| consensus(&error))?;
-    let network = Network::new(pool.clone(), node, catching_up);
+    let network = ConnectionFactory::new(pool.clone(), node, catch_up_tracker);
     let starting = HoldfastRaft::new(node, Arc::new(config), network, log.clone(), state_machine);
-    let raft = unheard(Box::pin(starting), &mut told).await.map_err(|error| consensus(&error))?;
+    let raft = discard_notices_during(Box::pin(starting), &mut notice_receiver)
+        .await
+        .map_err(|error| consensus(&error))?;
     // Nobody may be told of a term before the one that this node voted in.
     let known = |metrics: &RaftMetrics<TypeConfig>| voted.is_none_or(|voted| voted <= metrics.vote);
-    let recalled = raft.wait(Some(RECALL_PATIENCE)).metrics(known, "persisted vote is loaded").await;
-    recalled.map_err(|error| consensus(&error))?;
+    let loaded = raft.wait(Some(VOTE_LOAD_TIMEOUT)).metrics(known, "persisted vote is loaded").await;
+    loaded.map_err(|error| consensus(&error))?;
     let first = status_of(&raft.metrics().borrow_watched(), *applied_watch.borrow(), *withdrawn.borrow());
     let (status, status_watch) = watch::channel(Arc::new(first));
     let watching =
@@ -203,14 +205,14 @@ pub async fn start(
     let watcher = tokio::spawn(async {
         tokio::join!(watching, beating, polling);
     });
-    let (rounds, asked) = Rounds::new();
+    let (read_index, requests) = ReadIndexBatcher::new();
     let confirming = raft.clone();
-    let (cut_off, silence) = watch::channel(false);
-    let rounds_task = tokio::spawn(rounds::run(asked, async move || {
-        let mut silence = silence.clone();
+    let (quorum_lost, quorum_lost_watch) = watch::channel(false);
+    let rounds_task = tokio::spawn(read_index::run(requests, async move || {
+        let mut quorum_lost_watch = quorum_lost_watch.clone();
         tokio::select! {
             confirmed = confirm(&confirming) => confirmed,
-            () = async { drop(silence.wait_for(|cut_off| *cut_off).await) } => Err(ReadError::NoQuorum),
+            () = async { drop(quorum_lost_watch.wait_for(|quorum_lost| *quorum_lost).await) } => Err(ReadError::NoQuorum),
         }
     }));
     let handle = Handle::new(HandleParts {
@@ -220,35 +222,38 @@ pub async fn start(
         log,
         state,
         counters,
-        agreement,
+        consistency,
         levels,
         status: status_watch,
         applied: applied_watch,
-        rounds,
-        cut_off,
+        read_index,
+        quorum_lost,
     });
-    Ok(Started { handle, notices: told, snapshots, watcher, rounds: rounds_task })
+    Ok(Started { handle, notices: notice_receiver, snapshots, watcher, rounds: rounds_task })
 }
 
 /// Lets the consensus start, which applies again what a crash took from the state. That is over before anybody looks, so nobody
 /// is told of it.
-async fn unheard<T>(mut starting: impl Future<Output = T> + Unpin, told: &mut mpsc::Receiver<Notice>) -> T {
+async fn discard_notices_during<T>(
+    mut starting: impl Future<Output = T> + Unpin,
+    notice_receiver: &mut mpsc::Receiver<Notice>,
+) -> T {
     loop {
         tokio::select! {
             biased;
             started = &mut starting => return started,
-            Some(_) = told.recv() => {}
+            Some(_) = notice_receiver.recv() => {}
         }
     }
 }
 
-struct Opened {
+struct OpenedStores {
     log: LogStore,
     state: StateHandle,
     snapshots: Arc<SnapshotStore>,
 }
 
-fn open(data: &DataDir) -> Result<Opened, StartError> {
+fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
     let log = LogStore::open(&data.log_dir()).map_err(|error| match error {
         LogOpenError::Rows(StorageError::Record {
             source: RecordError::Newer { what, found, .. }, ..
@@ -262,12 +267,12 @@ fn open(data: &DataDir) -> Result<Opened, StartError> {
     for error in unreadable {
         tracing::warn!(%error, "ignoring unreadable snapshot");
     }
-    Ok(Opened { log, state, snapshots: Arc::new(snapshots) })
+    Ok(OpenedStores { log, state, snapshots: Arc::new(snapshots) })
 }
 
 /// What of the consensus library's metrics decides who does what: somebody may wait for it to change.
 #[derive(PartialEq)]
-struct Deciding {
+struct LeadershipMetrics {
     role: ServerState,
     term: u64,
     leader: Option<NodeId>,
@@ -277,7 +282,7 @@ struct Deciding {
     stopped: bool,
 }
 
-impl Deciding {
+impl LeadershipMetrics {
     fn of(metrics: &RaftMetrics<TypeConfig>) -> Self {
         Self {
             role: metrics.state,
@@ -292,21 +297,21 @@ impl Deciding {
 }
 
 /// Turns the consensus library's metrics into [`Status`], until it stops. Under load they change with every batch of
-/// entries: what decides is told at once, positions and acknowledgements every [`POSITIONS_PERIOD`].
+/// entries: what decides is told at once, positions and acknowledgements every [`PROGRESS_INTERVAL`].
 async fn watch_status(
     raft: HoldfastRaft,
-    mut applied: watch::Receiver<AppliedMark>,
+    mut applied: watch::Receiver<AppliedPosition>,
     mut withdrawn: watch::Receiver<bool>,
     status: watch::Sender<Arc<Status>>,
     counters: Arc<RaftCounters>,
 ) {
     let mut metrics = raft.metrics();
     loop {
-        let deciding = Deciding::of(&metrics.borrow_watched());
+        let published = LeadershipMetrics::of(&metrics.borrow_watched());
         let is_withdrawn = *withdrawn.borrow_and_update();
         let now = status_of(&metrics.borrow_watched(), *applied.borrow_and_update(), is_withdrawn);
         let stopped = now.fatal.is_some();
-        let told = Instant::now();
+        let published_at = Instant::now();
         status.send_if_modified(|before| {
             if let Some(leader) = now.leader
                 && before.leader != now.leader
@@ -330,7 +335,7 @@ async fn watch_status(
                         return;
                     }
                     positions_moved = true;
-                    if Deciding::of(&metrics.borrow_watched()) != deciding {
+                    if LeadershipMetrics::of(&metrics.borrow_watched()) != published {
                         break;
                     }
                 }
@@ -347,14 +352,14 @@ async fn watch_status(
                     }
                     break;
                 }
-                () = tokio::time::sleep_until(told + POSITIONS_PERIOD), if positions_moved => break,
+                () = tokio::time::sleep_until(published_at + PROGRESS_INTERVAL), if positions_moved => break,
             }
         }
     }
 }
 
 /// A node that is out of service never counts as leading: nothing is served or proposed by its state.
-fn status_of(metrics: &RaftMetrics<TypeConfig>, applied: AppliedMark, is_withdrawn: bool) -> Status {
+fn status_of(metrics: &RaftMetrics<TypeConfig>, applied: AppliedPosition, is_withdrawn: bool) -> Status {
     let role = match metrics.state {
         ServerState::Leader => Role::Leader,
         ServerState::Follower => Role::Follower,

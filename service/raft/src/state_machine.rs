@@ -23,18 +23,22 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::applied::{AppliedMark, Notice};
-use crate::catching_up::CatchingUp;
+use crate::applied::{AppliedPosition, Notice};
+use crate::catch_up_tracker::CatchUpTracker;
 use crate::codec;
 use crate::counters::RaftCounters;
+use crate::hash_tracker::{HASH_KEY, HashTracker, StoredHash, is_comparison_index};
 use crate::level::supported_level;
 use crate::log_store::LogStore;
-use crate::recent::Recent;
-use crate::snapshot::{SnapshotBuilder, SnapshotFiles, SnapshotSource, forget_surpassed, meta_of, stored};
+use crate::row_cache::RowCache;
+use crate::snapshot::{
+    SnapshotBuilder, SnapshotFiles, SnapshotSource, meta_of, remove_obsolete_incoming, stored,
+};
 use crate::state_machine::seeded::{core_bugs, lose_row};
 use crate::tables::{self, LiveReader, RAFT_ROWS};
-use crate::types::{LogId, Payload, Response, SnapshotMeta, StoredMembership, StoredSnapshot, TypeConfig};
-use crate::witness::{HASH_KEY, KeptHash, Witness, is_mark};
+use crate::types::{
+    ApplyResponse, LogId, Payload, SnapshotMeta, StoredMembership, StoredSnapshot, TypeConfig,
+};
 
 /// The row that says what the state contains.
 const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
@@ -61,31 +65,31 @@ pub(super) fn put_applied_row(state: &StateDb, contained: &SnapshotMeta) -> Resu
 pub(crate) struct StateMachine {
     state: StateHandle,
     machine: Machine,
-    recent: Recent,
+    row_cache: RowCache,
     last_applied: Option<LogId>,
     membership: StoredMembership,
-    hash: KeptHash,
-    witness: Arc<Witness>,
+    hash: StoredHash,
+    hash_tracker: Arc<HashTracker>,
     data: Arc<DataDir>,
     log: LogStore,
     flushed: watch::Receiver<Option<u64>>,
     snapshots: Arc<SnapshotStore>,
-    catching_up: Arc<CatchingUp>,
+    catch_up_tracker: Arc<CatchUpTracker>,
     counters: Arc<RaftCounters>,
-    applied: watch::Sender<AppliedMark>,
+    applied: watch::Sender<AppliedPosition>,
     notices: mpsc::Sender<Notice>,
 }
 
 /// What a state machine is made of.
 pub(super) struct StateMachineParts {
     pub(super) state: StateHandle,
-    pub(super) witness: Arc<Witness>,
+    pub(super) hash_tracker: Arc<HashTracker>,
     pub(super) data: Arc<DataDir>,
     pub(super) log: LogStore,
     pub(super) snapshots: Arc<SnapshotStore>,
-    pub(super) catching_up: Arc<CatchingUp>,
+    pub(super) catch_up_tracker: Arc<CatchUpTracker>,
     pub(super) counters: Arc<RaftCounters>,
-    pub(super) applied: watch::Sender<AppliedMark>,
+    pub(super) applied: watch::Sender<AppliedPosition>,
     pub(super) notices: mpsc::Sender<Notice>,
 }
 
@@ -94,11 +98,11 @@ impl StateMachine {
     pub(super) fn load(parts: StateMachineParts) -> io::Result<Self> {
         let StateMachineParts {
             state,
-            witness,
+            hash_tracker,
             data,
             log,
             snapshots,
-            catching_up,
+            catch_up_tracker,
             counters,
             applied,
             notices,
@@ -108,21 +112,21 @@ impl StateMachine {
             flushed: log.flushed(),
             state,
             machine,
-            recent: Recent::default(),
+            row_cache: RowCache::default(),
             last_applied: None,
             membership: StoredMembership::default(),
-            hash: KeptHash::default(),
-            witness,
+            hash: StoredHash::default(),
+            hash_tracker,
             data,
             log,
             snapshots,
-            catching_up,
+            catch_up_tracker,
             counters,
             applied,
             notices,
         };
         loaded.read_applied()?;
-        forget_surpassed(&loaded.snapshots, loaded.last_applied);
+        remove_obsolete_incoming(&loaded.snapshots, loaded.last_applied);
         Ok(loaded)
     }
 
@@ -132,15 +136,15 @@ impl StateMachine {
         self.last_applied = row.last_log_id;
         self.membership = row.last_membership;
         let index = self.last_applied.map(|id| id.index());
-        self.hash = KeptHash::load(&state, index)?;
-        self.witness.begin(&state, index, self.hash)?;
+        self.hash = StoredHash::load(&state, index)?;
+        self.hash_tracker.load(&state, index, self.hash)?;
         self.publish();
         Ok(())
     }
 
     fn publish(&self) {
         let meta = self.machine.meta();
-        self.applied.send_replace(AppliedMark {
+        self.applied.send_replace(AppliedPosition {
             leader: self.last_applied.map(|id| leader_of(&id)),
             index: self.last_applied.map(|id| id.index()),
             revision: meta.revision,
@@ -152,9 +156,10 @@ impl StateMachine {
 
     /// Whether no snapshot is to be made, because the log below it would be dropped and a member needs that, or this node for a
     /// state that it is being sent. A disk that is nearly full needs the room more.
-    fn keeps_log(&self) -> bool {
-        let is_worth_it = !self.catching_up.is_over_budget() && !self.data.space().is_low;
-        let is_needed = self.catching_up.is_anybody(Instant::now()) || self.counters.arriving().is_some();
+    fn defers_snapshot(&self) -> bool {
+        let is_worth_it = !self.catch_up_tracker.is_over_budget() && !self.data.space().is_low;
+        let is_needed =
+            self.catch_up_tracker.is_any_catching_up(Instant::now()) || self.counters.arriving().is_some();
         is_worth_it && is_needed && !active(SeededBug::LogDroppedUnderJoin)
     }
 
@@ -162,7 +167,7 @@ impl StateMachine {
         SnapshotSource {
             state: self.state.clone(),
             store: Arc::clone(&self.snapshots),
-            catching_up: Arc::clone(&self.catching_up),
+            catch_up_tracker: Arc::clone(&self.catch_up_tracker),
             counters: Arc::clone(&self.counters),
         }
     }
@@ -191,16 +196,16 @@ impl StateMachine {
         let last = last.log_id.index();
         self.wait_flushed(last).await?;
         // Nobody follows only while the node ends.
-        let place = self.notices.reserve().await.ok();
+        let permit = self.notices.reserve().await.ok();
         let begun = Instant::now();
         let state = self.state.current();
-        let reader = LiveReader::new(&state, &self.recent);
+        let reader = LiveReader::new(&state, &self.row_cache);
         let mut batch = self.machine.batch(&reader);
-        let mut answers = Vec::with_capacity(entries.len());
+        let mut responses = Vec::with_capacity(entries.len());
         let mut events: Vec<Event> = Vec::new();
         for (entry, responder) in entries {
             let response = match entry.payload {
-                Payload::Blank => Response::Nothing,
+                Payload::Blank => ApplyResponse::Nothing,
                 Payload::Membership(membership) => {
                     let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
                     batch.note_membership(&members).map_err(io::Error::other)?;
@@ -210,7 +215,7 @@ impl StateMachine {
                         seeded_bugs::die();
                     }
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    Response::Nothing
+                    ApplyResponse::Nothing
                 }
                 Payload::Normal(bytes) => {
                     let proposal =
@@ -218,11 +223,11 @@ impl StateMachine {
                     let mut applied =
                         batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?;
                     events.append(&mut applied.events);
-                    Response::Applied(Box::new(applied))
+                    ApplyResponse::Applied(Box::new(applied))
                 }
             };
             self.last_applied = Some(entry.log_id);
-            answers.extend(responder.map(|responder| (responder, response)));
+            responses.extend(responder.map(|responder| (responder, response)));
         }
         let own_hash = batch.hash();
         let mut changes = batch.finish();
@@ -240,13 +245,13 @@ impl StateMachine {
         let own = [(&APPLIED_KEY[..], Some(&applied[..])), (&HASH_KEY[..], Some(&hash[..]))];
         state.write(written.chain(own))?;
         self.counters.applied(begun.elapsed(), hashed);
-        self.witness.note(last, self.hash);
-        self.recent.note(rows);
+        self.hash_tracker.record(last, self.hash);
+        self.row_cache.record_writes(rows);
         self.publish();
-        if let Some(place) = place.filter(|_| !events.is_empty()) {
-            place.send(Notice::Applied { events, revision: self.machine.meta().revision });
+        if let Some(permit) = permit.filter(|_| !events.is_empty()) {
+            permit.send(Notice::Applied { events, revision: self.machine.meta().revision });
         }
-        for (responder, response) in answers {
+        for (responder, response) in responses {
             responder.send(response);
         }
         Ok(())
@@ -255,9 +260,9 @@ impl StateMachine {
 
 /// Loads the core's state machine, unless a newer build wrote the state.
 pub(super) fn load_machine(state: &StateDb) -> io::Result<Machine> {
-    let recent = Recent::default();
-    let mut machine =
-        Machine::load_up_to(&LiveReader::new(state, &recent), supported_level()).map_err(io::Error::other)?;
+    let row_cache = RowCache::default();
+    let mut machine = Machine::load_up_to(&LiveReader::new(state, &row_cache), supported_level())
+        .map_err(io::Error::other)?;
     check_no_newer_table(state)?;
     machine.seed_bugs(core_bugs());
     Ok(machine)
@@ -304,7 +309,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(first) = entries.next().await {
             let mut batch = vec![first?];
             while batch.len() < BATCH_ENTRIES_MAX
-                && !batch.last().is_some_and(|(entry, _)| is_mark(entry.log_id.index()))
+                && !batch.last().is_some_and(|(entry, _)| is_comparison_index(entry.log_id.index()))
                 && let Some(Some(next)) = entries.next().now_or_never()
             {
                 batch.push(next?);
@@ -317,12 +322,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         // It writes out what is in memory, and a failed one would end the node. Without it the log stays as it is.
         let has_room = self.data.space().fullness < Fullness::Spent;
-        if !force && (!has_room || self.keeps_log()) {
+        if !force && (!has_room || self.defers_snapshot()) {
             return None;
         }
         // Nothing is applied while this waits: when one is being built for a member, the next one comes later.
         let source = self.snapshot_source();
-        if force { Some(source.builder().await) } else { source.builder_at_once() }
+        if force { Some(source.builder().await) } else { source.try_builder() }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -334,7 +339,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (store, data) = (Arc::clone(&self.snapshots), Arc::clone(&self.data));
         let (installed, snapshot) = tokio::task::spawn_blocking(move || {
             let snapshot = match files {
-                SnapshotFiles::Kept(snapshot) => snapshot,
+                SnapshotFiles::Local(snapshot) => snapshot,
                 SnapshotFiles::Received(incoming) => store.accept(incoming).map_err(io::Error::other)?,
             };
             let state = SnapshotStore::install(&snapshot, &data, |state| load_machine(state).map(drop));
@@ -346,9 +351,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if contained != *meta {
             return Err(io::Error::other("snapshot contents do not match the metadata from the sender"));
         }
-        self.witness.forget();
+        self.hash_tracker.reset();
         self.state.replace(installed);
-        self.recent = Recent::default();
+        self.row_cache = RowCache::default();
         self.machine = load_machine(&self.state.current())?;
         self.read_applied()?;
         self.counters.snapshot_installed();
@@ -366,7 +371,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Ok(found);
         }
         // What is left of them ends before the log begins, and would help no member. This state can make another one.
-        if let SnapshotFiles::Kept(made) = self.get_snapshot_builder().await.build_snapshot().await?.snapshot
+        if let SnapshotFiles::Local(made) = self.get_snapshot_builder().await.build_snapshot().await?.snapshot
         {
             made.doubt();
         }

@@ -102,9 +102,9 @@ impl Status {
     }
 
     /// On the leader: who has answered to something that was sent after `since`.
-    pub(super) fn answered_since(&self, since: Instant) -> impl Iterator<Item = NodeId> {
-        let answered = self.last_acked.iter().filter(move |(_, acked)| Some(since) < **acked);
-        answered.map(|(node, _)| *node)
+    pub(super) fn acked_since(&self, since: Instant) -> impl Iterator<Item = NodeId> {
+        let acked = self.last_acked.iter().filter(move |(_, acked)| Some(since) < **acked);
+        acked.map(|(node, _)| *node)
     }
 
     /// On the leader: milliseconds since a member answered.

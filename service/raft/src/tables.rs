@@ -8,7 +8,7 @@ use holdfast_core::domain::{Changes, Fault, Row, Table, Tables, carried_checksum
 use holdfast_storage::state_db::{StateDb, StateView};
 use holdfast_storage::sticky_error::StorageError;
 
-use crate::recent::Recent;
+use crate::row_cache::RowCache;
 
 /// The first byte of the rows that belong to the consensus and not to the core. No table has this number.
 pub(super) const RAFT_ROWS: u8 = 0xf0;
@@ -28,15 +28,15 @@ impl<'a> StateReader<'a> {
 /// The tables as they are, for the one writer: nobody else changes them while it reads.
 pub(super) struct LiveReader<'a> {
     state: &'a StateDb,
-    recent: &'a Recent,
+    row_cache: &'a RowCache,
     /// The key of the last look-up: its room serves the next one.
-    wanted: RefCell<Vec<u8>>,
+    key_buffer: RefCell<Vec<u8>>,
 }
 
 impl<'a> LiveReader<'a> {
-    /// The tables of a state; `recent` was told of all that was written to it.
-    pub(super) fn new(state: &'a StateDb, recent: &'a Recent) -> Self {
-        Self { state, recent, wanted: RefCell::default() }
+    /// The tables of a state; `row_cache` was told of all that was written to it.
+    pub(super) fn new(state: &'a StateDb, row_cache: &'a RowCache) -> Self {
+        Self { state, row_cache, key_buffer: RefCell::default() }
     }
 
     fn find<T>(
@@ -45,10 +45,10 @@ impl<'a> LiveReader<'a> {
         key: &[u8],
         take: impl FnOnce(Cow<'_, [u8]>) -> T,
     ) -> Result<Option<T>, Fault> {
-        let mut wanted = self.wanted.borrow_mut();
-        wanted.clear();
-        put_row_key(&mut wanted, table, key);
-        let found = self.recent.find(&wanted, |key| self.state.get(key), take);
+        let mut key_buffer = self.key_buffer.borrow_mut();
+        key_buffer.clear();
+        put_row_key(&mut key_buffer, table, key);
+        let found = self.row_cache.find(&key_buffer, |key| self.state.get(key), take);
         found.map_err(|error| fault(table, &error))
     }
 }
@@ -93,7 +93,7 @@ fn successor(mut key: Vec<u8>) -> Vec<u8> {
 }
 
 /// What a scan of the database calls with each pair.
-type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
+type RowVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
 /// Up to `limit` rows of a range; `scan` gets its first key and the key after its last one.
 fn range(
@@ -101,7 +101,7 @@ fn range(
     from: Bound<&[u8]>,
     to: Bound<&[u8]>,
     limit: usize,
-    scan: impl FnOnce(&[u8], &[u8], &mut Visit<'_>) -> Result<(), StorageError>,
+    scan: impl FnOnce(&[u8], &[u8], &mut RowVisitor<'_>) -> Result<(), StorageError>,
 ) -> Result<Vec<Row>, Fault> {
     let mut rows = Vec::new();
     if limit == 0 {

@@ -11,51 +11,51 @@ use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::state_db::StateDb;
 use tempfile::TempDir;
 
-use crate::recent::Recent;
+use crate::row_cache::RowCache;
 use crate::tables::{LiveReader, rows};
 
 type Log = [(LeaderId, Proposal)];
 
 /// Applies a log to the database in batches of random lengths.
 fn apply_to_disk(state: &StateDb, seed: u64, first: usize, log: &Log) -> Vec<Applied> {
-    let recent = Recent::default();
-    let mut machine = Machine::load(&LiveReader::new(state, &recent)).unwrap();
+    let row_cache = RowCache::default();
+    let mut machine = Machine::load(&LiveReader::new(state, &row_cache)).unwrap();
     let mut random = Random::new(seed ^ 0x5eed);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut at = 0;
     while at < log.len() {
         let end = log.len().min(at + 1 + random.index(9));
-        let reader = LiveReader::new(state, &recent);
+        let reader = LiveReader::new(state, &row_cache);
         let mut batch = machine.batch(&reader);
         for (offset, (leader, proposal)) in log[at..end].iter().enumerate() {
-            answers.push(batch.apply(*leader, proposal).unwrap());
+            responses.push(batch.apply(*leader, proposal).unwrap());
             if let Some(members) = members(seed, first + at + offset) {
                 batch.note_membership(&members).unwrap();
             }
         }
         let written: Vec<_> = rows(batch.finish()).collect();
         state.write(written.clone()).unwrap();
-        recent.note(written);
+        row_cache.record_writes(written);
         at = end;
     }
-    answers
+    responses
 }
 
 /// Applies a log in memory, an entry at a time.
 fn apply_in_memory(seed: u64, log: &Log) -> (MemoryTables, Vec<Applied>) {
     let mut tables = MemoryTables::default();
     let mut machine = Machine::load(&tables).unwrap();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for (at, (leader, proposal)) in log.iter().enumerate() {
         let mut batch = machine.batch(&tables);
-        answers.push(batch.apply(*leader, proposal).unwrap());
+        responses.push(batch.apply(*leader, proposal).unwrap());
         if let Some(members) = members(seed, at) {
             batch.note_membership(&members).unwrap();
         }
         let changes = batch.finish();
         tables.write(changes);
     }
-    (tables, answers)
+    (tables, responses)
 }
 
 fn disk_rows(state: &StateDb) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -82,7 +82,7 @@ fn both_stores_hold_equal_bytes_after_any_batches_and_after_a_snapshot() {
         let data = DataDir::open(&dir.path().join("node"), "node", &Expected::default()).unwrap();
         let state = StateDb::open(&data.current_state_dir().unwrap()).unwrap();
         let half = log.len() / 2;
-        let mut answers = apply_to_disk(&state, seed, 0, &log[..half]);
+        let mut responses = apply_to_disk(&state, seed, 0, &log[..half]);
         // The second half goes to the state that a snapshot of the first was installed as, and to the original.
         let (store, _) = SnapshotStore::open(&data.snapshots_dir()).unwrap();
         let snapshot = store.build(&state, |_| Ok(bytes::Bytes::new())).unwrap();
@@ -90,10 +90,10 @@ fn both_stores_hold_equal_bytes_after_any_batches_and_after_a_snapshot() {
         assert_eq!(disk_rows(&installed), disk_rows(&state), "seed {seed}: the snapshot");
         let original = apply_to_disk(&state, seed, half, &log[half..]);
         let restored = apply_to_disk(&installed, seed, half, &log[half..]);
-        assert_eq!(restored, original, "seed {seed}: the answers of the installed state");
+        assert_eq!(restored, original, "seed {seed}: the responses of the installed state");
         assert_eq!(disk_rows(&installed), disk_rows(&state), "seed {seed}: the rows of the installed state");
-        answers.extend(original);
-        assert_eq!(answers, expected, "seed {seed}: the answers");
+        responses.extend(original);
+        assert_eq!(responses, expected, "seed {seed}: the responses");
         assert_eq!(disk_rows(&state), memory_rows(&memory), "seed {seed}: the rows");
         rows_seen += disk_rows(&state).len();
     }
@@ -109,8 +109,8 @@ fn ranges_of_the_database_equal_ranges_in_memory() {
     StateDb::create(&path).unwrap();
     let state = StateDb::open(&path).unwrap();
     let _ = apply_to_disk(&state, 7, 0, &log);
-    let recent = Recent::default();
-    let disk = LiveReader::new(&state, &recent);
+    let row_cache = RowCache::default();
+    let disk = LiveReader::new(&state, &row_cache);
     let mut compared = 0;
     for table in Table::ALL {
         let keys: Vec<Vec<u8>> = memory

@@ -11,15 +11,15 @@ use holdfast_core::NodeId;
 use holdfast_core::membership::{Members, Step, StepRefusal, permit, successors};
 use tokio::time::Instant;
 
+use crate::connectivity::{Connectivity, RankedSuccessors};
 use crate::handle::Handle;
 use crate::membership::{MembershipError, unknown};
-use crate::reach::{Ranked, Reach};
 use crate::status::Status;
 
 /// How long a transfer may take in all.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one successor may take: it needs the log on its disk, and one election.
-const SUCCESSION_PATIENCE: Duration = Duration::from_secs(1);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Handle {
     /// Transfers the leadership to a voter, the best one when none is named, and waits until it leads.
@@ -28,15 +28,15 @@ impl Handle {
     /// [`MembershipError::Refused`] when the voter is not eligible, or died and another one took over; `PartlyConnected` when
     /// another voter reaches more of the cluster than the named one; `Unknown` when no voter took over in time.
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<Status, MembershipError> {
-        let Some((led, ranked)) = self.prepare_transfer(to).await? else {
+        let Some((before, ranked)) = self.prepare_transfer(to).await? else {
             return Ok(Status::clone(&self.status()));
         };
         let order = match to {
             Some(to) => named_first(to, &ranked)?,
             None => ranked.iter().map(|(node, _)| *node).collect(),
         };
-        let now = self.hand_over(&led, &order).await?;
-        taken_over_as_asked(to, &now)
+        let now = self.transfer_to_first(&before, &order).await?;
+        check_new_leader(to, &now)
     }
 
     /// Transfers the leadership to the one of `wanted` that reaches the most voters, the earliest among equals.
@@ -44,47 +44,48 @@ impl Handle {
     /// # Errors
     /// As [`Handle::transfer`].
     pub async fn transfer_to_one_of(&self, wanted: &[NodeId]) -> Result<(), MembershipError> {
-        let Some((led, ranked)) = self.prepare_transfer(None).await? else { return Ok(()) };
-        self.hand_over(&led, &wanted_first(wanted, ranked)?).await.map(drop)
+        let Some((before, ranked)) = self.prepare_transfer(None).await? else { return Ok(()) };
+        self.transfer_to_first(&before, &wanted_first(wanted, ranked)?).await.map(drop)
     }
 
     /// Returns the status before a transfer and at least one successor, or nothing when this node is to stay the leader.
     async fn prepare_transfer(
         &self,
         to: Option<NodeId>,
-    ) -> Result<Option<(Arc<Status>, Ranked)>, MembershipError> {
-        let decide = |_: &Status, members: &Members| Ok(first_eligible(to, &self.fit_to_lead(members))?);
+    ) -> Result<Option<(Arc<Status>, RankedSuccessors)>, MembershipError> {
+        let decide =
+            |_: &Status, members: &Members| Ok(first_eligible(to, &self.without_inconsistent(members))?);
         let (before, Some(node)) = self.permitted(decide).await? else { return Ok(None) };
         let ranked = self.ranked_successors().await;
-        let led = self.status();
-        if led.leading != before.leading {
+        let now = self.status();
+        if now.leading != before.leading {
             return Err(MembershipError::NotLeading);
         }
-        if !led.membership.is_settled() {
+        if !now.membership.is_settled() {
             return Err(StepRefusal::ChangeInFlight.into());
         }
         if ranked.is_empty() {
             return Err(MembershipError::PartlyConnected(node));
         }
-        Ok(Some((led, ranked)))
+        Ok(Some((now, ranked)))
     }
 
     /// Asks one voter after the other to lead, until another node than this one does.
     ///
     /// # Errors
     /// `Unknown` when nobody took over in time.
-    pub(super) async fn hand_over(
+    pub(super) async fn transfer_to_first(
         &self,
-        led: &Status,
+        before: &Status,
         candidates: &[NodeId],
     ) -> Result<Arc<Status>, MembershipError> {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let mut watch = self.watch_status();
         for successor in candidates.iter().copied().cycle() {
             self.raft.trigger().transfer_leader(successor).await.map_err(unknown)?;
-            let until = deadline.min(Instant::now() + SUCCESSION_PATIENCE);
+            let until = deadline.min(Instant::now() + SUCCESSOR_TIMEOUT);
             let taken_over =
-                watch.wait_for(|now| led.term < now.term && now.leader.is_some_and(|l| l != led.node));
+                watch.wait_for(|now| before.term < now.term && now.leader.is_some_and(|l| l != before.node));
             match tokio::time::timeout_at(until, taken_over).await {
                 Ok(Ok(now)) => return Ok(now.clone()),
                 Err(_) if Instant::now() < deadline => {
@@ -111,30 +112,31 @@ fn first_eligible(to: Option<NodeId>, members: &Members) -> Result<Option<NodeId
 }
 
 /// Orders the successors for a transfer to `to`. One that misses live voters is accepted only if no other one does better.
-fn named_first(to: NodeId, ranked: &[(NodeId, Reach)]) -> Result<Vec<NodeId>, MembershipError> {
-    let is_accepted =
-        |reach: Reach| reach == Reach::Unknown || ranked.iter().all(|(_, other)| reach <= *other);
-    if !ranked.iter().any(|(node, reach)| *node == to && is_accepted(*reach)) {
+fn named_first(to: NodeId, ranked: &[(NodeId, Connectivity)]) -> Result<Vec<NodeId>, MembershipError> {
+    let is_accepted = |connectivity: Connectivity| {
+        connectivity == Connectivity::Unknown || ranked.iter().all(|(_, other)| connectivity <= *other)
+    };
+    if !ranked.iter().any(|(node, connectivity)| *node == to && is_accepted(*connectivity)) {
         return Err(MembershipError::PartlyConnected(to));
     }
     wanted_first(&[to], ranked.to_vec())
 }
 
 /// Orders the successors: first those that are `wanted`, by reach and then as given, and after them the others.
-fn wanted_first(wanted: &[NodeId], mut ranked: Ranked) -> Result<Vec<NodeId>, MembershipError> {
+fn wanted_first(wanted: &[NodeId], mut ranked: RankedSuccessors) -> Result<Vec<NodeId>, MembershipError> {
     if let Some(node) = wanted.first()
         && !ranked.iter().any(|(node, _)| wanted.contains(node))
     {
         return Err(MembershipError::PartlyConnected(*node));
     }
-    ranked.sort_by_key(|(node, reach)| {
-        let place = wanted.iter().position(|wanted| wanted == node);
-        (place.is_none(), *reach, place)
+    ranked.sort_by_key(|(node, connectivity)| {
+        let position = wanted.iter().position(|wanted| wanted == node);
+        (position.is_none(), *connectivity, position)
     });
     Ok(ranked.into_iter().map(|(node, _)| node).collect())
 }
 
-fn taken_over_as_asked(to: Option<NodeId>, now: &Status) -> Result<Status, MembershipError> {
+fn check_new_leader(to: Option<NodeId>, now: &Status) -> Result<Status, MembershipError> {
     match to {
         Some(node) if now.leader != to => Err(StepRefusal::NotCaughtUp { node, lag: 0 }.into()),
         Some(_) | None => Ok(now.clone()),
@@ -148,7 +150,7 @@ mod tests {
     use holdfast_core::NodeId;
     use holdfast_core::membership::{Members, StepRefusal};
 
-    use super::{MembershipError, Reach, first_eligible, named_first, wanted_first};
+    use super::{Connectivity, MembershipError, first_eligible, named_first, wanted_first};
 
     fn id(number: u64) -> NodeId {
         NodeId::new(number).unwrap()
@@ -167,8 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn the_voter_that_is_named_is_asked_first_and_the_other_fit_ones_after_it() {
-        let ranked = [4, 3, 2].map(|node| (id(node), Reach::All));
+    fn the_named_voter_is_tried_before_the_other_eligible_ones() {
+        let ranked = [4, 3, 2].map(|node| (id(node), Connectivity::All));
         assert_eq!(named_first(id(3), &ranked), Ok(vec![id(3), id(4), id(2)]));
         assert_eq!(first_eligible(None, &members(4, 4)), Ok(Some(id(4))));
         assert_eq!(first_eligible(Some(id(1)), &members(4, 4)), Ok(None));
@@ -176,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_named_voter_that_misses_others_leads_only_if_none_does_better() {
-        let ranked = [(id(2), Reach::All), (id(3), Reach::Unknown), (id(4), Reach::Misses(1))];
+        let ranked =
+            [(id(2), Connectivity::All), (id(3), Connectivity::Unknown), (id(4), Connectivity::Misses(1))];
         assert_eq!(named_first(id(3), &ranked), Ok(vec![id(3), id(2), id(4)]));
         assert_eq!(named_first(id(4), &ranked), Err(MembershipError::PartlyConnected(id(4))));
         assert_eq!(named_first(id(4), &ranked[2..]), Ok(vec![id(4)]));
@@ -185,14 +188,15 @@ mod tests {
 
     #[test]
     fn of_several_wanted_voters_the_best_connected_one_leads() {
-        let ranked = vec![(id(2), Reach::All), (id(3), Reach::All), (id(4), Reach::Misses(1))];
+        let ranked =
+            vec![(id(2), Connectivity::All), (id(3), Connectivity::All), (id(4), Connectivity::Misses(1))];
         assert_eq!(wanted_first(&[id(4), id(3)], ranked.clone()), Ok(vec![id(3), id(4), id(2)]));
         assert_eq!(wanted_first(&[id(3), id(2)], ranked.clone()), Ok(vec![id(3), id(2), id(4)]));
         assert_eq!(wanted_first(&[id(5)], ranked), Err(MembershipError::PartlyConnected(id(5))));
     }
 
     #[test]
-    fn a_leader_stays_only_when_nobody_else_votes() {
+    fn a_leader_stays_only_if_it_is_the_sole_voter() {
         assert_eq!(first_eligible(None, &members(1, 1)), Ok(None));
         let is_silent = StepRefusal::NotCaughtUp { node: id(2), lag: 0 };
         assert_eq!(first_eligible(None, &members(3, 1)), Err(is_silent.clone()));

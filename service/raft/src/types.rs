@@ -28,7 +28,7 @@ impl fmt::Display for ProposalBytes {
 /// What applying one entry answers to the node that proposed it. It never leaves the node; openraft asks for serde's traits
 /// of every application type all the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Response {
+pub(crate) enum ApplyResponse {
     /// A proposal's outcome.
     Applied(Box<holdfast_core::domain::Applied>),
     /// The entry was the consensus's own.
@@ -40,7 +40,7 @@ openraft::declare_raft_types!(
     /// in one term, in order, which makes elections conflict less.
     pub(crate) TypeConfig:
         D = ProposalBytes,
-        R = Response,
+        R = ApplyResponse,
         NodeId = holdfast_core::NodeId,
         Node = holdfast_core::Member,
         AsyncRuntime = openraft::TokioRuntime,

@@ -207,7 +207,7 @@ fn the_leadership_before_the_first_election_has_no_node() {
 }
 
 #[test]
-fn a_payload_with_a_byte_too_many_is_damage() {
+fn a_trailing_byte_is_reported_as_damage() {
     let record: Bytes = LogId::KIND
         .seal(b"", |out| {
             log_id(1, 2, 3).write(out);

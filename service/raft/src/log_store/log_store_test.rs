@@ -114,7 +114,7 @@ async fn many_concurrent_appenders_share_few_syncs() {
 }
 
 #[tokio::test]
-async fn a_crash_keeps_every_append_that_was_called_back_and_every_vote() {
+async fn acknowledged_appends_and_votes_survive_a_crash() {
     let mut fixture = fixture();
     append(&mut fixture.store, vec![entry(1, 0, b"synced".to_vec())]).await;
     fixture.store.save_vote(&leading(3)).await.unwrap();
@@ -131,7 +131,7 @@ async fn a_crash_keeps_every_append_that_was_called_back_and_every_vote() {
 }
 
 #[tokio::test]
-async fn a_vote_is_not_answered_before_it_is_synced() {
+async fn saving_a_vote_waits_for_the_sync() {
     let mut fixture = fixture();
     let held = hold_sync_thread(&fixture.store).await;
     let mut saving_store = fixture.store.clone();
@@ -161,7 +161,7 @@ async fn waiting_for_a_sync_makes_a_truncation_durable() {
 }
 
 #[tokio::test]
-async fn everything_saved_is_there_after_a_restart() {
+async fn saved_state_survives_a_restart() {
     let Fixture { dir, mut store } = fixture();
     append(&mut store, (0..5).map(|index| entry(2, index, vec![9])).collect()).await;
     let log_id = |index| LogId::new(leader(2), index);
@@ -180,7 +180,7 @@ async fn everything_saved_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn an_append_with_a_hole_in_it_is_refused_whole() {
+async fn an_append_with_an_index_gap_is_rejected() {
     let mut fixture = fixture();
     let (callback, done) = flushed();
     let entries = [entry(1, 0, vec![]), entry(1, 2, vec![])];
@@ -204,7 +204,7 @@ async fn streams_read_a_long_log_in_bounded_pieces() {
 }
 
 #[tokio::test]
-async fn a_leaders_stream_ends_when_another_leads() {
+async fn a_leader_bounded_stream_ends_when_the_leader_changes() {
     let mut fixture = fixture();
     let entries: Vec<_> = (0..4).map(|index| entry(1, index, vec![1; READ_BYTES_MAX])).collect();
     append(&mut fixture.store, entries.clone()).await;
@@ -226,7 +226,7 @@ async fn a_leaders_stream_ends_when_another_leads() {
 }
 
 #[test]
-fn a_future_of_the_log_store_fits_any_worker() {
+fn log_store_futures_are_send() {
     fn check<T: Send>(_: impl Future<Output = T> + Send) {}
     let Fixture { dir: _dir, mut store } = fixture();
     check(store.wait_synced());

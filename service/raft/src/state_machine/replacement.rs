@@ -13,31 +13,31 @@ use openraft::storage::RaftStateMachine;
 use tokio::sync::{mpsc, watch};
 
 use super::{StateMachine, StateMachineParts, load_machine};
-use crate::applied::{AppliedMark, Notice};
-use crate::recent::Recent;
+use crate::applied::{AppliedPosition, Notice};
+use crate::hash_tracker::HashTracker;
+use crate::row_cache::RowCache;
 use crate::types::LogId;
-use crate::witness::Witness;
 
 impl StateMachine {
     /// A state machine of the same log on another state. Nobody hears what it applies.
-    pub(crate) fn beside(&self, state: StateDb) -> io::Result<Self> {
+    pub(crate) fn shadow(&self, state: StateDb) -> io::Result<Self> {
         let state = StateHandle::new(state);
         let (notices, _) = mpsc::channel(1);
-        let beside = Self::load(StateMachineParts {
+        let shadow = Self::load(StateMachineParts {
             state: state.clone(),
-            witness: Arc::new(Witness::new(state.clone())),
+            hash_tracker: Arc::new(HashTracker::new(state.clone())),
             data: Arc::clone(&self.data),
             log: self.log.clone(),
             snapshots: Arc::clone(&self.snapshots),
-            catching_up: Arc::clone(&self.catching_up),
+            catch_up_tracker: Arc::clone(&self.catch_up_tracker),
             counters: Arc::clone(&self.counters),
-            applied: watch::Sender::new(AppliedMark::default()),
+            applied: watch::Sender::new(AppliedPosition::default()),
             notices,
         });
-        if beside.is_err() {
+        if shadow.is_err() {
             state.current().retire();
         }
-        beside
+        shadow
     }
 
     /// Gives up a state that is not the live one.
@@ -69,7 +69,7 @@ impl StateMachine {
     /// # Errors
     /// The state before is still the live one then, unless its database is latched, which ends the node.
     pub(crate) async fn take_over(&mut self, mut other: Self, snapshot: Arc<Snapshot>) -> io::Result<()> {
-        let ready = other.be_durable_at(self.last_applied).await;
+        let ready = other.catch_up_and_flush(self.last_applied).await;
         let state = other.state.current();
         if let Err(error) = ready {
             state.retire();
@@ -87,7 +87,7 @@ impl StateMachine {
         });
         let switched =
             switched.await.map_err(io::Error::other).and_then(|done| done.map_err(io::Error::other));
-        switched.and_then(|()| self.go_on_with(state)).map_err(|error| self.fail(&error))?;
+        switched.and_then(|()| self.switch_to(state)).map_err(|error| self.fail(&error))?;
         // One that was being built meanwhile is of the state before, too.
         self.snapshots.keep_only(&snapshot);
         // Nobody listens only while the node ends.
@@ -96,7 +96,7 @@ impl StateMachine {
     }
 
     /// Applies what another state machine has applied, down to the disk.
-    async fn be_durable_at(&mut self, applied: Option<LogId>) -> io::Result<()> {
+    async fn catch_up_and_flush(&mut self, applied: Option<LogId>) -> io::Result<()> {
         self.catch_up(applied.map_or(0, |id| id.index())).await?;
         if self.last_applied != applied {
             return Err(io::Error::other(
@@ -108,10 +108,10 @@ impl StateMachine {
         Ok(flushed.map_err(io::Error::other)??)
     }
 
-    fn go_on_with(&mut self, state: Arc<StateDb>) -> io::Result<()> {
-        self.witness.forget();
+    fn switch_to(&mut self, state: Arc<StateDb>) -> io::Result<()> {
+        self.hash_tracker.reset();
         self.state.replace(state);
-        self.recent = Recent::default();
+        self.row_cache = RowCache::default();
         self.machine = load_machine(&self.state.current())?;
         self.read_applied()
     }

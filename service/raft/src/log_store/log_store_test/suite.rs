@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use super::{Fixture, LogStore};
-use crate::types::{self, ProposalBytes, Response};
+use crate::types::{self, ApplyResponse, ProposalBytes};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct SuiteId(u64);
@@ -42,7 +42,7 @@ impl fmt::Display for SuiteId {
 openraft::declare_raft_types!(
     SuiteConfig:
         D = ProposalBytes,
-        R = Response,
+        R = ApplyResponse,
         NodeId = SuiteId,
         Node = Member,
         AsyncRuntime = openraft::TokioRuntime,
@@ -265,9 +265,9 @@ impl RaftStateMachine<SuiteConfig> for SuiteMachine {
     }
 }
 
-struct Builder;
+struct SuiteStoreBuilder;
 
-impl StoreBuilder<SuiteConfig, SuiteLog, SuiteMachine, TempDir> for Builder {
+impl StoreBuilder<SuiteConfig, SuiteLog, SuiteMachine, TempDir> for SuiteStoreBuilder {
     async fn build(&self) -> Result<(TempDir, SuiteLog, SuiteMachine), StorageError<SuiteConfig>> {
         let Fixture { dir, store } = super::fixture();
         Ok((dir, SuiteLog(store), SuiteMachine::default()))
@@ -275,6 +275,6 @@ impl StoreBuilder<SuiteConfig, SuiteLog, SuiteMachine, TempDir> for Builder {
 }
 
 #[tokio::test]
-async fn the_log_store_passes_the_librarys_suite() {
-    Suite::test_all(Builder).await.unwrap();
+async fn the_log_store_passes_the_openraft_suite() {
+    Suite::test_all(SuiteStoreBuilder).await.unwrap();
 }

@@ -18,54 +18,54 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::Handle;
-use crate::network::decode_answer;
-use crate::rebuild::Donor;
+use crate::hash_tracker::{HashReport, HashTracker};
+use crate::network::decode_response;
+use crate::rebuild::Rebuilds;
 use crate::status::{Role, Status};
-use crate::witness::{Said, Witness};
 
 /// The question what a node says of its state.
-pub(super) const KIND_TESTIMONY: u8 = 0x20;
+pub(super) const KIND_HASH_REPORT: u8 = 0x20;
 
 /// Between two comparisons.
-const COMPARE_PERIOD: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two attempts of a node that is out of service to get rid of its leadership.
-const ASIDE_PAUSE: Duration = Duration::from_millis(500);
+const STEP_DOWN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// So many leases without a leader pass before a node that is out of service stands for election: the only one that has all of
 /// the log must lead, for as long as it takes to pass that on.
 const LEADERLESS_LEASES: u64 = 5;
 
 /// What a node knows of the members' states, its own included.
-pub(super) struct Agreement {
-    pub(super) witness: Arc<Witness>,
-    pub(super) donor: Donor,
-    standings: Mutex<BTreeMap<NodeId, Standing>>,
+pub(super) struct ConsistencyCheck {
+    pub(super) hash_tracker: Arc<HashTracker>,
+    pub(super) rebuilds: Rebuilds,
+    results: Mutex<BTreeMap<NodeId, Standing>>,
 }
 
-impl Agreement {
-    pub(super) fn new(witness: Arc<Witness>, donor: Donor) -> Self {
-        Self { witness, donor, standings: Mutex::default() }
+impl ConsistencyCheck {
+    pub(super) fn new(hash_tracker: Arc<HashTracker>, rebuilds: Rebuilds) -> Self {
+        Self { hash_tracker, rebuilds, results: Mutex::default() }
     }
 
-    fn standings(&self) -> MutexGuard<'_, BTreeMap<NodeId, Standing>> {
-        self.standings.lock().unwrap_or_else(PoisonError::into_inner)
+    fn results(&self) -> MutexGuard<'_, BTreeMap<NodeId, Standing>> {
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The state of a member was replaced: what was known of it is of the one before.
-    pub(super) fn forget(&self, node: NodeId) {
-        self.standings().remove(&node);
+    pub(super) fn clear_result(&self, node: NodeId) {
+        self.results().remove(&node);
     }
 
     /// Keeps what was found out, and tells what is new.
-    fn note(&self, status: &Status, found: BTreeMap<NodeId, Standing>) {
-        let mut standings = self.standings();
-        standings.retain(|node, _| status.membership.members.contains_key(node));
-        for (node, standing) in found {
-            if standings.insert(node, standing) == Some(standing) {
+    fn record_results(&self, status: &Status, found: BTreeMap<NodeId, Standing>) {
+        let mut results = self.results();
+        results.retain(|node, _| status.membership.members.contains_key(node));
+        for (node, result) in found {
+            if results.insert(node, result) == Some(result) {
                 continue;
             }
-            match standing {
+            match result {
                 Standing::Disputed if node == status.node => tracing::error!(
                     "consistency check failed: this node's state is damaged or differs from another \
                      member's, and no quorum agrees on the correct state; all members keep serving; compare \
@@ -85,61 +85,64 @@ impl Agreement {
     }
 }
 
-async fn ask(peer: &Peer) -> Option<Said> {
-    let answer = peer.call(CallChannel::Control, KIND_TESTIMONY, Bytes::new(), ANSWER_TIMEOUT).await.ok()?;
-    decode_answer(&answer).ok()
+async fn fetch_report(peer: &Peer) -> Option<HashReport> {
+    let response =
+        peer.call(CallChannel::Control, KIND_HASH_REPORT, Bytes::new(), REPORT_TIMEOUT).await.ok()?;
+    decode_response(&response).ok()
 }
 
 impl Handle {
     /// How the state of a member stands to the others', as far as this node could compare them.
     pub fn consistency_of(&self, node: NodeId) -> Option<Standing> {
-        self.agreement().standings().get(&node).copied()
+        self.consistency().results().get(&node).copied()
     }
 
     /// Whether this node is out of service, because its state was proved wrong.
     pub fn is_withdrawn(&self) -> bool {
-        self.agreement().witness.is_withdrawn()
+        self.consistency().hash_tracker.is_withdrawn()
     }
 
     /// The same, and its changes.
     pub fn watch_withdrawn(&self) -> watch::Receiver<bool> {
-        self.agreement().witness.watch_withdrawn()
+        self.consistency().hash_tracker.watch_withdrawn()
     }
 
     /// Compares this node's state with the others' again and again. Runs for the life of the node.
     pub async fn compare_states(self, peers: PeerPool) {
         loop {
-            tokio::time::sleep(COMPARE_PERIOD).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let status = self.status();
             if status.membership.members.contains_key(&status.node) {
-                self.compare_once(&status, &peers).await;
+                self.check_once(&status, &peers).await;
             }
         }
     }
 
-    async fn compare_once(&self, status: &Status, peers: &PeerPool) {
+    async fn check_once(&self, status: &Status, peers: &PeerPool) {
         let members = status.membership.members.iter().filter(|(node, _)| **node != status.node);
         let others: Vec<(NodeId, Peer)> =
             members.map(|(node, member)| (*node, peers.peer(*node, &member.peer))).collect();
-        let asked = others.into_iter().map(|(node, peer)| async move { (node, ask(&peer).await) });
-        let answers = join_all(asked).await;
+        let requests =
+            others.into_iter().map(|(node, peer)| async move { (node, fetch_report(&peer).await) });
+        let responses = join_all(requests).await;
         // The last to speak, so that it has what the others applied last.
-        let (generation, own) = self.agreement().witness.says();
-        let comparable = |said: Said| (said.begun == own.begun).then_some(said.testimony);
-        let heard = answers.into_iter().filter_map(|(node, said)| Some((node, comparable(said?)?)));
-        let mut said: BTreeMap<NodeId, Testimony> = heard.collect();
-        said.insert(status.node, own.testimony);
-        let found = judge(&status.membership.voter_sets, &said);
+        let (generation, own) = self.consistency().hash_tracker.report();
+        let comparable =
+            |report: HashReport| (report.base_index == own.base_index).then_some(report.testimony);
+        let received = responses.into_iter().filter_map(|(node, report)| Some((node, comparable(report?)?)));
+        let mut reports: BTreeMap<NodeId, Testimony> = received.collect();
+        reports.insert(status.node, own.testimony);
+        let found = judge(&status.membership.voter_sets, &reports);
         let differs = found.get(&status.node) == Some(&Standing::Differs);
-        self.agreement().note(status, found);
+        self.consistency().record_results(status, found);
         if differs && !self.is_withdrawn() {
             self.withdraw(generation).await;
         }
     }
 
     async fn withdraw(&self, generation: u64) {
-        let witness = Arc::clone(&self.agreement().witness);
-        match tokio::task::spawn_blocking(move || witness.withdraw(generation)).await {
+        let hash_tracker = Arc::clone(&self.consistency().hash_tracker);
+        match tokio::task::spawn_blocking(move || hash_tracker.withdraw(generation)).await {
             Ok(Ok(true)) => tracing::error!(
                 "consistency check failed: this node's state differs from that of a quorum; it does not \
                  serve clients or become leader until it is rebuilt; run `holdfast cluster rebuild` to copy \
@@ -158,10 +161,10 @@ impl Handle {
     }
 
     /// The members as the rules see them when one of them is to lead. One whose state differs is none of those who are fit.
-    pub(super) fn fit_to_lead(&self, members: &Members) -> Members {
-        let standings = self.agreement().standings();
+    pub(super) fn without_inconsistent(&self, members: &Members) -> Members {
+        let results = self.consistency().results();
         let mut fit = members.clone();
-        fit.live.retain(|node| standings.get(node) != Some(&Standing::Differs));
+        fit.live.retain(|node| results.get(node) != Some(&Standing::Differs));
         fit
     }
 
@@ -182,7 +185,7 @@ impl Handle {
                     let _ = self.raft.trigger().elect(true).await;
                 }
                 // Either way it looks again.
-                let _ = tokio::time::timeout(ASIDE_PAUSE, withdrawn.changed()).await;
+                let _ = tokio::time::timeout(STEP_DOWN_RETRY_INTERVAL, withdrawn.changed()).await;
             }
             self.raft.runtime_config().elect(true);
             // Looked at after that: whoever learns it meanwhile says so after it, or is seen here.
@@ -196,7 +199,7 @@ impl Handle {
     async fn resign(&self, status: &Status) {
         let fit: Vec<NodeId> = self.ranked_successors().await.into_iter().map(|(node, _)| node).collect();
         if !fit.is_empty()
-            && let Err(error) = self.hand_over(status, &fit).await
+            && let Err(error) = self.transfer_to_first(status, &fit).await
         {
             tracing::warn!(
                 %error,

@@ -16,47 +16,47 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use crate::counters::RaftCounters;
-use crate::disk::FULL_PAUSE;
+use crate::disk::FULL_BACKOFF;
 
 /// How long a new transfer waits for the end of the earlier one, which may have to write what it has.
-const REPLACE_PATIENCE: Duration = Duration::from_secs(2);
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Receives snapshots.
-pub(super) struct Arrivals {
+pub(super) struct SnapshotReceiver {
     data: Arc<DataDir>,
     store: Arc<SnapshotStore>,
     counters: Arc<RaftCounters>,
-    /// One for the only [`Place`].
+    /// One for the only [`ReceivePermit`].
     permits: Arc<Semaphore>,
-    current: Mutex<Option<Arrival>>,
+    current: Mutex<Option<IncomingTransfer>>,
 }
 
 /// A snapshot that is being received.
-struct Arrival {
+struct IncomingTransfer {
     incoming: Incoming,
     /// Ends its transfer.
     stop: CancellationToken,
-    place: Place,
+    permit: ReceivePermit,
 }
 
 /// The right to work on the incoming snapshot. While somebody has it, this node says how far that is.
-pub(super) struct Place {
+pub(super) struct ReceivePermit {
     counters: Arc<RaftCounters>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Drop for Place {
+impl Drop for ReceivePermit {
     fn drop(&mut self) {
         self.counters.snapshot_ended();
     }
 }
 
-impl Arrivals {
+impl SnapshotReceiver {
     pub(super) fn new(data: Arc<DataDir>, store: Arc<SnapshotStore>, counters: Arc<RaftCounters>) -> Self {
         Self { data, store, counters, permits: Arc::new(Semaphore::new(1)), current: Mutex::default() }
     }
 
-    fn current(&self) -> MutexGuard<'_, Option<Arrival>> {
+    fn current(&self) -> MutexGuard<'_, Option<IncomingTransfer>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -74,9 +74,9 @@ impl Arrivals {
         if let Some(earlier) = &*self.current() {
             earlier.stop.cancel();
         }
-        let permit = tokio::time::timeout(REPLACE_PATIENCE, Arc::clone(&self.permits).acquire_owned()).await;
-        let Ok(Ok(permit)) = permit else { return Err("another snapshot is being installed".to_owned()) };
-        let place = Place { counters: Arc::clone(&self.counters), _permit: permit };
+        let acquired = tokio::time::timeout(REPLACE_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
+        let Ok(Ok(acquired)) = acquired else { return Err("another snapshot is being installed".to_owned()) };
+        let permit = ReceivePermit { counters: Arc::clone(&self.counters), _permit: acquired };
         let store = Arc::clone(&self.store);
         let received = tokio::task::spawn_blocking(move || {
             let incoming = store.receive(manifest)?;
@@ -90,7 +90,7 @@ impl Arrivals {
             return Err("announced files do not match the snapshot manifest".to_owned());
         }
         if !self.data.space().has_space_for(missing) {
-            tokio::time::sleep(FULL_PAUSE).await;
+            tokio::time::sleep(FULL_BACKOFF).await;
             return Err(format!(
                 "not enough free disk space for the remaining {missing} bytes of the snapshot"
             ));
@@ -100,8 +100,8 @@ impl Arrivals {
         if resumed {
             self.counters.snapshot_resumed();
         }
-        self.counters.snapshot_arrives(bytes);
-        *self.current() = Some(Arrival { incoming, stop: stop.clone(), place });
+        self.counters.snapshot_started(bytes);
+        *self.current() = Some(IncomingTransfer { incoming, stop: stop.clone(), permit });
         Ok(dir)
     }
 
@@ -111,7 +111,7 @@ impl Arrivals {
     }
 
     /// The transfer has ended too early. What came stays for the next one.
-    pub(super) fn break_off(&self) {
+    pub(super) fn abort(&self) {
         drop(self.current().take());
     }
 
@@ -121,11 +121,11 @@ impl Arrivals {
     /// When a file is damaged: it has to be sent again, and the others stay.
     pub(super) async fn take_verified(
         &self,
-    ) -> Result<(Incoming, Place), Box<dyn std::error::Error + Send + Sync>> {
-        let arrival = self.current().take().ok_or("snapshot transfer was aborted")?;
-        let Arrival { mut incoming, stop: _, place } = arrival;
+    ) -> Result<(Incoming, ReceivePermit), Box<dyn std::error::Error + Send + Sync>> {
+        let transfer = self.current().take().ok_or("snapshot transfer was aborted")?;
+        let IncomingTransfer { mut incoming, stop: _, permit } = transfer;
         let verified = tokio::task::spawn_blocking(move || incoming.verify().map(|()| incoming));
-        Ok((verified.await??, place))
+        Ok((verified.await??, permit))
     }
 
     /// Removes what the consensus did not want, if there is anything.
@@ -150,7 +150,7 @@ mod tests {
     use tempfile::TempDir;
     use tokio_util::sync::CancellationToken;
 
-    use super::Arrivals;
+    use super::SnapshotReceiver;
     use crate::counters::{IncomingBytes, RaftCounters};
 
     struct Fixture {
@@ -158,7 +158,7 @@ mod tests {
         sent: Arc<Snapshot>,
         files: Vec<FileSpec>,
         counters: Arc<RaftCounters>,
-        arrivals: Arrivals,
+        snapshot_receiver: SnapshotReceiver,
     }
 
     fn store(dir: &TempDir, name: &str) -> (DataDir, SnapshotStore) {
@@ -177,18 +177,18 @@ mod tests {
         let files = sent.files().iter().map(|file| spec(&file.name, file.size)).collect();
         let counters = Arc::new(RaftCounters::default());
         let (data, store) = store(&dir, "follower");
-        let arrivals = Arrivals::new(Arc::new(data), Arc::new(store), Arc::clone(&counters));
-        Fixture { _dir: dir, sent, files, counters, arrivals }
+        let snapshot_receiver = SnapshotReceiver::new(Arc::new(data), Arc::new(store), Arc::clone(&counters));
+        Fixture { _dir: dir, sent, files, counters, snapshot_receiver }
     }
 
     #[tokio::test]
-    async fn a_newer_transfer_takes_the_place_of_the_earlier_one_and_goes_on_with_its_files() {
-        let Fixture { _dir, sent, files, counters, arrivals } = fixture();
+    async fn a_new_transfer_cancels_the_previous_one_and_resumes_its_files() {
+        let Fixture { _dir, sent, files, counters, snapshot_receiver } = fixture();
         let stop = CancellationToken::new();
-        let dir = arrivals.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
+        let dir = snapshot_receiver.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
         let total = sent.size();
         assert_eq!(counters.arriving(), Some(IncomingBytes { done: 0, total }));
-        arrivals.advance(7);
+        snapshot_receiver.advance(7);
         assert_eq!(counters.arriving(), Some(IncomingBytes { done: 7, total }));
         std::fs::create_dir(&dir).unwrap();
         std::fs::copy(sent.file_path(&sent.files()[0]), dir.join(&files[0].name)).unwrap();
@@ -196,35 +196,36 @@ mod tests {
         let next = CancellationToken::new();
         let ending = async {
             stop.cancelled().await;
-            arrivals.break_off();
+            snapshot_receiver.abort();
         };
-        let (begun, ()) = tokio::join!(arrivals.begin(sent.manifest().clone(), &files, &next), ending);
+        let (begun, ()) =
+            tokio::join!(snapshot_receiver.begin(sent.manifest().clone(), &files, &next), ending);
         assert_eq!((begun, counters.snapshots_resumed()), (Ok(dir), 1));
         assert!(!next.is_cancelled());
     }
 
     #[tokio::test]
-    async fn a_snapshot_is_handed_on_only_when_every_byte_is_right() {
-        let Fixture { _dir, sent, files, counters, arrivals } = fixture();
+    async fn only_a_verified_snapshot_is_returned() {
+        let Fixture { _dir, sent, files, counters, snapshot_receiver } = fixture();
         let stop = CancellationToken::new();
-        let other = arrivals.begin(sent.manifest().clone(), &files[1..], &stop).await;
+        let other = snapshot_receiver.begin(sent.manifest().clone(), &files[1..], &stop).await;
         assert_eq!(other, Err("announced files do not match the snapshot manifest".to_owned()));
-        let dir = arrivals.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
+        let dir = snapshot_receiver.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
         std::fs::create_dir(&dir).unwrap();
         for file in &sent.files()[1..] {
             std::fs::copy(sent.file_path(file), dir.join(&file.name)).unwrap();
         }
-        assert!(arrivals.take_verified().await.is_err(), "a file is missing");
+        assert!(snapshot_receiver.take_verified().await.is_err(), "a file is missing");
         assert_eq!(counters.arriving(), None);
-        assert!(arrivals.take_verified().await.is_err(), "nothing is received");
+        assert!(snapshot_receiver.take_verified().await.is_err(), "nothing is received");
 
-        arrivals.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
+        snapshot_receiver.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
         std::fs::copy(sent.file_path(&sent.files()[0]), dir.join(&files[0].name)).unwrap();
-        let (incoming, place) = arrivals.take_verified().await.unwrap();
+        let (incoming, permit) = snapshot_receiver.take_verified().await.unwrap();
         assert_eq!(incoming.meta(), "meta");
         assert!(counters.arriving().is_some(), "it is being installed");
-        drop((incoming, place));
-        arrivals.clear().await;
+        drop((incoming, permit));
+        snapshot_receiver.clear().await;
         assert_eq!((counters.arriving(), dir.exists()), (None, false));
     }
 }

@@ -28,52 +28,52 @@ use crate::types::{AppendEntriesRequest, TypeConfig};
 /// How long a member may be silent before nothing is kept for it: it may restart meanwhile.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How long the log is kept for a member before it has taken anything.
-const FIRST_PATIENCE: Duration = Duration::from_secs(5);
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member counts as making progress for this long after a sign of life.
 const PROGRESS_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// Who is on the way.
 #[derive(Debug, Default)]
-pub(super) struct CatchingUp {
+pub(super) struct CatchUpTracker {
     /// Until when the log is kept for each of them. One for each node.
     kept_until: Mutex<BTreeMap<NodeId, Instant>>,
     /// Held while this node makes a snapshot.
-    making: Arc<tokio::sync::Mutex<()>>,
+    build_lock: Arc<tokio::sync::Mutex<()>>,
     /// Whether more log is kept for them than is allowed.
     is_over_budget: AtomicBool,
     /// Entries up to this index are about to be purged, and are not replicated any more.
     interrupted_up_to: watch::Sender<Option<u64>>,
 }
 
-impl CatchingUp {
+impl CatchUpTracker {
     fn kept_until(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
         self.kept_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// This node makes a snapshot until the value is dropped.
-    pub(super) async fn making(&self) -> OwnedMutexGuard<()> {
-        Arc::clone(&self.making).lock_owned().await
+    pub(super) async fn build_lock(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.build_lock).lock_owned().await
     }
 
     /// The same, unless a snapshot is being made already.
-    pub(super) fn making_at_once(&self) -> Option<OwnedMutexGuard<()>> {
-        Arc::clone(&self.making).try_lock_owned().ok()
+    pub(super) fn try_build_lock(&self) -> Option<OwnedMutexGuard<()>> {
+        Arc::clone(&self.build_lock).try_lock_owned().ok()
     }
 
     /// A member is to get a snapshot, if it lives. From here on none is made; one that is being made is waited for, and would
     /// be needed as well, because the log begins anew with it. Whether there was one.
-    pub(super) async fn expect(&self, member: NodeId, now: Instant) -> bool {
-        self.kept_until().entry(member).or_insert(now + FIRST_PATIENCE);
-        let is_idle = self.making.try_lock().is_ok();
+    pub(super) async fn register(&self, member: NodeId, now: Instant) -> bool {
+        self.kept_until().entry(member).or_insert(now + FIRST_CONTACT_TIMEOUT);
+        let is_idle = self.build_lock.try_lock().is_ok();
         if !is_idle {
-            drop(self.making.lock().await);
+            drop(self.build_lock.lock().await);
         }
         !is_idle
     }
 
     /// A member takes a snapshot from this node.
-    pub(super) fn takes_snapshot(&self, member: NodeId, now: Instant) {
+    pub(super) fn record_snapshot_progress(&self, member: NodeId, now: Instant) {
         self.kept_until().insert(member, now + SILENCE_MAX);
     }
 
@@ -94,7 +94,7 @@ impl CatchingUp {
     }
 
     /// Whether somebody is on the way.
-    pub(super) fn is_anybody(&self, now: Instant) -> bool {
+    pub(super) fn is_any_catching_up(&self, now: Instant) -> bool {
         let mut kept_until = self.kept_until();
         kept_until.retain(|_, until| now < *until);
         !kept_until.is_empty()
@@ -148,51 +148,53 @@ mod tests {
     use holdfast_core::NodeId;
     use tokio::time::Instant;
 
-    use super::{CatchingUp, FIRST_PATIENCE, PROGRESS_GAP_MAX, SILENCE_MAX};
+    use super::{CatchUpTracker, FIRST_CONTACT_TIMEOUT, PROGRESS_GAP_MAX, SILENCE_MAX};
 
     #[test]
-    fn a_member_is_on_its_way_until_it_has_all_that_is_committed() {
-        let (members, now) = (CatchingUp::default(), Instant::now());
+    fn a_member_is_catching_up_until_it_has_all_committed_entries() {
+        let (members, now) = (CatchUpTracker::default(), Instant::now());
         let [one, other] = [1, 2].map(|id| NodeId::new(id).unwrap());
-        assert!(!members.is_anybody(now));
+        assert!(!members.is_any_catching_up(now));
         members.acknowledged(one, Some(3), Some(9), now);
-        assert!(!members.is_anybody(now), "it lags, but needs no snapshot");
-        members.takes_snapshot(one, now);
-        members.takes_snapshot(other, now);
+        assert!(!members.is_any_catching_up(now), "it lags, but needs no snapshot");
+        members.record_snapshot_progress(one, now);
+        members.record_snapshot_progress(other, now);
         members.acknowledged(one, Some(8), Some(9), now);
         members.acknowledged(other, Some(9), Some(9), now);
-        assert!(members.is_anybody(now));
+        assert!(members.is_any_catching_up(now));
         members.acknowledged(one, Some(12), Some(10), now);
-        assert!(!members.is_anybody(now));
+        assert!(!members.is_any_catching_up(now));
     }
 
     #[tokio::test]
-    async fn a_member_that_gives_no_sign_of_life_is_given_up() {
-        let (members, begin) = (CatchingUp::default(), Instant::now());
+    async fn a_silent_member_times_out() {
+        let (members, begin) = (CatchUpTracker::default(), Instant::now());
         let member = NodeId::new(1).unwrap();
-        assert!(!members.expect(member, begin).await);
+        assert!(!members.register(member, begin).await);
         assert!(!members.is_progressing(begin));
-        assert!(members.is_anybody(begin) && !members.is_anybody(begin + FIRST_PATIENCE));
+        assert!(
+            members.is_any_catching_up(begin) && !members.is_any_catching_up(begin + FIRST_CONTACT_TIMEOUT)
+        );
         let almost = SILENCE_MAX - Duration::from_millis(1);
-        members.takes_snapshot(member, begin);
+        members.record_snapshot_progress(member, begin);
         assert!(members.is_progressing(begin) && !members.is_progressing(begin + PROGRESS_GAP_MAX));
-        members.takes_snapshot(member, begin + almost);
-        assert!(members.is_anybody(begin + 2 * almost));
+        members.record_snapshot_progress(member, begin + almost);
+        assert!(members.is_any_catching_up(begin + 2 * almost));
         members.acknowledged(member, None, Some(9), begin + 2 * almost);
-        assert!(members.is_anybody(begin + 3 * almost), "each sign of life counts");
-        assert!(!members.is_anybody(begin + 2 * almost + SILENCE_MAX));
-        assert!(!members.is_anybody(begin), "it is forgotten");
+        assert!(members.is_any_catching_up(begin + 3 * almost), "any progress extends the deadline");
+        assert!(!members.is_any_catching_up(begin + 2 * almost + SILENCE_MAX));
+        assert!(!members.is_any_catching_up(begin), "it is forgotten");
     }
 
     #[tokio::test]
-    async fn whoever_needs_a_snapshot_waits_for_the_one_that_is_being_made() {
-        let (members, member, now) = (CatchingUp::default(), NodeId::new(1).unwrap(), Instant::now());
-        let making = members.making().await;
-        let mut waiting = std::pin::pin!(members.expect(member, now));
+    async fn registering_waits_for_a_running_snapshot_build() {
+        let (members, member, now) = (CatchUpTracker::default(), NodeId::new(1).unwrap(), Instant::now());
+        let build_lock = members.build_lock().await;
+        let mut waiting = std::pin::pin!(members.register(member, now));
         assert!(tokio::time::timeout(Duration::ZERO, &mut waiting).await.is_err());
-        assert!(members.is_anybody(now), "no other is made meanwhile");
-        drop(making);
+        assert!(members.is_any_catching_up(now), "new builds are deferred meanwhile");
+        drop(build_lock);
         assert!(waiting.await);
-        assert!(!members.expect(member, now).await);
+        assert!(!members.register(member, now).await);
     }
 }

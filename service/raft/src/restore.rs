@@ -16,7 +16,7 @@ use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
 
-use crate::recent::Recent;
+use crate::row_cache::RowCache;
 use crate::start::StartError;
 use crate::state_machine::{applied_row, load_machine, put_applied_row};
 use crate::tables::{self, LiveReader};
@@ -37,8 +37,8 @@ pub fn revision_of(state: &StateDb) -> io::Result<Revision> {
 pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
     let mut more = true;
     while more {
-        let recent = Recent::default();
-        let reader = LiveReader::new(state, &recent);
+        let row_cache = RowCache::default();
+        let reader = LiveReader::new(state, &row_cache);
         let mut machine = load_machine(state)?;
         let mut batch = machine.batch(&reader);
         more = batch.restore(lineage).map_err(io::Error::other)?;

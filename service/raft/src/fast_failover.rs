@@ -26,7 +26,7 @@ use crate::handle::Handle;
 use crate::types::{Vote, VoteRequest, VoteResponse};
 
 /// Followers notice it at the same moment; each waits a part of this, so that one of them is first.
-const HEAD_START_MS_MAX: u64 = 40;
+const ELECTION_JITTER_MS_MAX: u64 = 40;
 
 /// The leadership whose lease openraft was told to forget, and the time of its last heartbeat since then.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Handle {
     }
 
     /// Stands for election, because the process of the leader is gone. Does nothing when another node leads.
-    pub(super) async fn succeed(&self, gone: NodeId) {
+    pub(super) async fn start_fast_failover(&self, gone: NodeId) {
         let led_by = |handle: &Self| {
             let metrics = handle.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -74,7 +74,7 @@ impl Handle {
             return;
         }
         tracing::info!(leader = %gone, "leader's process has ended; starting fast failover");
-        tokio::time::sleep(Duration::from_millis(rand::random_range(0..=HEAD_START_MS_MAX))).await;
+        tokio::time::sleep(Duration::from_millis(rand::random_range(0..=ELECTION_JITTER_MS_MAX))).await;
         if led_by(self) == Some(vote) && self.may_lead() {
             // It only fails while this node ends.
             let _ = self.raft.trigger().elect(true).await;

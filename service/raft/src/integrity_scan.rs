@@ -9,16 +9,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Handle;
 use crate::counters::RaftCounters;
-use crate::witness::{Witness, is_sound};
+use crate::hash_tracker::{HashTracker, verify_rows};
 
 /// So long it counts, ...
-const SLICE: Duration = Duration::from_millis(4);
+const WORK_SLICE: Duration = Duration::from_millis(4);
 /// ... and so long it rests then: together a fiftieth of a processor.
-const SLICE_REST: Duration = Duration::from_millis(196);
+const SLICE_PAUSE: Duration = Duration::from_millis(196);
 /// Rows between two looks at the clock.
-const LOOK_ROWS: u32 = 64;
+const ROWS_PER_CLOCK_CHECK: u32 = 64;
 /// Between the end of one count and the beginning of the next.
-const COUNT_PAUSE: Duration = Duration::from_secs(3_600);
+const SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
 
 impl Handle {
     /// Counts again and again. Runs for the life of the node.
@@ -30,38 +30,38 @@ impl Handle {
         let known = self.status().last_log_index.unwrap_or(0);
         self.wait_applied(known).await;
         loop {
-            let (witness, counters) =
-                (Arc::clone(&self.agreement().witness), Arc::clone(&self.inner.counters));
+            let (hash_tracker, counters) =
+                (Arc::clone(&self.consistency().hash_tracker), Arc::clone(&self.inner.counters));
             let stop = stop.clone();
-            let counting = tokio::task::spawn_blocking(move || scan(&witness, &counters, &stop));
-            if let Err(error) = counting.await {
+            let scanning = tokio::task::spawn_blocking(move || scan(&hash_tracker, &counters, &stop));
+            if let Err(error) = scanning.await {
                 tracing::error!(%error, "state integrity scan failed");
             }
-            tokio::time::sleep(COUNT_PAUSE).await;
+            tokio::time::sleep(SCAN_INTERVAL).await;
         }
     }
 }
 
-fn scan(witness: &Witness, counters: &RaftCounters, stop: &CancellationToken) {
-    let (generation, state) = witness.present();
+fn scan(hash_tracker: &HashTracker, counters: &RaftCounters, stop: &CancellationToken) {
+    let (generation, state) = hash_tracker.current_state();
     let (mut rows, mut began) = (0_u32, Instant::now());
-    let goes_on = || {
+    let should_continue = || {
         rows = rows.wrapping_add(1);
-        if rows.is_multiple_of(LOOK_ROWS) && SLICE <= began.elapsed() {
-            std::thread::sleep(SLICE_REST);
+        if rows.is_multiple_of(ROWS_PER_CLOCK_CHECK) && WORK_SLICE <= began.elapsed() {
+            std::thread::sleep(SLICE_PAUSE);
             began = Instant::now();
         }
         !stop.is_cancelled()
     };
-    let sound = state.read(|view| is_sound(view, goes_on));
+    let sound = state.read(|view| verify_rows(view, should_continue));
     let why = match sound {
         Ok(None) => return,
-        Ok(Some(true)) => return counters.state_counted(),
+        Ok(Some(true)) => return counters.scan_completed(),
         Ok(Some(false)) => "rows do not match the state hash".to_owned(),
         Err(error) => error.to_string(),
     };
-    counters.state_counted();
-    if witness.doubt(generation) {
+    counters.scan_completed();
+    if hash_tracker.mark_damaged(generation) {
         tracing::error!(
             why,
             "integrity scan found damaged rows in this node's state; the consistency check with the other \

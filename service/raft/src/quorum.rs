@@ -11,12 +11,12 @@ use tokio::time::Instant;
 use crate::handle::Handle;
 
 /// A process that was paused finds everything late. It hears first what waits for it, and judges then.
-const SECOND_LOOK: Duration = Duration::from_millis(200);
+const RESUME_GRACE: Duration = Duration::from_millis(200);
 
 impl Handle {
     /// Whether this node leads, and its majority has been silent for longer than an election takes.
     pub fn has_lost_quorum(&self) -> bool {
-        *self.inner.cut_off.borrow()
+        *self.inner.quorum_lost.borrow()
     }
 
     /// Keeps what [`Handle::has_lost_quorum`] says. Runs for the life of the node.
@@ -32,34 +32,34 @@ impl Handle {
                 if now.leading != elected {
                     break;
                 }
-                let answered = if now.leads_alone() {
+                let acked = if now.leads_alone() {
                     Instant::now()
                 } else {
                     now.quorum_acked.unwrap_or(elected_at).max(elected_at)
                 };
-                let due = answered + silence_max;
-                let is_silent = due <= Instant::now();
-                self.note_silence(is_silent);
-                if !is_silent {
+                let due = acked + silence_max;
+                let is_lost = due <= Instant::now();
+                self.set_quorum_lost(is_lost);
+                if !is_lost {
                     tokio::time::sleep_until(due).await;
-                    tokio::time::sleep(SECOND_LOOK).await;
+                    tokio::time::sleep(RESUME_GRACE).await;
                 } else if status.changed().await.is_err() {
                     return;
                 }
             }
-            self.note_silence(false);
+            self.set_quorum_lost(false);
         }
     }
 
-    fn note_silence(&self, is_silent: bool) {
-        let is_silent = is_silent && !seeded_bugs::active(SeededBug::LeadershipUnconfirmed);
-        let changed = self.inner.cut_off.send_if_modified(|cut_off| {
-            let before = std::mem::replace(cut_off, is_silent);
-            before != is_silent
+    fn set_quorum_lost(&self, is_lost: bool) {
+        let is_lost = is_lost && !seeded_bugs::active(SeededBug::LeadershipUnconfirmed);
+        let changed = self.inner.quorum_lost.send_if_modified(|quorum_lost| {
+            let before = std::mem::replace(quorum_lost, is_lost);
+            before != is_lost
         });
-        if changed && is_silent {
+        if changed && is_lost {
             tracing::warn!("leader lost contact with a quorum; rejecting writes until contact is restored");
-            self.inner.proposer.refuse_waiting();
+            self.inner.proposer.reject_queued();
         }
     }
 }

@@ -12,27 +12,27 @@ use holdfast_core::domain::Table;
 /// Keys and values of a generation. With the one before it that is twice as much.
 const GENERATION_BYTES_MAX: usize = 4 << 20;
 /// What a row costs beside its bytes.
-const ROW_BYTES: usize = 96;
+const ROW_OVERHEAD_BYTES: usize = 96;
 
 /// The rows of one state. Another state needs another memory. The lock is never waited for: there is one writer.
 #[derive(Debug, Default)]
-pub(super) struct Recent(Mutex<Generations>);
+pub(super) struct RowCache(Mutex<CacheGenerations>);
 
 /// Rows by their keys. Clients choose the names in them, so the hasher has a key of its own in each process.
-type Rows = AHashMap<Vec<u8>, Option<Vec<u8>>>;
+type CachedRows = AHashMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Invariant: a row is in one of them at most.
 #[derive(Debug, Default)]
-struct Generations {
+struct CacheGenerations {
     /// Rows that are known to be absent are remembered as such: whoever writes one looks for it twice.
-    young: Rows,
+    young: CachedRows,
     /// Forgotten with the next generation, but for what is used until then.
-    old: Rows,
+    old: CachedRows,
     young_bytes: usize,
 }
 
 /// Whether entries look rows of this kind up again and again. `key` begins with the table's number.
-fn is_remembered(key: &[u8]) -> bool {
+fn is_cached(key: &[u8]) -> bool {
     const TABLES: [u8; 7] = [
         Table::Meta.number(),
         Table::Namespace.number(),
@@ -45,8 +45,8 @@ fn is_remembered(key: &[u8]) -> bool {
     key.first().is_some_and(|number| TABLES.contains(number))
 }
 
-impl Recent {
-    fn generations(&self) -> MutexGuard<'_, Generations> {
+impl RowCache {
+    fn generations(&self) -> MutexGuard<'_, CacheGenerations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -57,7 +57,7 @@ impl Recent {
         read: impl FnOnce(&[u8]) -> Result<Option<Vec<u8>>, E>,
         take: impl FnOnce(Cow<'_, [u8]>) -> T,
     ) -> Result<Option<T>, E> {
-        if !is_remembered(key) {
+        if !is_cached(key) {
             return Ok(read(key)?.map(|value| take(value.into())));
         }
         let mut generations = self.generations();
@@ -74,9 +74,9 @@ impl Recent {
     }
 
     /// Takes in what was written.
-    pub(super) fn note(&self, rows: impl IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>) {
+    pub(super) fn record_writes(&self, rows: impl IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>) {
         let mut generations = self.generations();
-        for (key, value) in rows.into_iter().filter(|(key, _)| is_remembered(key)) {
+        for (key, value) in rows.into_iter().filter(|(key, _)| is_cached(key)) {
             generations.old.remove(&key);
             match value {
                 Some(value) => generations.insert(key, Some(value)),
@@ -86,7 +86,7 @@ impl Recent {
     }
 }
 
-impl Generations {
+impl CacheGenerations {
     fn insert(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
         let key_bytes = key.len();
         self.young_bytes += bytes_of(key_bytes, value.as_ref());
@@ -107,7 +107,7 @@ impl Generations {
 }
 
 fn bytes_of(key_bytes: usize, value: Option<&Vec<u8>>) -> usize {
-    key_bytes + value.map_or(0, Vec::len) + ROW_BYTES
+    key_bytes + value.map_or(0, Vec::len) + ROW_OVERHEAD_BYTES
 }
 
 #[cfg(test)]
@@ -118,21 +118,21 @@ mod tests {
     use holdfast_core::domain::Table;
     use proptest::prelude::*;
 
-    use super::{GENERATION_BYTES_MAX, Recent};
+    use super::{GENERATION_BYTES_MAX, RowCache};
 
     /// A write (`None` deletes) or a look-up of one of a few keys.
     #[derive(Debug, Clone)]
-    enum Step {
+    enum CacheOp {
         Write(u8, Option<u8>),
-        Look(u8),
+        Read(u8),
     }
 
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
-        let step = prop_oneof![
-            (0_u8..12, any::<Option<u8>>()).prop_map(|(key, value)| Step::Write(key, value)),
-            (0_u8..12).prop_map(Step::Look),
+    fn operations() -> impl Strategy<Value = Vec<CacheOp>> {
+        let operation = prop_oneof![
+            (0_u8..12, any::<Option<u8>>()).prop_map(|(key, value)| CacheOp::Write(key, value)),
+            (0_u8..12).prop_map(CacheOp::Read),
         ];
-        prop::collection::vec(step, 1..80)
+        prop::collection::vec(operation, 1..80)
     }
 
     fn key(number: u8) -> Vec<u8> {
@@ -144,22 +144,22 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) })]
 
         #[test]
-        fn a_look_up_finds_what_the_database_has(steps in steps()) {
-            let (recent, mut database) = (Recent::default(), BTreeMap::new());
-            for step in steps {
-                match step {
-                    Step::Write(number, value) => {
+        fn a_lookup_matches_the_database(operations in operations()) {
+            let (row_cache, mut database) = (RowCache::default(), BTreeMap::new());
+            for operation in operations {
+                match operation {
+                    CacheOp::Write(number, value) => {
                         // Large enough for several generations.
                         let value = value.map(|byte| vec![byte; GENERATION_BYTES_MAX / 5]);
                         match &value {
                             Some(value) => drop(database.insert(key(number), value.clone())),
                             None => drop(database.remove(&key(number))),
                         }
-                        recent.note([(key(number), value)]);
+                        row_cache.record_writes([(key(number), value)]);
                     }
-                    Step::Look(number) => {
+                    CacheOp::Read(number) => {
                         let read = |key: &[u8]| Ok::<_, Infallible>(database.get(key).cloned());
-                        let found = recent.find(&key(number), read, |value| value.into_owned()).unwrap();
+                        let found = row_cache.find(&key(number), read, |value| value.into_owned()).unwrap();
                         prop_assert_eq!(found.as_ref(), database.get(&key(number)));
                     }
                 }

@@ -16,13 +16,13 @@ use holdfast_storage::record::Kind;
 use tokio::time::Instant;
 
 use crate::Handle;
-use crate::codec::{self, Encoded, Malformed, Reader, put_len};
-use crate::membership::heard_of;
-use crate::network::{KIND_DISK, decode_answer};
+use crate::codec::{self, Encoded, Malformed, PayloadReader, put_len};
+use crate::membership::observed_members;
+use crate::network::{KIND_DISK, decode_response};
 use crate::status::Status;
 
-/// The request to call some [`Nodes`]. The response has those that responded.
-pub(super) const KIND_REACH: u8 = 0x30;
+/// The request to call some [`NodeSet`]. The response has those that responded.
+pub(super) const KIND_CONNECTIVITY: u8 = 0x30;
 
 /// A voter that has not acknowledged the leader for this long is not asked.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -33,9 +33,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// A set of nodes on the wire.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Nodes(BTreeSet<NodeId>);
+pub(super) struct NodeSet(BTreeSet<NodeId>);
 
-impl Encoded for Nodes {
+impl Encoded for NodeSet {
     const KIND: Kind = Kind { what: "node list", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -43,14 +43,14 @@ impl Encoded for Nodes {
         self.0.iter().for_each(|node| out.put_u64_le(node.as_u64()));
     }
 
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         (0..input.u32()?).map(|_| input.node()).collect::<Result<_, _>>().map(Self)
     }
 }
 
 /// The live voters that a successor can connect to. The better one is the smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reach {
+pub(super) enum Connectivity {
     /// All of them.
     All,
     /// The successor runs a version that cannot report them.
@@ -60,47 +60,52 @@ pub(super) enum Reach {
 }
 
 /// The possible successors of a leader, the best first.
-pub(super) type Ranked = Vec<(NodeId, Reach)>;
+pub(super) type RankedSuccessors = Vec<(NodeId, Connectivity)>;
 
 /// The nodes that each live voter reached, if it can report them. The leader is not among the keys.
-type Reports = BTreeMap<NodeId, Option<Nodes>>;
+type ConnectivityReports = BTreeMap<NodeId, Option<NodeSet>>;
 
 impl Handle {
     /// Returns the voters that can take over from this leader, the best first.
-    pub(super) async fn ranked_successors(&self) -> Ranked {
-        let reports = self.survey(&self.status()).await;
+    pub(super) async fn ranked_successors(&self) -> RankedSuccessors {
+        let reports = self.collect_reports(&self.status()).await;
         let status = self.status();
         let members = Members {
             // The successor also finishes a membership change that is half done.
             voter_sets: vec![status.membership.voters()],
             committed: true,
             live: reports.keys().copied().collect(),
-            ..heard_of(&status, Instant::now())
+            ..observed_members(&status, Instant::now())
         };
-        rank(successors(&self.fit_to_lead(&members)), status.node, &status.membership.voter_sets, &reports)
+        rank(
+            successors(&self.without_inconsistent(&members)),
+            status.node,
+            &status.membership.voter_sets,
+            &reports,
+        )
     }
 
-    async fn survey(&self, status: &Status) -> Reports {
+    async fn collect_reports(&self, status: &Status) -> ConnectivityReports {
         let is_recent = |voter: &NodeId| {
             status.last_ack_ms(*voter).is_some_and(|ms| Duration::from_millis(ms) <= SILENCE_MAX)
         };
         let mut voters = status.membership.voters();
         voters.retain(|voter| *voter == status.node || is_recent(voter));
-        let voters = Nodes(voters);
+        let voters = NodeSet(voters);
         let request = codec::encode(&[], &voters);
         let ask = |(voter, peer): (NodeId, Peer)| {
             let request = request.clone();
             async move {
                 let response =
-                    peer.call(CallChannel::Control, KIND_REACH, request, REPORT_TIMEOUT).await.ok()?;
-                Some((voter, decode_answer(&response).ok()))
+                    peer.call(CallChannel::Control, KIND_CONNECTIVITY, request, REPORT_TIMEOUT).await.ok()?;
+                Some((voter, decode_response(&response).ok()))
             }
         };
         join_all(self.peers_among(&voters).into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// Returns those of `nodes` that respond to this node on both connections that a leader needs.
-    pub(super) async fn reachable(&self, nodes: Nodes) -> Nodes {
+    pub(super) async fn reachable(&self, nodes: NodeSet) -> NodeSet {
         let ping = |(node, peer): (NodeId, Peer)| async move {
             peer.reset_backoff();
             // Every version serves this call, and from memory.
@@ -108,10 +113,12 @@ impl Handle {
             let (control, append) = tokio::join!(on(CallChannel::Control), on(CallChannel::Append));
             (control.is_ok() && append.is_ok()).then_some(node)
         };
-        Nodes(join_all(self.peers_among(&nodes).into_iter().map(ping)).await.into_iter().flatten().collect())
+        NodeSet(
+            join_all(self.peers_among(&nodes).into_iter().map(ping)).await.into_iter().flatten().collect(),
+        )
     }
 
-    fn peers_among(&self, Nodes(nodes): &Nodes) -> Vec<(NodeId, Peer)> {
+    fn peers_among(&self, NodeSet(nodes): &NodeSet) -> Vec<(NodeId, Peer)> {
         let status = self.status();
         let members = status.membership.members.iter();
         let others = members.filter(|(node, _)| **node != status.node && nodes.contains(node));
@@ -121,48 +128,54 @@ impl Handle {
 
 /// Orders `eligible` by reach, and otherwise as given. Leaves out voters that reach no quorum: they could not win the election,
 /// and a leader that has begun a transfer cannot resume.
-fn rank(eligible: Vec<NodeId>, leader: NodeId, voter_sets: &[BTreeSet<NodeId>], reports: &Reports) -> Ranked {
-    let reach_of = |node: NodeId| {
-        let Some(Nodes(reached)) = reports.get(&node)? else { return Some(Reach::Unknown) };
+fn rank(
+    eligible: Vec<NodeId>,
+    leader: NodeId,
+    voter_sets: &[BTreeSet<NodeId>],
+    reports: &ConnectivityReports,
+) -> RankedSuccessors {
+    let connectivity_of = |node: NodeId| {
+        let Some(NodeSet(reached)) = reports.get(&node)? else { return Some(Connectivity::Unknown) };
         let reaches = |voter: &&NodeId| **voter == node || reached.contains(voter);
         if voter_sets.iter().any(|voters| voters.iter().filter(reaches).count() <= voters.len() / 2) {
             return None;
         }
         Some(match reports.keys().chain([&leader]).filter(|voter| !reaches(voter)).count() {
-            0 => Reach::All,
-            missed => Reach::Misses(missed),
+            0 => Connectivity::All,
+            missed => Connectivity::Misses(missed),
         })
     };
-    let mut ranked: Vec<_> = eligible.into_iter().filter_map(|node| Some((node, reach_of(node)?))).collect();
-    ranked.sort_by_key(|(_, reach)| *reach);
+    let mut ranked: Vec<_> =
+        eligible.into_iter().filter_map(|node| Some((node, connectivity_of(node)?))).collect();
+    ranked.sort_by_key(|(_, connectivity)| *connectivity);
     ranked
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{NodeId, Nodes, Reach, codec, rank};
+    use super::{Connectivity, NodeId, NodeSet, codec, rank};
 
     fn id(number: u64) -> NodeId {
         NodeId::new(number).unwrap()
     }
 
-    fn nodes(numbers: &[u64]) -> Nodes {
-        Nodes(numbers.iter().copied().map(id).collect())
+    fn nodes(numbers: &[u64]) -> NodeSet {
+        NodeSet(numbers.iter().copied().map(id).collect())
     }
 
     /// Ranks nodes 2 and up of five voters, of which node 1 leads.
-    fn ranked(reports: &[Option<&[u64]>]) -> Vec<(u64, Reach)> {
-        let reports: super::Reports =
+    fn ranked(reports: &[Option<&[u64]>]) -> Vec<(u64, Connectivity)> {
+        let reports: super::ConnectivityReports =
             (2..).zip(reports).map(|(node, reached)| (id(node), reached.map(nodes))).collect();
         let ranked = rank(reports.keys().copied().collect(), id(1), &[nodes(&[1, 2, 3, 4, 5]).0], &reports);
-        ranked.into_iter().map(|(node, reach)| (node.as_u64(), reach)).collect()
+        ranked.into_iter().map(|(node, connectivity)| (node.as_u64(), connectivity)).collect()
     }
 
     #[test]
-    fn successors_are_ordered_by_reach_and_need_a_quorum() {
+    fn successors_are_ordered_by_connectivity_and_need_a_quorum() {
         assert_eq!(
             ranked(&[Some(&[1]), Some(&[1, 5]), None, Some(&[1, 2, 3, 4])]),
-            [(5, Reach::All), (4, Reach::Unknown), (3, Reach::Misses(2))]
+            [(5, Connectivity::All), (4, Connectivity::Unknown), (3, Connectivity::Misses(2))]
         );
     }
 
@@ -170,7 +183,7 @@ mod tests {
     fn a_voter_that_is_down_counts_against_no_successor() {
         assert_eq!(
             ranked(&[Some(&[1, 3]), Some(&[1, 2, 4]), Some(&[2, 3])]),
-            [(3, Reach::All), (2, Reach::Misses(1)), (4, Reach::Misses(1))]
+            [(3, Connectivity::All), (2, Connectivity::Misses(1)), (4, Connectivity::Misses(1))]
         );
     }
 

@@ -15,44 +15,47 @@ use crate::ReadError;
 use crate::handle::stopped;
 
 /// What the round confirmed, or why nobody may read.
-type Confirmed<T> = Result<T, ReadError>;
+type ReadIndexResult<T> = Result<T, ReadError>;
 
 /// The reads that wait for a round. Not bounded here: each belongs to a request, which waits for its answer.
-pub(super) type Asked<T> = mpsc::UnboundedReceiver<oneshot::Sender<Confirmed<T>>>;
+pub(super) type ReadIndexRequests<T> = mpsc::UnboundedReceiver<oneshot::Sender<ReadIndexResult<T>>>;
 
 /// The way to a round.
 #[derive(Debug)]
-pub(super) struct Rounds<T> {
-    asking: mpsc::UnboundedSender<oneshot::Sender<Confirmed<T>>>,
+pub(super) struct ReadIndexBatcher<T> {
+    sender: mpsc::UnboundedSender<oneshot::Sender<ReadIndexResult<T>>>,
 }
 
-impl<T: Copy> Rounds<T> {
+impl<T: Copy> ReadIndexBatcher<T> {
     /// The way, and where it leads to: [`run`].
-    pub(super) fn new() -> (Self, Asked<T>) {
-        let (asking, asked) = mpsc::unbounded_channel();
-        (Self { asking }, asked)
+    pub(super) fn new() -> (Self, ReadIndexRequests<T>) {
+        let (sender, requests) = mpsc::unbounded_channel();
+        (Self { sender }, requests)
     }
 
     /// Waits for a round that begins after this call.
-    pub(super) async fn confirm(&self) -> Confirmed<T> {
-        let (answer, confirmed) = oneshot::channel();
-        self.asking.send(answer).map_err(|_| stopped())?;
+    pub(super) async fn confirm(&self) -> ReadIndexResult<T> {
+        let (response, confirmed) = oneshot::channel();
+        self.sender.send(response).map_err(|_| stopped())?;
         confirmed.await.unwrap_or_else(|_| Err(stopped()))
     }
 }
 
-/// Makes one round after another, as long as somebody waits for one. Ends with the last [`Rounds`].
-pub(super) async fn run<T: Copy>(mut asked: Asked<T>, round: impl AsyncFn() -> Confirmed<T>) {
+/// Makes one round after another, as long as somebody waits for one. Ends with the last [`ReadIndexBatcher`].
+pub(super) async fn run<T: Copy>(
+    mut requests: ReadIndexRequests<T>,
+    round: impl AsyncFn() -> ReadIndexResult<T>,
+) {
     let mut waiting = Vec::new();
-    while let Some(first) = asked.recv().await {
+    while let Some(first) = requests.recv().await {
         waiting.push(first);
-        while let Ok(next) = asked.try_recv() {
+        while let Ok(next) = requests.try_recv() {
             waiting.push(next);
         }
         let confirmed = round().await;
-        for answer in waiting.drain(..) {
+        for response in waiting.drain(..) {
             // Whoever asked may be gone.
-            let _ = answer.send(confirmed.clone());
+            let _ = response.send(confirmed.clone());
         }
     }
 }
@@ -65,15 +68,15 @@ mod tests {
     use futures_util::future::join_all;
     use tokio::sync::Semaphore;
 
-    use super::{Rounds, run};
+    use super::{ReadIndexBatcher, run};
     use crate::ReadError;
 
     #[tokio::test]
-    async fn a_read_that_comes_during_a_round_waits_for_the_next_which_all_of_those_share() {
-        let (rounds, asked) = Rounds::new();
+    async fn reads_that_arrive_during_a_round_share_the_next_one() {
+        let (rounds, requests) = ReadIndexBatcher::new();
         let (begun, gate) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
         let (counted, passed) = (Arc::clone(&begun), Arc::clone(&gate));
-        let running = tokio::spawn(run(asked, async move || {
+        let running = tokio::spawn(run(requests, async move || {
             let number = counted.fetch_add(1, Ordering::SeqCst);
             passed.acquire().await.unwrap().forget();
             Ok(number)
@@ -101,9 +104,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_asks_when_nobody_confirms_any_more_is_told() {
-        let (rounds, asked) = Rounds::<u64>::new();
-        drop(asked);
+    async fn a_read_fails_after_the_task_has_stopped() {
+        let (rounds, requests) = ReadIndexBatcher::<u64>::new();
+        drop(requests);
         assert!(matches!(rounds.confirm().await, Err(ReadError::Failed { .. })));
     }
 }
