@@ -115,8 +115,8 @@ impl Handle {
         Ok(at)
     }
 
-    /// Returns the address that the process advertises to which this node connects as that member. The address is empty if the
-    /// process cannot report it, and there is none if no process responds.
+    /// Returns the address advertised by the process that this node reaches as that member. The address is empty if the
+    /// process cannot report it, and `None` if no process responds.
     async fn advertised_by(&self, id: NodeId, member: &Member) -> Option<AdvertisedAddress> {
         if id == self.status().node {
             return Some(self.advertised());

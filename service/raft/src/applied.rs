@@ -1,9 +1,9 @@
-//! What a node has applied, and what happened in it: the only ways by which the state machine speaks to the rest.
+//! The outputs of the state machine: its applied position, and notices of state changes.
 
 use holdfast_core::domain::{Event, Level};
 use holdfast_core::{LeaderId, LogTime, Revision};
 
-/// How far a node has applied the log.
+/// The position up to which a node has applied the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AppliedPosition {
     /// The leadership of the last applied entry.
@@ -20,20 +20,20 @@ pub struct AppliedPosition {
     pub at: Option<std::time::Instant>,
 }
 
-/// Notices that wait for who follows the state: some seconds of a busy store. When there are more, nothing is applied until some
-/// are taken, so that a reader who falls behind costs no memory.
+/// The capacity of the notice channel: a few seconds of a busy store. When it is full, applying pauses, so a slow
+/// consumer does not increase memory use.
 pub(super) const NOTICES_MAX: usize = 4_096;
 
-/// One message about the state, in the order in which it changed.
+/// A change of the state. Notices are delivered in the order of the changes.
 #[derive(Debug)]
 pub enum Notice {
     /// Entries were applied and written.
     Applied {
-        /// What happened in them.
+        /// The events that they produced.
         events: Vec<Event>,
         /// The store's revision after them.
         revision: Revision,
     },
-    /// The whole state was replaced by a snapshot: whoever waits must look again.
+    /// The whole state was replaced by a snapshot. Waiters must read it again.
     Replaced,
 }

@@ -1,17 +1,17 @@
-//! The members that are on their way from a snapshot to the end of the log.
+//! Tracks the members that are catching up from a snapshot, so that the leader keeps the log for them.
 //!
 //! ```text
-//!   files move ─► … ─► installed ─► entries acknowledged ─► … ─► it has all that is committed: done
-//!        └────────────── no sign of life for a minute: given up ──────────────┘
+//!   receiving files ─► installed ─► acknowledging entries ─► has all committed entries: done
+//!        └────────────── no progress for a minute: timed out ──────────────┘
 //! ```
 //!
-//! The consensus library drops the log below each new snapshot, whoever still needs it. A member that takes longer to install a
-//! snapshot than the leader to make the next one would never find the entry that it needs next, and get one snapshot after the
-//! other for ever. So the leader makes none while somebody is on the way: then nothing is dropped that the member needs, and
-//! when it has to connect again it is offered the same files and goes on with them.
+//! The log is purged after each new snapshot, even if a member still needs it. A member that takes longer to install a
+//! snapshot than the leader takes to build the next would never find its next entry, and would receive snapshots
+//! forever. The leader therefore builds none while a member is catching up. The entries that the member needs stay in
+//! the log, and after a reconnect it is offered the same files and resumes the transfer.
 //!
-//! Nobody who is dead or stands still can hold up the log for long, because only signs of life count. [`super::retention`]
-//! limits the log that is kept in bytes.
+//! A dead or stalled member cannot hold the log for long, because only progress extends its deadline.
+//! [`super::retention`] limits the size of the retained log.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,22 +25,22 @@ use tokio::time::Instant;
 
 use crate::types::{AppendEntriesRequest, TypeConfig};
 
-/// How long a member may be silent before nothing is kept for it: it may restart meanwhile.
+/// The time without progress after which the log is released. It allows for a restart of the member.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// How long the log is kept for a member before it has taken anything.
+/// The time that the log is kept for a member that has not received anything yet.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A member counts as making progress for this long after a sign of life.
+/// A member counts as progressing for this long after it received data or acknowledged entries.
 const PROGRESS_GAP_MAX: Duration = Duration::from_secs(10);
 
-/// Who is on the way.
+/// The members that are catching up.
 #[derive(Debug, Default)]
 pub(super) struct CatchUpTracker {
-    /// Until when the log is kept for each of them. One for each node.
+    /// The deadline until which the log is kept for each member.
     kept_until: Mutex<BTreeMap<NodeId, Instant>>,
-    /// Held while this node makes a snapshot.
+    /// Held while this node builds a snapshot.
     build_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Whether more log is kept for them than is allowed.
+    /// Whether the log kept for them exceeds its budget.
     is_over_budget: AtomicBool,
     /// Entries up to this index are about to be purged, and are not replicated any more.
     interrupted_up_to: watch::Sender<Option<u64>>,
@@ -51,18 +51,19 @@ impl CatchUpTracker {
         self.kept_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This node makes a snapshot until the value is dropped.
+    /// Acquires the lock that is held while a snapshot is built.
     pub(super) async fn build_lock(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.build_lock).lock_owned().await
     }
 
-    /// The same, unless a snapshot is being made already.
+    /// Acquires that lock, unless a snapshot is being built.
     pub(super) fn try_build_lock(&self) -> Option<OwnedMutexGuard<()>> {
         Arc::clone(&self.build_lock).try_lock_owned().ok()
     }
 
-    /// A member is to get a snapshot, if it lives. From here on none is made; one that is being made is waited for, and would
-    /// be needed as well, because the log begins anew with it. Whether there was one.
+    /// Registers a member that is about to be sent a snapshot, which defers new builds. Waits for a running build and
+    /// returns whether there was one. The member then needs that newer snapshot, because the log will be purged up to
+    /// it.
     pub(super) async fn register(&self, member: NodeId, now: Instant) -> bool {
         self.kept_until().entry(member).or_insert(now + FIRST_CONTACT_TIMEOUT);
         let is_idle = self.build_lock.try_lock().is_ok();
@@ -72,12 +73,12 @@ impl CatchUpTracker {
         !is_idle
     }
 
-    /// A member takes a snapshot from this node.
+    /// Records that a member received part of a snapshot.
     pub(super) fn record_snapshot_progress(&self, member: NodeId, now: Instant) {
         self.kept_until().insert(member, now + SILENCE_MAX);
     }
 
-    /// A member acknowledged the log up to `last`, when everything up to `committed` was.
+    /// Records that a member acknowledged the log up to `last`, when the commit index was `committed`.
     pub(super) fn acknowledged(
         &self,
         member: NodeId,
@@ -93,7 +94,7 @@ impl CatchUpTracker {
         }
     }
 
-    /// Whether somebody is on the way.
+    /// Whether any member is catching up.
     pub(super) fn is_any_catching_up(&self, now: Instant) -> bool {
         let mut kept_until = self.kept_until();
         kept_until.retain(|_, until| now < *until);

@@ -1,11 +1,11 @@
-//! Our own form of every openraft type that goes to a disk or a wire.
+//! The encodings of all openraft types that are stored or sent to peers.
 //!
-//! Each is a record of [`Kind`]: version, checksum, payload. Payloads are written by hand, integers little-endian and of
-//! fixed width, so that the bytes of version 1 are what this file says and nothing else. A golden file holds an example
-//! of each; a change of any of them needs the next version number.
+//! Each is a record of a [`Kind`]: version, checksum, payload. Payloads are encoded explicitly, with fixed-width
+//! little-endian integers, so that only this file defines the bytes of version 1. A golden file pins an example of
+//! each, and any change needs a new version.
 //!
-//! Proposals are never re-encoded: [`encode_append`] hands out the request as chunks, of which the proposals are slices of
-//! the log's own bytes, and decoding slices them out of the received frame.
+//! Proposals are never re-encoded. [`encode_append`] returns a request as chunks that share the log's buffers, and
+//! decoding slices the proposals out of the received frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,19 +39,19 @@ pub(crate) fn entry_level(entry: &Entry) -> Level {
     }
 }
 
-/// A type with a form of its own on disk or wire.
+/// A type with a storage or wire encoding.
 pub(crate) trait Encoded: Sized {
-    /// Its name in messages, and its version.
+    /// The record's name in error messages, and its version.
     const KIND: Kind;
 
     /// Appends the payload.
     fn write(&self, out: &mut Vec<u8>);
 
-    /// Reads the payload, which [`decode`] checks to be used up.
+    /// Reads the payload. [`decode`] checks that no bytes remain.
     fn read(input: &mut PayloadReader) -> Result<Self, Malformed>;
 }
 
-/// A row for the disk: the checksum covers `key` too. On a wire the key is empty.
+/// Encodes a record. The checksum also covers `key`, which is the row's key on disk and empty on the wire.
 pub(crate) fn encode<T: Encoded>(key: &[u8], value: &T) -> Bytes {
     T::KIND.seal(key, |out| value.write(out)).into()
 }
@@ -72,12 +72,12 @@ pub(crate) fn decode<T: Encoded>(key: &[u8], record: &Bytes) -> Result<T, Record
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// What is left of a payload.
+/// The unread part of a payload.
 #[derive(Debug)]
 pub(crate) struct PayloadReader(Bytes);
 
 impl PayloadReader {
-    /// Everything that is left.
+    /// Takes all remaining bytes.
     pub(crate) fn rest(&mut self) -> Bytes {
         std::mem::take(&mut self.0)
     }
@@ -118,7 +118,7 @@ impl PayloadReader {
         NodeId::new(self.u64()?).map_err(|_| Malformed)
     }
 
-    /// A node id of a leadership. Zero stands for "nobody yet": openraft's first entry and first vote have it.
+    /// Reads the node of a leader id. Zero means no leader, as in openraft's first entry and first vote.
     fn leader_node(&mut self) -> Result<NodeId, Malformed> {
         match self.u64()? {
             0 => Ok(NodeId::default()),
@@ -343,8 +343,8 @@ const APPEND_REQUEST: Kind = Kind { what: "append request", version: 1 };
 
 /// An append request as chunks to send one after the other: a head, then the body of each entry.
 ///
-/// A follower on another disk must not depend on this node's row format, so a request carries entries in a form of its
-/// own: all heads first, then all bodies.
+/// The wire format is independent of the log's row format, because a follower may store entries differently. It has all
+/// entry headers first, then all bodies.
 pub(crate) fn encode_append(request: &AppendEntriesRequest) -> Vec<Bytes> {
     let mut head = vec![0; HEADER_LEN];
     let mut bodies = Vec::with_capacity(request.entries.len());

@@ -21,7 +21,7 @@ use crate::membership::observed_members;
 use crate::network::{KIND_DISK, decode_response};
 use crate::status::Status;
 
-/// The request to call some [`NodeSet`]. The response has those that responded.
+/// The request to call a [`NodeSet`]. The response lists the nodes that responded.
 pub(super) const KIND_CONNECTIVITY: u8 = 0x30;
 
 /// A voter that has not acknowledged the leader for this long is not asked.
@@ -48,7 +48,7 @@ impl Encoded for NodeSet {
     }
 }
 
-/// The live voters that a successor can connect to. The better one is the smaller.
+/// The live voters that a successor can connect to. Smaller is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Connectivity {
     /// All of them.

@@ -1,8 +1,10 @@
-//! Members compare their states. One that a strict majority of the voters proves wrong leaves service.
+//! The consistency check: members compare state hashes, and one that a strict majority of the voters contradicts is
+//! withdrawn from service.
 //!
-//! Every member asks all others every few seconds what they say of their states, and judges by itself. A member that is out of
-//! service answers no client, does not stand for election and hands over its leadership. It still acknowledges the log and
-//! votes, so that the cluster does not lose a vote with it. Only another state ends that, also after a restart.
+//! Every few seconds each member fetches the hash reports of all others and evaluates them independently. A withdrawn
+//! member serves no clients, does not campaign, and transfers its leadership away. It still acknowledges entries and
+//! votes, so the cluster keeps its fault tolerance. It stays withdrawn, also across restarts, until its state is
+//! replaced.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,20 +25,20 @@ use crate::network::decode_response;
 use crate::rebuild::Rebuilds;
 use crate::status::{Role, Status};
 
-/// The question what a node says of its state.
+/// The request for a node's [`HashReport`].
 pub(super) const KIND_HASH_REPORT: u8 = 0x20;
 
-/// Between two comparisons.
+/// The interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a member may take to answer.
+/// The time that a member has to return its report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two attempts of a node that is out of service to get rid of its leadership.
+/// The interval at which a withdrawn leader retries the leadership transfer.
 const STEP_DOWN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// So many leases without a leader pass before a node that is out of service stands for election: the only one that has all of
-/// the log must lead, for as long as it takes to pass that on.
+/// A withdrawn node campaigns after this many leases without a leader. It may be the only node with the complete log,
+/// and must then lead until it has replicated that log.
 const LEADERLESS_LEASES: u64 = 5;
 
-/// What a node knows of the members' states, its own included.
+/// The results of the consistency check for all members, including this node.
 pub(super) struct ConsistencyCheck {
     pub(super) hash_tracker: Arc<HashTracker>,
     pub(super) rebuilds: Rebuilds,
@@ -52,12 +54,12 @@ impl ConsistencyCheck {
         self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state of a member was replaced: what was known of it is of the one before.
+    /// Discards the result for a member whose state was replaced.
     pub(super) fn clear_result(&self, node: NodeId) {
         self.results().remove(&node);
     }
 
-    /// Keeps what was found out, and tells what is new.
+    /// Stores the results of a check, and logs those that changed.
     fn record_results(&self, status: &Status, found: BTreeMap<NodeId, Standing>) {
         let mut results = self.results();
         results.retain(|node, _| status.membership.members.contains_key(node));
@@ -71,7 +73,7 @@ impl ConsistencyCheck {
                      member's, and no quorum agrees on the correct state; all members keep serving; compare \
                      the members before rebuilding one"
                 ),
-                // The node itself tells that it leaves service.
+                // `withdraw` logs this case.
                 Standing::Differs if node == status.node => {}
                 Standing::Differs => {
                     tracing::warn!(
@@ -92,22 +94,22 @@ async fn fetch_report(peer: &Peer) -> Option<HashReport> {
 }
 
 impl Handle {
-    /// How the state of a member stands to the others', as far as this node could compare them.
+    /// Returns the latest result of the consistency check for a member, if its state could be compared.
     pub fn consistency_of(&self, node: NodeId) -> Option<Standing> {
         self.consistency().results().get(&node).copied()
     }
 
-    /// Whether this node is out of service, because its state was proved wrong.
+    /// Whether this node is out of service because its state differs from that of a quorum.
     pub fn is_withdrawn(&self) -> bool {
         self.consistency().hash_tracker.is_withdrawn()
     }
 
-    /// The same, and its changes.
+    /// Subscribes to [`Handle::is_withdrawn`].
     pub fn watch_withdrawn(&self) -> watch::Receiver<bool> {
         self.consistency().hash_tracker.watch_withdrawn()
     }
 
-    /// Compares this node's state with the others' again and again. Runs for the life of the node.
+    /// Runs the consistency check periodically, for the life of the node.
     pub async fn compare_states(self, peers: PeerPool) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -125,7 +127,7 @@ impl Handle {
         let requests =
             others.into_iter().map(|(node, peer)| async move { (node, fetch_report(&peer).await) });
         let responses = join_all(requests).await;
-        // The last to speak, so that it has what the others applied last.
+        // Taken last, so that it covers the entries that the others applied most recently.
         let (generation, own) = self.consistency().hash_tracker.report();
         let comparable =
             |report: HashReport| (report.base_index == own.base_index).then_some(report.testimony);
@@ -149,18 +151,18 @@ impl Handle {
                  the leader's state"
             ),
             Ok(Ok(false)) => {}
-            // The database has failed, and the node ends with it.
+            // The database has failed, which stops the node.
             Ok(Err(error)) => tracing::error!(%error, "failed to mark this node's state as inconsistent"),
             Err(error) => tracing::error!(%error, "failed to mark this node's state as inconsistent"),
         }
     }
 
-    /// Whether this node may stand for election.
+    /// Whether this node may campaign.
     pub(super) fn may_lead(&self) -> bool {
         !self.is_withdrawn() && !self.is_removed()
     }
 
-    /// The members as the rules see them when one of them is to lead. One whose state differs is none of those who are fit.
+    /// Returns `members` with the inconsistent ones marked as not live, which excludes them as successors.
     pub(super) fn without_inconsistent(&self, members: &Members) -> Members {
         let results = self.consistency().results();
         let mut fit = members.clone();
@@ -181,21 +183,21 @@ impl Handle {
                 if status.role == Role::Leader {
                     self.resign(&status).await;
                 } else if leaderless_max < silence && !self.is_removed() {
-                    // It only fails while this node ends.
+                    // Fails only during shutdown.
                     let _ = self.raft.trigger().elect(true).await;
                 }
-                // Either way it looks again.
+                // The loop checks again after a change and after a timeout.
                 let _ = tokio::time::timeout(STEP_DOWN_RETRY_INTERVAL, withdrawn.changed()).await;
             }
             self.raft.runtime_config().elect(true);
-            // Looked at after that: whoever learns it meanwhile says so after it, or is seen here.
+            // Checked after enabling elections: a concurrent removal is either seen here or disables them afterwards.
             if self.is_removed() {
                 self.raft.runtime_config().elect(false);
             }
         }
     }
 
-    /// Gives up a leadership that this node must not keep, if another voter can take it.
+    /// Transfers the leadership away, if another voter can take it.
     async fn resign(&self, status: &Status) {
         let fit: Vec<NodeId> = self.ranked_successors().await.into_iter().map(|(node, _)| node).collect();
         if !fit.is_empty()

@@ -1,4 +1,4 @@
-//! What the consensus of one node counts, for its metrics.
+//! The counters behind the Raft metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_storage::log_sync::{SYNC_DURATION_US_MAX, SyncStats};
 
-/// Counters since the start.
+/// Counters since the process started.
 #[derive(Debug, Default)]
 pub struct RaftCounters {
     log: OnceLock<Arc<SyncStats>>,
@@ -20,23 +20,23 @@ pub struct RaftCounters {
     state_counts: AtomicU64,
 }
 
-/// How much of a snapshot from another node is here.
+/// The progress of an incoming snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IncomingBytes {
-    /// What is on this node's disk.
+    /// The bytes received.
     pub done: u64,
-    /// All of it.
+    /// The size of the snapshot.
     pub total: u64,
 }
 
-/// Durations of syncs: each bucket has its upper bound in seconds and how many fell into it.
+/// A histogram of sync durations.
 #[derive(Debug, Clone, Default)]
 pub struct SyncDurations {
-    /// All of them together.
+    /// The sum of all durations.
     pub sum_seconds: f64,
-    /// How many.
+    /// The number of syncs.
     pub count: u64,
-    /// The last bucket has no bound.
+    /// The upper bound in seconds and the count of each bucket. The last bound is infinite.
     pub buckets: Vec<(f64, u64)>,
 }
 
@@ -58,19 +58,19 @@ impl RaftCounters {
         self.snapshots_resumed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A snapshot of so many bytes begins to arrive.
+    /// Records the start of an incoming snapshot of `total` bytes.
     pub(super) fn snapshot_started(&self, total: u64) {
         *self.lock_arriving() = Some(IncomingBytes { done: 0, total });
     }
 
-    /// So much of it is here.
+    /// Records the bytes received so far.
     pub(super) fn snapshot_advanced(&self, done: u64) {
         if let Some(arriving) = &mut *self.lock_arriving() {
             arriving.done = done;
         }
     }
 
-    /// It is installed, or its transfer has ended.
+    /// Records that the snapshot was installed or its transfer ended.
     pub(super) fn snapshot_ended(&self) {
         *self.lock_arriving() = None;
     }
@@ -79,7 +79,7 @@ impl RaftCounters {
         self.arriving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A batch was applied, for part of the time by hashing what it changed.
+    /// Records the time that applying a batch took, and the part of it spent hashing.
     pub(super) fn applied(&self, took: Duration, hashed: Duration) {
         for (counter, duration) in [(&self.apply_ns, took), (&self.hash_ns, hashed)] {
             counter.fetch_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -95,12 +95,12 @@ impl RaftCounters {
         self.log.get().map_or(0, |log| log.syncs())
     }
 
-    /// Appends made durable by them.
+    /// Appends that those syncs made durable.
     pub fn log_appends(&self) -> u64 {
         self.log.get().map_or(0, |log| log.appends())
     }
 
-    /// How long they took.
+    /// The durations of those syncs.
     pub fn log_sync_durations(&self) -> SyncDurations {
         let Some(log) = self.log.get() else { return SyncDurations::default() };
         let counts = log.durations();
@@ -123,12 +123,12 @@ impl RaftCounters {
         self.snapshots_installed.load(Ordering::Relaxed)
     }
 
-    /// Snapshots from other nodes that were gone on with after they had been broken off.
+    /// Incoming snapshots that were resumed after an interruption.
     pub fn snapshots_resumed(&self) -> u64 {
         self.snapshots_resumed.load(Ordering::Relaxed)
     }
 
-    /// The snapshot that this node receives or installs.
+    /// The progress of the snapshot that this node is receiving or installing.
     pub fn arriving(&self) -> Option<IncomingBytes> {
         *self.lock_arriving()
     }
@@ -137,17 +137,17 @@ impl RaftCounters {
         self.state_counts.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How often all rows of the state were counted anew.
+    /// Completed integrity scans.
     pub fn state_counts(&self) -> u64 {
         self.state_counts.load(Ordering::Relaxed)
     }
 
-    /// How long it took to apply entries.
+    /// The time spent applying entries.
     pub fn apply_seconds(&self) -> f64 {
         Duration::from_nanos(self.apply_ns.load(Ordering::Relaxed)).as_secs_f64()
     }
 
-    /// How much of that went into the hash of the state.
+    /// The part of that time spent on the state hash.
     pub fn hash_seconds(&self) -> f64 {
         Duration::from_nanos(self.hash_ns.load(Ordering::Relaxed)).as_secs_f64()
     }

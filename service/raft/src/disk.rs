@@ -1,5 +1,5 @@
-//! The disks of a cluster: what a node tells the leader of its own, what the leader refuses for want of room, and what each
-//! node does to need less of it.
+//! Disk health and free space: the report that a node gives the leader, the rejection of writes when space is low, and
+//! the reclaiming of space.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,23 +22,24 @@ use crate::handle::Handle;
 use crate::network::{KIND_DISK, decode_response};
 use crate::retention::LogAdmission;
 
-/// How long a member may take to say how its disk does. It reads that from memory.
+/// The time that a member has to return its disk report, which it serves from memory.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a node without room keeps the leader waiting that wants to send it something: it would ask again at once.
+/// The time that a full node delays its rejection of entries or a snapshot, because the leader retries immediately.
 pub(super) const FULL_BACKOFF: Duration = Duration::from_secs(1);
-/// A log with less on the disk is not worth a snapshot.
+/// A smaller log is not worth a snapshot to reclaim its space.
 const LOG_BYTES_MIN: u64 = 16 << 20;
-/// How long the snapshot may take for which the log is given up.
+/// The time to wait for the snapshot that lets the log be purged.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the log may take to be purged: followers that are just being sent it are waited for.
+/// The time to wait for the purge, which is postponed while the entries are being replicated.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How a node's disk does.
+/// The health of a node's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskReport {
-    /// Whether it has room for more data.
+    /// Whether it has free space for more data.
     pub takes_data: bool,
-    /// In each of the last seconds a sync of the log took no longer; nothing when there were too few.
+    /// The log sync latency: the maximum, over the last few seconds, of the fastest sync in each second. `None` if
+    /// there were too few syncs.
     pub sync: Option<Duration>,
 }
 
@@ -64,45 +65,45 @@ impl Encoded for DiskReport {
     }
 }
 
-/// What a node knows of the disks of its cluster.
+/// This node's view of its own disk and those of the other members.
 #[derive(Debug, Default)]
 pub(super) struct DiskState {
     own_sync: Mutex<Option<Duration>>,
-    /// On the leader: so many others have no room that no majority could take more data.
+    /// On the leader: whether so many other members are full that no quorum can store more data.
     others_are_full: AtomicBool,
-    /// What this node's log accepts.
+    /// The admission limits of this node's log.
     pub(super) log: LogAdmission,
 }
 
 impl Handle {
-    /// The syncs of this node's log.
+    /// Returns the sync statistics of this node's log.
     pub fn syncs(&self) -> Arc<SyncStats> {
         self.inner.log.stats()
     }
 
-    /// Notes how quick they are, for the leader to ask.
+    /// Sets the sync latency that this node reports to the leader.
     pub fn note_sync(&self, sync: Option<Duration>) {
         *self.inner.disks.own_sync.lock().unwrap_or_else(PoisonError::into_inner) = sync;
     }
 
-    /// Notes whether so many others are full that no majority could take more data; gives back what was noted before.
+    /// Records whether so many other members are full that no quorum can store more data. Returns the previous value.
     pub fn note_others_full(&self, full: bool) -> bool {
         self.inner.disks.others_are_full.swap(full, Ordering::Relaxed)
     }
 
-    /// Whether this node refuses more data when it leads.
+    /// Whether this node, as leader, rejects commands that add data.
     pub fn is_full(&self) -> bool {
         let own = self.inner.data.space().fullness != Fullness::Ample;
         own || self.inner.disks.others_are_full.load(Ordering::Relaxed)
     }
 
-    /// How this node's disk does.
+    /// Returns this node's disk report.
     pub fn disk_report(&self) -> DiskReport {
         let sync = *self.inner.disks.own_sync.lock().unwrap_or_else(PoisonError::into_inner);
         DiskReport { takes_data: self.inner.data.space().fullness == Fullness::Ample, sync }
     }
 
-    /// How the disk of another member does; nothing when it does not say.
+    /// Fetches the disk report of another member. Returns `None` if the call fails.
     pub async fn fetch_disk_report(
         &self,
         peers: &PeerPool,
@@ -119,7 +120,7 @@ impl Handle {
         (self.inner.log.db(), self.inner.state.current())
     }
 
-    /// Whether the disks have no room for what a command adds. What frees something always has room.
+    /// Whether a command must be rejected for lack of space. Commands that add no data are always accepted.
     pub(super) fn lacks_space_for(&self, command: &Command) -> bool {
         self.is_full() && self.adds_data(command)
     }
@@ -143,7 +144,7 @@ impl Handle {
             Command::Txn(txn) => {
                 txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Put { .. }))
             }
-            // A repetition of one that is there renews it or waits on.
+            // A retry for an existing session or claim only renews it or keeps waiting.
             Command::CreateSession { id, .. } => !self.exists(|view| Ok(view.session(id)?.is_some())),
             Command::Acquire(acquire) => !self.exists(|view| Ok(view.claim(&acquire.claim)?.is_some())),
             Command::AcquireSet(acquire) => {
@@ -156,8 +157,8 @@ impl Handle {
         self.read(lookup).unwrap_or(false)
     }
 
-    /// Gives up what this node can do without: the log that a snapshot can stand for, and older snapshots. A member that lacks
-    /// some of that log gets the snapshot instead.
+    /// Frees disk space: takes a snapshot, purges the log up to it, and removes older snapshots. A member that still
+    /// needs the purged entries is sent the snapshot instead.
     pub async fn reclaim_space(&self, snapshots: &Arc<SnapshotStore>) {
         let Some(applied) = self.status().applied_index else { return };
         let (log, _) = self.databases();
@@ -179,7 +180,7 @@ impl Handle {
         if !matches!(tokio::time::timeout(PURGE_TIMEOUT, purged).await, Ok(Ok(_))) {
             return;
         }
-        // Whether or not it succeeds is for the log to tell.
+        // The log reports a failure through its sticky error.
         let _ = tokio::task::spawn_blocking(move || log.write_out()).await;
         tracing::info!(
             last = applied,

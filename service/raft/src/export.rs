@@ -1,4 +1,4 @@
-//! All that this node keeps of the store, at one moment, for a backup.
+//! A point-in-time view of this node's state, for backups.
 
 use std::ops::ControlFlow;
 
@@ -13,19 +13,20 @@ use crate::{Handle, ReadError, StateReader};
 /// The state at one moment.
 pub struct Export<'a> {
     view: &'a StateView<'a>,
-    /// Where the store stands.
+    /// The store's metadata at that moment.
     pub meta: Meta,
-    /// The last entry of the log that is in it.
+    /// The index of the last applied entry.
     pub applied_index: u64,
     /// The term of that entry.
     pub term: u64,
 }
 
 impl Handle {
-    /// Reads this node's whole state, while it goes on. Blocks: not for an async worker.
+    /// Passes a consistent view of the whole state to `export`, while entries keep being applied. Blocks, so it must
+    /// not run on an async worker.
     ///
     /// # Errors
-    /// [`ReadError::Failed`] when the storage cannot answer; also what `export` fails with.
+    /// [`ReadError::Failed`] when the storage fails, or the error of `export`.
     pub fn export<T>(
         &self,
         export: impl FnOnce(&Export<'_>) -> Result<T, ReadError>,
@@ -41,16 +42,16 @@ impl Handle {
 }
 
 impl Export<'_> {
-    /// Calls `visit` with the key and the value of every row, in order, until it breaks off. A key begins with the number of
-    /// its table.
+    /// Calls `visit` with the key and value of every row, in key order, until it breaks. A key begins with the number
+    /// of its table.
     ///
     /// # Errors
-    /// [`ReadError::Failed`] when the storage cannot answer.
+    /// [`ReadError::Failed`] when the storage fails.
     pub fn rows(&self, visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>) -> Result<(), ReadError> {
         self.view.sweep(&[RAFT_ROWS], visit).map_err(failed)
     }
 
-    /// About how many rows that are.
+    /// Returns an estimate of the number of rows.
     pub fn rows_about(&self) -> u64 {
         self.view.pairs_about()
     }

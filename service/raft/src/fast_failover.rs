@@ -1,16 +1,17 @@
-//! The end of a leader's process, noticed at once.
+//! Fast failover: starts an election as soon as the leader's process has exited.
 //!
-//! A follower honours the lease of its leader: it neither stands for election nor votes before that is over, so that a node
-//! with a bad connection cannot disturb a healthy cluster. When a leader's process dies, its kernel closes its connections,
-//! and refuses new ones because nobody listens. A follower that sees both need not wait for the lease.
+//! A follower neither campaigns nor votes while its leader's lease lasts, so that a badly connected node cannot disrupt
+//! a healthy cluster. When the leader's process exits, its kernel closes its connections and refuses new ones. A
+//! follower that observes both does not wait for the lease.
 //!
 //! ```text
-//!   connection closed ─▶ dial: refused? ─▶ forget the lease ─▶ a moment ─▶ pre-vote ─▶ election
-//!                             └─ connected, silence, no route: it may live, so the lease stays
+//!   connection closed ─▶ dial: refused? ─▶ suspend the lease ─▶ jitter ─▶ pre-vote ─▶ election
+//!                             └─ connected, timed out or unroutable: the leader may be alive, so the lease stays
 //! ```
 //!
-//! This only ends the waiting. Whoever wants to lead still needs a majority, and each voter decides by what it saw itself: a
-//! follower that alone lost its leader changes nothing. Nothing else rests on the lease: reads are confirmed by a majority.
+//! This only shortens the wait. A candidate still needs a quorum, and each voter acts on its own observation, so one
+//! follower that loses the leader changes nothing. Safety does not depend on the lease: a quorum confirms every
+//! linearizable read.
 //!
 //! A living leader's port can be closed for a moment too, by a proxy or a firewall. openraft then ignores the lease for the
 //! rest of the term, so [`SuspendedLease`] enforces it from the leader's next heartbeat on.
@@ -25,10 +26,10 @@ use openraft::raft::TransferLeaderRequest;
 use crate::handle::Handle;
 use crate::types::{Vote, VoteRequest, VoteResponse};
 
-/// Followers notice it at the same moment; each waits a part of this, so that one of them is first.
+/// The maximum random delay before campaigning. Followers notice the exit simultaneously, and would split the vote.
 const ELECTION_JITTER_MS_MAX: u64 = 40;
 
-/// The leadership whose lease openraft was told to forget, and the time of its last heartbeat since then.
+/// The leadership whose lease is disabled in openraft, and the time of its last heartbeat since then.
 #[derive(Debug, Default)]
 pub(super) struct SuspendedLease(Mutex<Option<(Vote, Option<Instant>)>>);
 
@@ -59,7 +60,7 @@ impl Handle {
         (is_valid && !request.leadership_transfer).then(|| VoteResponse::new(vote, None, false))
     }
 
-    /// Stands for election, because the process of the leader is gone. Does nothing when another node leads.
+    /// Campaigns because the process of the leader `gone` has exited. Does nothing if another node leads.
     pub(super) async fn start_fast_failover(&self, gone: NodeId) {
         let led_by = |handle: &Self| {
             let metrics = handle.raft.metrics();
@@ -68,7 +69,7 @@ impl Handle {
         };
         let Some(vote) = led_by(self) else { return };
         *self.inner.suspended_lease.lock() = Some((vote, None));
-        // The library's words for it: the leadership goes to somebody else than this node, whatever the lease.
+        // openraft disables the lease when it handles a transfer to another node.
         let forget_lease = TransferLeaderRequest::new(vote, gone, None);
         if self.raft.handle_transfer_leader(forget_lease).await.is_err() {
             return;
@@ -76,7 +77,7 @@ impl Handle {
         tracing::info!(leader = %gone, "leader's process has ended; starting fast failover");
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..=ELECTION_JITTER_MS_MAX))).await;
         if led_by(self) == Some(vote) && self.may_lead() {
-            // It only fails while this node ends.
+            // Fails only during shutdown.
             let _ = self.raft.trigger().elect(true).await;
         }
     }

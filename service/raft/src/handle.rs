@@ -1,4 +1,4 @@
-//! The rest of the program's view of the consensus: propose, read, look. No type of the consensus library leaves here.
+//! The interface of the Raft layer: proposals, reads and status. It exposes no openraft type.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -29,73 +29,73 @@ use crate::state_machine::leader_of;
 use crate::status::Status;
 use crate::{HoldfastRaft, StateReader};
 
-/// Proposals in flight on one node. Beyond that, more waiting does not make anything faster.
+/// The limit of proposals in flight on one node. A longer queue would not increase throughput.
 pub(super) const IN_FLIGHT_MAX: usize = 4_096;
-/// Proposals in flight beyond that, for what frees something: under overload releases must still get through.
-/// It exceeds the number of API connections, each of which has one request at a time, so no release is refused.
+/// Additional capacity for high-priority proposals, so that releases succeed under overload. It exceeds the number of
+/// API connections, each of which has one request at a time, so no release is rejected.
 const IN_FLIGHT_RESERVE: usize = 32_768;
-/// How long a proposal may take before its outcome is called unknown.
+/// The time after which the outcome of a proposal is reported as unknown.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits for the round that confirms the leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for the revision that it asks for.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a proposal has no outcome.
+/// The reason why a proposal has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// It was never handed to the log: certainly not applied.
+    /// Not applied: the proposal was never appended.
     #[error("this node is not the leader")]
     NotLeading,
-    /// It was never handed to the log, because those before it wait for a majority: certainly not applied.
+    /// Not applied: the proposal was never appended, because earlier ones are waiting for a quorum.
     #[error("the leader cannot reach a quorum")]
     NoQuorum,
-    /// It was never handed to the log: certainly not applied.
+    /// Not applied: the proposal was never appended.
     #[error("too many proposals are in flight")]
     Overloaded,
-    /// It was never handed to the log, because too little room is left on the disks for what it adds: certainly not applied.
+    /// Not applied: the proposal was never appended, because the disks lack free space for it.
     #[error("not enough free disk space")]
     DiskReserve,
-    /// It was never handed to the log: certainly not applied.
+    /// Not applied: the proposal was never appended.
     #[error("entry of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLarge {
         /// Its size.
         bytes: usize,
-        /// The bound.
+        /// The limit.
         bytes_max: usize,
     },
-    /// It needs a cluster level that some members lack. It was never handed to the log: certainly not applied.
+    /// Not applied: the proposal was never appended, because it needs a cluster level that some members lack.
     #[error(transparent)]
     LevelUnsupported(#[from] LevelUnsupported),
-    /// It may or may not be applied, now or later.
+    /// The proposal may have been applied, or may be applied later.
     #[error("{reason}")]
     Unknown {
-        /// What happened.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Why a read could not be made.
+/// The reason why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Only the leader answers for the cluster.
+    /// This node is not the leader.
     #[error("this node is not the leader")]
     NotLeading,
-    /// No majority confirmed the leader in time.
+    /// No quorum confirmed the leader in time.
     #[error("timed out waiting for a quorum to confirm the leader")]
     NoQuorum,
-    /// The revision did not come in time.
+    /// The node did not reach the revision in time.
     #[error("timed out waiting for revision {wanted}; this node is at revision {revision}")]
     NotReached {
-        /// What was asked for.
+        /// The requested revision.
         wanted: u64,
-        /// Where this node is.
+        /// This node's revision.
         revision: u64,
     },
-    /// The state cannot be read; the node is about to end.
+    /// The state cannot be read, and the node is about to stop.
     #[error("{reason}")]
     Failed {
-        /// What the storage said.
+        /// The storage error.
         reason: String,
     },
 }
@@ -106,7 +106,7 @@ impl From<Fault> for ReadError {
     }
 }
 
-/// What only ends things goes before new work, and gets through when there is too much of that.
+/// Returns a command's priority. Commands that free resources go before new work, and are admitted under overload.
 fn priority_of(command: &Command) -> ProposalPriority {
     match command {
         Command::EndSession { .. }
@@ -130,16 +130,16 @@ fn priority_of(command: &Command) -> ProposalPriority {
     }
 }
 
-/// What a round confirms.
+/// The result of a read-index round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ConfirmedReadIndex {
-    /// The leadership that lasted when the round began.
+    /// The leadership at the start of the round.
     leader: LeaderId,
-    /// The index of what was committed then.
+    /// The commit index at the start of the round.
     committed: u64,
 }
 
-/// One round that confirms that this node leads.
+/// Runs one heartbeat round to confirm that this node leads.
 pub(super) async fn confirm(raft: &HoldfastRaft) -> Result<ConfirmedReadIndex, ReadError> {
     let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(READ_TIMEOUT);
     match raft.get_read_linearizer(option).await {
@@ -153,12 +153,12 @@ pub(super) async fn confirm(raft: &HoldfastRaft) -> Result<ConfirmedReadIndex, R
     }
 }
 
-/// The node ends.
+/// The error for a read during shutdown.
 pub(super) fn stopped() -> ReadError {
     ReadError::Failed { reason: "Raft has stopped".to_owned() }
 }
 
-/// The consensus of one node. Cheap to clone.
+/// The Raft instance of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct Handle {
     pub(super) raft: HoldfastRaft,
@@ -181,18 +181,18 @@ pub(super) struct Inner {
     clock: Mutex<Option<ClockBase>>,
     pub(super) proposer: Arc<Proposer>,
     read_index: ReadIndexBatcher<ConfirmedReadIndex>,
-    /// Whether this node leads without a majority; kept by `majority`.
+    /// Whether this node leads without a quorum; maintained by `quorum`.
     pub(super) quorum_lost: watch::Sender<bool>,
-    /// Whether this node was removed from its cluster; kept by `removal`.
+    /// Whether this node was removed from its cluster; maintained by `removal`.
     pub(super) removed: watch::Sender<bool>,
-    /// When a leader last sent something to this node.
+    /// The time of the last append or heartbeat from a leader.
     last_leader_contact: Mutex<Option<Instant>>,
     pub(super) counters: Arc<RaftCounters>,
     consistency: ConsistencyCheck,
     pub(super) levels: Arc<Levels>,
 }
 
-/// What a handle is made of.
+/// The arguments of [`Handle::new`].
 pub(super) struct HandleParts {
     pub(super) raft: HoldfastRaft,
     pub(super) pool: PeerPool,
@@ -208,7 +208,7 @@ pub(super) struct HandleParts {
     pub(super) quorum_lost: watch::Sender<bool>,
 }
 
-/// The reading of the replicated clock when a leadership began to serve: the leader adds its own monotonic time.
+/// The replicated clock when a leadership began to serve. The leader adds its own monotonic time to it.
 #[derive(Debug, Clone, Copy)]
 struct ClockBase {
     leader: LeaderId,
@@ -217,7 +217,7 @@ struct ClockBase {
 }
 
 impl Handle {
-    /// The handle of a running consensus.
+    /// Creates the handle of a running Raft instance.
     pub(super) fn new(parts: HandleParts) -> Self {
         let HandleParts {
             raft,
@@ -261,46 +261,46 @@ impl Handle {
         }
     }
 
-    /// The cluster as this node knows it.
+    /// Returns this node's view of the cluster.
     pub fn status(&self) -> Arc<Status> {
         self.inner.status.borrow().clone()
     }
 
-    /// The cluster as this node knows it, and its changes.
+    /// Subscribes to [`Handle::status`].
     pub fn watch_status(&self) -> watch::Receiver<Arc<Status>> {
         self.inner.status.clone()
     }
 
-    /// A leader sent something.
+    /// Records an append or heartbeat from a leader.
     pub(super) fn record_leader_contact(&self) {
         *self.inner.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
-    /// How long no leader sent anything to this node. The consensus itself remembers a leader that is dead until it knows
-    /// another one.
+    /// Returns the time since the last contact from a leader. [`Status::leader`] does not show this: openraft reports a
+    /// dead leader until it learns of another.
     pub fn leader_silence(&self) -> Option<Duration> {
         let heard = *self.inner.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
         heard.map(|at| at.elapsed())
     }
 
-    /// The snapshot that this node receives or installs.
+    /// Returns the progress of the snapshot that this node is receiving or installing.
     pub fn arriving(&self) -> Option<IncomingBytes> {
         self.inner.counters.arriving()
     }
 
-    /// What this node has applied.
+    /// Returns the position up to which this node has applied the log.
     pub fn applied(&self) -> AppliedPosition {
         *self.inner.applied.borrow()
     }
 
-    /// Waits until this node has applied an entry, for ever if it never does.
+    /// Waits, without a timeout, until this node has applied the entry at `index`.
     pub async fn wait_applied(&self, index: u64) {
         let mut applied = self.inner.applied.clone();
-        // A closed channel means that the node ends.
+        // The channel closes only during shutdown.
         let _ = applied.wait_for(|mark| Some(index) <= mark.index).await;
     }
 
-    /// What this node knows of the members' states.
+    /// Returns the state of the consistency check.
     pub(super) fn consistency(&self) -> &ConsistencyCheck {
         &self.inner.consistency
     }
@@ -332,11 +332,11 @@ impl Handle {
         }
     }
 
-    /// Puts a command into the log and waits until it is durable on a majority and applied here. First raises the cluster
+    /// Appends a command to the log, and waits until it is committed and applied on this node. First raises the cluster
     /// level, if the command needs a higher one.
     ///
     /// # Errors
-    /// [`ProposeError`] tells whether the command can still happen.
+    /// [`ProposeError`] says whether the command may still be applied.
     pub async fn propose(
         &self,
         command: Command,
@@ -369,7 +369,7 @@ impl Handle {
             return Err(ProposeError::Overloaded);
         }
         let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority);
-        // Looked at after it was handed in: whoever refuses those that wait has seen it, or is seen here.
+        // Checked after queueing, so that a concurrent quorum loss either rejects this proposal or is seen here.
         if self.has_lost_quorum() && proposed.cancel() {
             return Err(ProposeError::NoQuorum);
         }
@@ -382,27 +382,30 @@ impl Handle {
         }
     }
 
-    /// Waits until a majority has confirmed, in a round that began after this call, that this node leads, and until
-    /// everything committed by then is applied here. Rounds are shared by all reads that wait.
+    /// Waits until a quorum has confirmed this node's leadership in a round that began after this call, and until the
+    /// entries committed by then are applied. Concurrent reads share a round.
     ///
     /// # Errors
-    /// [`ReadError`] when this node does not lead or cannot reach a majority.
+    /// [`ReadError`] when this node does not lead or cannot reach a quorum.
     pub async fn confirm_leadership(&self) -> Result<(), ReadError> {
         self.confirm(|_, _| true).await
     }
 
-    /// The same, but without waiting for what is committed and not applied here while the leadership that served before
-    /// still lasts. What anybody was answered is in the state then: a leadership answers only what it has applied, and has
-    /// applied all earlier ones before it serves. Unlike a read it may miss what a watcher on another node knows already,
-    /// and it never waits for a disk.
+    /// Like [`Handle::confirm_leadership`], but does not wait for committed entries to be applied if the leadership is
+    /// unchanged.
+    ///
+    /// The state then contains every write that was acknowledged to a client: a leader responds only after applying,
+    /// and applies all entries of earlier leaders before it serves. Unlike a linearizable read, it may miss a change
+    /// that a watcher on another node has seen. It never waits for a disk.
     ///
     /// # Errors
-    /// [`ReadError`] when this node does not lead or cannot reach a majority.
+    /// [`ReadError`] when this node does not lead or cannot reach a quorum.
     pub async fn confirm_unbroken_leadership(&self) -> Result<(), ReadError> {
         self.confirm(|before, now| before != now).await
     }
 
-    /// Confirms the leadership; `catches_up` says by that before and that of the round whether to wait for the state.
+    /// Confirms the leadership. `catches_up` receives the leadership before and during the round, and returns whether
+    /// to wait until the commit index is applied.
     async fn confirm(&self, catches_up: impl Fn(LeaderId, LeaderId) -> bool) -> Result<(), ReadError> {
         let Some(before) = self.inner.status.borrow().leading else { return Err(ReadError::NotLeading) };
         if seeded_bugs::active(SeededBug::LeadershipUnconfirmed) {
@@ -426,7 +429,7 @@ impl Handle {
     /// Waits until this node has applied a revision.
     ///
     /// # Errors
-    /// [`ReadError::NotReached`] when it does not come in time.
+    /// [`ReadError::NotReached`] on timeout.
     pub async fn wait_revision(&self, wanted: u64) -> Result<(), ReadError> {
         let mut applied = self.inner.applied.clone();
         let reached = applied.wait_for(|mark| wanted <= mark.revision.as_u64());
@@ -438,14 +441,14 @@ impl Handle {
         }
     }
 
-    /// Stops the consensus: nothing is proposed, voted or applied any more.
+    /// Stops Raft: the node proposes, votes and applies no more.
     pub async fn shutdown(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "Raft shutdown failed");
         }
     }
 
-    /// The first failure of this node's storage: the node must end, whatever it could still do.
+    /// Returns the first failure of this node's storage. After any such failure the node must stop.
     pub fn storage_failure(&self) -> Option<String> {
         let state = self.inner.state.current();
         let sticky_errors =
@@ -460,9 +463,9 @@ impl Handle {
         }
     }
 
-    /// Makes the state durable, so that the next start has less to apply again.
+    /// Makes the state durable, so that the next start replays fewer entries.
     pub async fn flush(&self) {
-        // What is on a disk that failed is left as it is, and a full one has no room for it.
+        // A failed disk is left untouched, and a full one has no space for the flush.
         if self.storage_failure().is_some() || Fullness::Spent <= self.inner.data.space().fullness {
             return;
         }
@@ -478,10 +481,10 @@ impl Handle {
         }
     }
 
-    /// Looks at this node's state at one moment. `reader` must not wait for anything.
+    /// Passes a consistent view of this node's state to `reader`, which must not wait for anything.
     ///
     /// # Errors
-    /// [`ReadError::Failed`] when the storage cannot answer.
+    /// [`ReadError::Failed`] when the storage fails.
     pub fn read<T>(
         &self,
         reader: impl FnOnce(&View<'_, StateReader<'_>>) -> Result<T, Fault>,

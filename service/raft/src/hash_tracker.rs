@@ -1,12 +1,12 @@
-//! What this node knows of its own state: the hash that is kept along with it, and whether it was proved wrong.
+//! Tracks the incremental hash of this node's state, and whether that state is known to be inconsistent.
 //!
 //! ```text
-//!   state machine ───── note ──▶ Witness ◀── says ── comparison with the other members
-//!   count of the rows ─ doubt ──────┘  └── withdrawn ──▶ neither leads nor answers clients
+//!   state machine ──── record ──────▶ HashTracker ◀── report ── consistency check
+//!   integrity scan ─── mark_damaged ──────┘  └── withdrawn ──▶ neither leads nor serves clients
 //! ```
 //!
-//! Members compare their hashes where they have one at the same log index. A busy cluster meets at every
-//! [`COMPARISON_INTERVAL`]th entry, where all of them end a batch; a quiet one at its last entries.
+//! Hashes are comparable only at the same log index. All members end a batch at every [`COMPARISON_INTERVAL`]th entry,
+//! which gives a busy cluster common indexes. An idle cluster compares at its last entries.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -23,46 +23,46 @@ use tokio::sync::watch;
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
 use crate::tables::RAFT_ROWS;
 
-/// The row of the hash.
+/// The key of the [`StoredHash`].
 pub(super) const HASH_KEY: [u8; 2] = [RAFT_ROWS, b'h'];
-/// The row of a state that was proved wrong. Only another state is without it again.
+/// The key of the marker of an inconsistent state. Only replacing the state removes it.
 const INCONSISTENT_KEY: [u8; 2] = [RAFT_ROWS, b'w'];
 const INCONSISTENT_MARKER: Kind = Kind { what: "state inconsistency marker", version: 1 };
 
-/// All members remember their hash after the entries whose index is a multiple of this.
+/// All members record their hash at the log indexes that are multiples of this.
 const COMPARISON_INTERVAL: u64 = 256;
-/// So many of those are remembered: a member that lags by more is compared once it has caught up.
+/// The number of periodic hashes kept. A member that lags further is compared once it has caught up.
 const PERIODIC_HASHES_MAX: usize = 32;
-/// So many batches are remembered beside them, wherever they ended.
+/// The number of hashes kept of the most recent batches, at any index.
 const LATEST_HASHES_MAX: usize = 16;
 
-/// Whether all members have a hash after this entry, and so end a batch with it.
+/// Whether all members end a batch with this entry and record their hash there.
 pub(super) const fn is_comparison_index(index: u64) -> bool {
     index.is_multiple_of(COMPARISON_INTERVAL)
 }
 
-/// The hash of a state, as its own row has it.
+/// The state hash, as stored in the state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct StoredHash {
-    /// The last log index before it was kept. Hashes that began at different ones say nothing about each other.
+    /// The log index after which hashing started. Hashes with different base indexes are not comparable.
     base_index: u64,
     hash: StateHash,
 }
 
 impl StoredHash {
-    /// The hash of a state that has applied the log up to an index.
+    /// Loads the hash of a state whose last applied index is `applied`, or computes it if none is stored.
     pub(super) fn load(state: &StateDb, applied: Option<u64>) -> Result<Self, StorageError> {
         if let Some(row) = state.get(&HASH_KEY)? {
             let damaged = |source| StorageError::Record { path: state.path().to_owned(), source };
             return codec::decode(&HASH_KEY, &row.into()).map_err(damaged);
         }
         let Some(base_index) = applied else { return Ok(Self::default()) };
-        // Whoever changes rows by other means than entries takes the row of their hash away.
+        // Code that changes rows outside the log deletes the stored hash.
         let recount = state.read(|view| scan_rows(view, || true))?.unwrap_or_default();
         Ok(Self { base_index, hash: recount.hash() })
     }
 
-    /// Takes in a batch, of which `own` is what it adds by itself; `before` is the state without it.
+    /// Updates the hash with a batch. `own` is the batch's own contribution, and `before` the state without the batch.
     pub(super) fn follow(
         &mut self,
         before: &impl Tables,
@@ -89,10 +89,11 @@ impl Encoded for StoredHash {
     }
 }
 
-/// Counts all rows of the core; nothing when `should_continue` breaks it off. It is asked after every row.
+/// Hashes all rows of the core's tables. Calls `should_continue` after every row, and returns `None` if that stops the
+/// scan.
 ///
 /// # Errors
-/// When rows cannot be read. That is no failure of the database for good: another state may take its place.
+/// When rows cannot be read. This does not fail the database permanently, so that the state can still be rebuilt.
 pub(super) fn scan_rows(
     view: &StateView<'_>,
     mut should_continue: impl FnMut() -> bool,
@@ -108,7 +109,7 @@ pub(super) fn scan_rows(
     Ok(is_complete.then_some(recount))
 }
 
-/// Whether the rows of a state are those that were hashed when they were written; nothing when the scan was stopped.
+/// Returns whether the rows match the stored hash, or `None` if the scan was stopped.
 ///
 /// # Errors
 /// As [`scan_rows`].
@@ -116,18 +117,18 @@ pub(super) fn verify_rows(
     view: &StateView<'_>,
     should_continue: impl FnMut() -> bool,
 ) -> Result<Option<bool>, StorageError> {
-    // Both are of the same moment.
+    // The hash and the rows come from the same view.
     let Some(row) = view.get(&HASH_KEY)? else { return Ok(Some(true)) };
     let Ok(stored) = codec::decode::<StoredHash>(&HASH_KEY, &row.into()) else { return Ok(Some(false)) };
     Ok(scan_rows(view, should_continue)?.map(|recount| recount.equals(stored.hash)))
 }
 
-/// What a node says of its state to another one.
+/// The state hashes that a node reports to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct HashReport {
     /// As [`StoredHash::base_index`].
     pub(super) base_index: u64,
-    /// What those whose hashes began where its own did can compare.
+    /// The hashes, comparable between nodes with the same base index.
     pub(super) testimony: Testimony,
 }
 
@@ -164,13 +165,13 @@ impl Encoded for HashReport {
     }
 }
 
-/// What is known of the present state.
+/// The recorded hashes of the current state.
 #[derive(Debug, Default)]
 struct HashHistory {
-    /// Counts the states that the node has had: what was found out about one must not fall on the next.
+    /// Increases whenever the state is replaced, so that a result for one state is never applied to the next.
     generation: u64,
     base_index: u64,
-    /// Whether its rows are not those that were written.
+    /// Whether an integrity scan found rows that do not match the hash.
     is_damaged: bool,
     periodic: VecDeque<(u64, StateHash)>,
     latest: VecDeque<(u64, StateHash)>,
@@ -193,7 +194,7 @@ impl HashHistory {
     }
 }
 
-/// Shared by the state machine and by all who must know whether its state is right.
+/// Shared by the state machine, the consistency check and the integrity scan.
 pub(super) struct HashTracker {
     state: StateHandle,
     history: Mutex<HashHistory>,
@@ -201,7 +202,7 @@ pub(super) struct HashTracker {
 }
 
 impl HashTracker {
-    /// The witness of a state machine that is about to be loaded.
+    /// Creates the tracker for a state machine that is about to be loaded.
     pub(super) fn new(state: StateHandle) -> Self {
         Self { state, history: Mutex::default(), withdrawn: watch::Sender::new(false) }
     }
@@ -210,14 +211,14 @@ impl HashTracker {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets the state, because another one is about to take its place. What is found out between this and
-    /// [`Self::load`] falls on neither.
+    /// Clears the history before the state is replaced. Results obtained between this call and [`Self::load`] apply to
+    /// neither state.
     pub(super) fn reset(&self) {
         let mut history = self.history();
         *history = HashHistory { generation: history.generation + 1, ..HashHistory::default() };
     }
 
-    /// Begins with a state that has taken its place.
+    /// Starts tracking a state that has become the current one.
     pub(super) fn load(
         &self,
         state: &StateDb,
@@ -235,12 +236,12 @@ impl HashTracker {
         Ok(())
     }
 
-    /// Notes the hash after a batch that ended with this entry.
+    /// Records the hash after a batch that ended at `index`.
     pub(super) fn record(&self, index: u64, stored: StoredHash) {
         self.history().record(index, stored.hash);
     }
 
-    /// What the node says of its state, and of which of its states.
+    /// Returns the generation of the current state and its report.
     pub(super) fn report(&self) -> (u64, HashReport) {
         let history = self.history();
         let hashes = history.periodic.iter().chain(&history.latest).copied().collect();
@@ -248,26 +249,26 @@ impl HashTracker {
         (history.generation, HashReport { base_index: history.base_index, testimony })
     }
 
-    /// The present state, and which of the node's states it is.
+    /// Returns the generation of the current state and its database.
     pub(super) fn current_state(&self) -> (u64, Arc<StateDb>) {
         let history = self.history();
         (history.generation, self.state.current())
     }
 
-    /// The rows of this state are not those that were written. Whether that is news.
+    /// Marks the state of this generation as damaged. Returns whether that changed anything.
     pub(super) fn mark_damaged(&self, generation: u64) -> bool {
         let mut history = self.history();
         history.generation == generation && !std::mem::replace(&mut history.is_damaged, true)
     }
 
-    /// Takes the node out of service until it has another state than this one, which was proved wrong. Whether it was in
-    /// service. Blocks.
+    /// Withdraws the node from service until the state of this generation is replaced. Returns whether that changed
+    /// anything. Blocks.
     ///
     /// # Errors
     /// When the database fails.
     pub(super) fn withdraw(&self, generation: u64) -> Result<bool, StorageError> {
         let state = {
-            // No other state can take the place of this one before the lock is free: it would bear the verdict.
+            // The lock prevents a replacement, which would put the marker into the new state.
             let history = self.history();
             if history.generation != generation || self.is_withdrawn() {
                 return Ok(false);
@@ -277,7 +278,7 @@ impl HashTracker {
             self.withdrawn.send_replace(true);
             state
         };
-        // A node that restarts must find the verdict, and not serve until it is passed again.
+        // The marker must be durable. Otherwise a restarted node would serve until the next check.
         state.flush()?;
         Ok(true)
     }
@@ -287,7 +288,7 @@ impl HashTracker {
         *self.withdrawn.borrow()
     }
 
-    /// The same, and its changes.
+    /// Subscribes to [`Self::is_withdrawn`].
     pub(super) fn watch_withdrawn(&self) -> watch::Receiver<bool> {
         self.withdrawn.subscribe()
     }

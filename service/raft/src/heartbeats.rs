@@ -29,7 +29,7 @@ pub(super) fn timing(heartbeat_ms: u64, election_ms_min: u64, election_ms_max: u
     }
 }
 
-/// Sends heartbeats while this node leads, the first one as soon as it is elected. Ends with the consensus.
+/// Sends heartbeats while this node leads, the first one as soon as it is elected. Returns when Raft stops.
 pub(super) async fn send(raft: HoldfastRaft, mut status: watch::Receiver<Arc<Status>>, interval: Duration) {
     while status.wait_for(|now| now.role == Role::Leader).await.is_ok() {
         if raft.trigger().heartbeat().await.is_err() {

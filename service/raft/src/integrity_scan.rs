@@ -1,6 +1,6 @@
-//! Counts the rows of the state anew, again and again: so damage is found that no write meets.
+//! Periodically verifies all rows against the state hash, to detect damage in rows that no write touches.
 //!
-//! It reads everything there is, and takes its time: nobody waits for it.
+//! The scan reads the whole state. Nothing waits for it, so it is throttled.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,22 +11,22 @@ use crate::Handle;
 use crate::counters::RaftCounters;
 use crate::hash_tracker::{HashTracker, verify_rows};
 
-/// So long it counts, ...
+/// The time that the scan runs between two pauses.
 const WORK_SLICE: Duration = Duration::from_millis(4);
-/// ... and so long it rests then: together a fiftieth of a processor.
+/// The pause after each slice, which limits the scan to 2 % of a CPU.
 const SLICE_PAUSE: Duration = Duration::from_millis(196);
-/// Rows between two looks at the clock.
+/// The number of rows between two readings of the clock.
 const ROWS_PER_CLOCK_CHECK: u32 = 64;
-/// Between the end of one count and the beginning of the next.
+/// The interval between the end of one scan and the start of the next.
 const SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
 
 impl Handle {
-    /// Counts again and again. Runs for the life of the node.
+    /// Scans the state periodically, for the life of the node.
     pub async fn scan_state(self) {
-        // The thread that counts has the database open, and must end with this task.
+        // The scanning thread keeps the database open, so it must stop with this task.
         let stop = CancellationToken::new();
         let _stopped = stop.clone().drop_guard();
-        // What a crash took from the state is applied again first: a count before that would miss damage in it.
+        // Wait for the replay of entries lost in a crash: an earlier scan would miss damage in their rows.
         let known = self.status().last_log_index.unwrap_or(0);
         self.wait_applied(known).await;
         loop {

@@ -1,13 +1,13 @@
-//! The consensus: openraft over our own log, state machine, network and encodings.
+//! The Raft layer: openraft with Holdfast's log store, state machine, network and encodings.
 //!
-//! Only this module names openraft, and none of its types leaves: the rest of the program proposes, reads and looks through
-//! [`Handle`]. This module knows nothing of HTTP, leases or waits; what happens in the state leaves through a channel of
-//! [`Notice`]s that the composition root connects.
+//! Only this crate depends on openraft, and it exposes none of its types. Other crates propose, read and observe
+//! through [`Handle`]. The crate knows nothing of HTTP, leases or waits: state changes leave it through a channel of
+//! [`Notice`]s.
 //!
 //! ```text
 //!   Handle ── propose ──► openraft ──► log_store ──► storage::log_db   (fsync, then acknowledged)
 //!                            │  └────► network ────► peer              (followers, the same bytes)
-//!                            └───────► state_machine ──► storage::state_db ──► Notice, answers
+//!                            └───────► state_machine ──► storage::state_db ──► Notice, responses
 //! ```
 
 mod addresses;
@@ -72,5 +72,5 @@ pub use start::{StartError, Started, start};
 pub use status::{Membership, Role, Status};
 pub use tables::StateReader;
 
-/// The running consensus.
+/// The openraft instance.
 type HoldfastRaft = openraft::Raft<types::TypeConfig, state_machine::StateMachine>;

@@ -1,17 +1,17 @@
-//! A member that no longer has what it acknowledged stays out, and says so.
+//! Detects a log that has lost acknowledged entries, and keeps its node out of the cluster.
 //!
-//! A disk that was put back to an older copy, or that confirmed writes which it never made, looks whole to its node. The leader
-//! that counted the acknowledgement can tell: its heartbeats name the last entry that it takes the member to have.
+//! A disk that was restored from an older copy, or that lost writes it had confirmed, looks intact to its node. The
+//! leader's heartbeats reveal the loss, because they name the last entry that the member acknowledged.
 //!
 //! ```text
 //!   heartbeat ─┬─ the log has that entry ─▶ nothing is missing
-//!              └─ it has not ─▶ noted on the disk ─▶ the node ends, and never starts on this disk again
+//!              └─ it does not ─▶ recorded on disk ─▶ the node exits, and never starts on this disk again
 //! ```
 //!
-//! Sending the entries again would not mend it: the node may have forgotten votes too, and nobody can tell it those (Ongaro,
-//! "Consensus: Bridging Theory and Practice", section 3.8). The leader must never be answered that such an entry is missing: the
-//! consensus library takes that for impossible. What nobody remembers stays unnoticed: a leader that was elected later knows
-//! nothing of what the one before it was told.
+//! Resending the entries would not be safe: the node may also have lost votes, which no peer can restore (Ongaro,
+//! "Consensus: Bridging Theory and Practice", section 3.8). The leader must never receive a conflict for such an entry,
+//! because openraft treats that as impossible. A loss goes undetected after a leader change, because a new leader does
+//! not know what was acknowledged to its predecessor.
 
 use holdfast_storage::sticky_error::StorageError;
 use tokio::sync::watch;
@@ -20,10 +20,10 @@ use crate::Handle;
 use crate::log_store::LogStore;
 use crate::types::{AppendEntriesResponse, LogId};
 
-/// Looks at what the consensus answers its leader, before that one hears it.
+/// Checks openraft's responses before they are sent to the leader.
 pub(super) struct LogRegressionCheck {
     log: LogStore,
-    /// Whether this process has found in the log what a leader took it to have.
+    /// Whether a heartbeat has matched the log since this process started.
     has_passed: watch::Sender<bool>,
 }
 
@@ -32,10 +32,10 @@ impl LogRegressionCheck {
         Self { log, has_passed: watch::Sender::default() }
     }
 
-    /// Looks at the answer to a heartbeat, whose leader takes this node to have the log up to `matching`.
+    /// Checks the response to a heartbeat whose leader has seen this node acknowledge `matching`.
     ///
     /// # Errors
-    /// When the log lacks that. It has failed for ever then, and the answer must not be sent.
+    /// When the log lacks that entry. The log has then failed permanently, and the response must not be sent.
     pub(super) async fn heartbeat(
         &self,
         matching: Option<LogId>,
@@ -53,8 +53,9 @@ impl LogRegressionCheck {
         Ok(())
     }
 
-    /// Waits until the answer to an append may be sent. A conflict is also how a leader finds out where two logs part, and only a
-    /// heartbeat tells that from a loss: so it waits for the first one.
+    /// Waits until the response to an append may be sent. Conflicts are normal while a leader searches for the point
+    /// where two logs diverge. Only a heartbeat distinguishes that from a loss, so a conflict waits for the first
+    /// heartbeat.
     pub(super) async fn append(&self, response: &AppendEntriesResponse) {
         if *response == AppendEntriesResponse::Conflict {
             // It cannot fail while the sender is borrowed.
@@ -64,7 +65,7 @@ impl LogRegressionCheck {
 }
 
 impl Handle {
-    /// What the log was found to lack of what this node had acknowledged.
+    /// Returns the error if the log was found to lack an acknowledged entry.
     pub fn log_regression(&self) -> Option<&StorageError> {
         self.inner.log.sticky_error().error().filter(|error| matches!(error, StorageError::Reverted { .. }))
     }

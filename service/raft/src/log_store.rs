@@ -1,9 +1,8 @@
 //! openraft's log storage over [`LogDb`].
 //!
-//! What is awaited and what is not follows openraft's rules for the order of IO: an append returns when its entries can
-//! be read and calls back when they are durable; a vote is durable, with everything written before it, when
-//! `save_vote` returns; the committed position, truncations and purges are only ordered. Whoever needs those durable
-//! awaits [`LogStore::wait_synced`].
+//! Durability follows openraft's rules for IO ordering. An append returns when its entries are readable, and calls back
+//! when they are durable. `save_vote` returns when the vote and all earlier writes are durable. The committed position,
+//! truncations and purges are only ordered; [`LogStore::wait_synced`] makes them durable.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -29,7 +28,7 @@ use crate::codec::{self, Encoded};
 use crate::level::supported_level;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
-/// One read for replication or apply holds no more than this and one entry: a request's entry is at most 2 MiB itself.
+/// A read for replication or apply returns at most this many bytes plus one entry, which is itself at most 2 MiB.
 const READ_BYTES_MAX: usize = 2 << 20;
 
 /// The log of this node. Clones share it; each is also a reader.
@@ -56,7 +55,7 @@ impl LogStore {
         }
     }
 
-    /// The first failure of the log's database, for ever.
+    /// The first failure of the log's database, which is permanent.
     pub(crate) fn sticky_error(&self) -> &StickyError {
         self.db.sticky_error()
     }
@@ -76,8 +75,8 @@ impl LogStore {
         self.db.stats()
     }
 
-    /// Returns when everything written so far is durable: a state must not be swapped in before the truncations that
-    /// precede it are, or a crash could leave entries in the log that contradict the state.
+    /// Waits until all earlier writes are durable. A state must not be installed before the truncations that precede it
+    /// are durable, or a crash could leave log entries that contradict it.
     ///
     /// # Errors
     /// When the database has failed.
@@ -87,8 +86,9 @@ impl LogStore {
         synced.await.unwrap_or_else(|_| Err(self.stopped()))
     }
 
-    /// Notes on the disk that the log lacks an entry which this node had acknowledged, and lets it fail: it takes no vote and no
-    /// entry any more, and is never opened again. That goes on when nobody waits for it. The log's first failure.
+    /// Durably records that the log lacks an entry that this node acknowledged, and fails the log: it accepts no more
+    /// votes or entries, and cannot be opened again. Completes even if the caller is cancelled. Returns the log's first
+    /// failure.
     pub(super) async fn fail_as_reverted(&self, acknowledged: LogId) -> StorageError {
         let row = MetaRow::Acknowledged;
         if let Err(error) = self.db.put_meta(row, &codec::encode(row.key(), &acknowledged)) {
@@ -96,7 +96,7 @@ impl LogStore {
         }
         let (sticky_error, reverted) = (self.sticky_error().clone(), self.reverted(acknowledged));
         let (done, failed) = callback();
-        // Not before the sync: a log that has failed syncs nothing.
+        // Fail only after the sync, because a failed log does not sync.
         self.db.sync(Box::new(move |_| done(Err(sticky_error.fail(reverted)))));
         failed.await.ok().and_then(Result::err).unwrap_or_else(|| self.stopped())
     }
@@ -105,7 +105,7 @@ impl LogStore {
         StorageError::Reverted { path: self.db.path().to_owned(), index: acknowledged.index }
     }
 
-    /// A callback that is dropped uncalled can only mean that the sync thread is gone.
+    /// The error for a callback that was dropped uncalled, which means that the sync thread has stopped.
     fn stopped(&self) -> StorageError {
         self.sticky_error()
             .check()
@@ -129,17 +129,17 @@ impl LogStore {
         entries.collect::<Result<_, _>>().map_err(io::Error::other)
     }
 
-    /// For whom this node voted last.
+    /// Returns the last saved vote.
     pub(super) fn vote(&self) -> io::Result<Option<Vote>> {
         self.read_meta(MetaRow::Vote)
     }
 
-    /// The last entry that was dropped from the beginning of the log.
+    /// Returns the id of the last purged entry.
     pub(super) fn purged(&self) -> io::Result<Option<LogId>> {
         self.read_meta(MetaRow::Purged)
     }
 
-    /// The next entries of a stream that ends where the log ends.
+    /// Reads the next chunk of `range` and advances it. The chunk is empty at the end of the log.
     fn next_entries(&self, range: &mut (u64, u64)) -> io::Result<VecDeque<Entry>> {
         let entries = self.entries(range.0, range.1, READ_BYTES_MAX)?;
         if let Some(last) = entries.last() {
@@ -172,7 +172,7 @@ impl LogStore {
 fn callback() -> (FlushCallback, oneshot::Receiver<Result<(), StorageError>>) {
     let (done, synced) = oneshot::channel();
     let call = move |result| {
-        // The one who waited may be gone, for instance at shutdown.
+        // The caller may have gone, for instance at shutdown.
         drop(done.send(result));
     };
     (Box::new(call), synced)

@@ -1,7 +1,8 @@
-//! Carries out one permitted membership step at a time, and finishes what a crash left half done.
+//! Executes membership changes one at a time, and completes those that a crash interrupted.
 //!
-//! A change of the voters has two entries: one with both sets of voters, then one with the new set alone. A leader that dies
-//! between them leaves the cluster able to work, with a majority of both sets; the next leader writes the second entry.
+//! A change of voters uses joint consensus: one entry with both voter sets, then one with only the new set. If the
+//! leader crashes between them, the cluster keeps working with a quorum of both sets, and the next leader writes the
+//! second entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,28 +25,28 @@ use crate::state_machine::leader_of;
 use crate::status::{Role, Status};
 use crate::types::{LogId, TypeConfig};
 
-/// How long a change may take before its outcome is called unknown: two entries and a slow disk.
+/// The time after which the outcome of a change is reported as unknown. It allows for two entries on a slow disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a step waits for a member that has not answered since the step was asked for.
+/// The time that a step waits for a member that has not acknowledged the leader since the step was requested.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a half-done change of this very leadership may stand before it counts as left behind.
+/// The time after which a joint configuration written by the current leader counts as abandoned.
 const JOINT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Why a membership step did not happen.
+/// The reason why a membership step failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// This node does not lead: certainly nothing happened.
+    /// This node is not the leader. Nothing changed.
     #[error("this node is not the leader")]
     NotLeading,
-    /// The caller saw another membership.
+    /// The membership differs from the one that the caller expects.
     #[error("membership has changed: it is {actual}, but the request expects {expected}")]
     Changed {
-        /// What the caller saw.
+        /// The expected membership log id.
         expected: String,
-        /// What there is.
+        /// The current membership log id.
         actual: String,
     },
-    /// It is not safe now.
+    /// The step is not safe at the moment.
     #[error("{0}")]
     Refused(#[from] StepRefusal),
     /// The node is a member with another name, role or address than the request to add it has.
@@ -54,16 +55,16 @@ pub enum MembershipError {
     /// The node is not connected well enough to lead.
     #[error("node {0} cannot connect to all voters that are up, so it cannot become the leader yet")]
     PartlyConnected(NodeId),
-    /// The member was not found at its new address alone.
+    /// The member is not at its new address, or still runs at its old one.
     #[error("{0}; nothing was changed")]
     Unverified(String),
     /// The node to add lacks the cluster's level, or did not report its own.
     #[error(transparent)]
     LevelUnsupported(#[from] LevelUnsupported),
-    /// It may or may not happen.
+    /// The step may or may not take effect.
     #[error("{reason}")]
     Unknown {
-        /// What happened.
+        /// The cause.
         reason: String,
     },
 }
@@ -82,10 +83,10 @@ impl From<ReadError> for MembershipError {
 }
 
 impl Handle {
-    /// Makes this node the only member of a new cluster. Harmless when it is a member already.
+    /// Bootstraps a cluster with this node as its only member. Does nothing if the node is already a member.
     ///
     /// # Errors
-    /// [`MembershipError::Unknown`] when the consensus failed.
+    /// [`MembershipError::Unknown`] when Raft fails.
     pub async fn initialize(&self, member: Member) -> Result<(), MembershipError> {
         let members = BTreeMap::from([(self.status().node, member)]);
         match self.raft.initialize(members).await {
@@ -94,7 +95,7 @@ impl Handle {
         }
     }
 
-    /// Adds a node that does not vote: a learner, or an observer for good. Adding the same one again changes nothing.
+    /// Adds a non-voter: a learner, or a permanent observer. Adding the same member again changes nothing.
     ///
     /// # Errors
     /// [`MembershipError`]; nothing has changed unless it is `Unknown`.
@@ -108,7 +109,7 @@ impl Handle {
         if status.membership.is_settled()
             && let Some(known) = status.membership.members.get(&id)
         {
-            // A leader that was deposed does not know what came since.
+            // A deposed leader does not know the current membership.
             self.confirm_leadership().await?;
             return if *known == member { Ok(()) } else { Err(MembershipError::OtherMember(id)) };
         }
@@ -130,7 +131,8 @@ impl Handle {
         self.change(Step::Promote(id), promote, expected).await
     }
 
-    /// Removes a member for ever. A leader that is to go hands over first and leaves the removal to its successor.
+    /// Removes a member permanently. To remove itself, the leader transfers its leadership and leaves the removal to
+    /// its successor.
     ///
     /// # Errors
     /// As [`Handle::add_learner`]; `NotLeading` after the leadership was transferred.
@@ -139,9 +141,9 @@ impl Handle {
             let (status, _) =
                 self.permitted(|status, members| check(Step::Remove(id), expected, status, members)).await?;
             return Err(match self.transfer(None).await {
-                // Whoever leads now, or will: the removal itself has certainly not begun.
+                // Whatever the outcome of the transfer, the removal has not started.
                 Ok(_) | Err(MembershipError::Unknown { .. }) => MembershipError::NotLeading,
-                // None of the others can lead, so none counts.
+                // No other voter can lead, so none counts as ready.
                 Err(
                     MembershipError::Refused(StepRefusal::NotCaughtUp { .. })
                     | MembershipError::PartlyConnected(_),
@@ -168,14 +170,15 @@ impl Handle {
         if status.leading.is_some() { Ok(status) } else { Err(MembershipError::NotLeading) }
     }
 
-    /// Decides on a step by what this node sees as the leader, and says under which membership it was permitted. Members count
-    /// as live that have answered since this call; a refusal that an answer could change waits a moment for it.
+    /// Runs `decide` on this leader's view of the members, and returns its result with the status that it used. A
+    /// member is live if it has acknowledged the leader since this call. A rejection that an acknowledgement could lift
+    /// is retried briefly.
     pub(super) async fn permitted<T>(
         &self,
         decide: impl Fn(&Status, &Members) -> Result<T, MembershipError>,
     ) -> Result<(Arc<Status>, T), MembershipError> {
         let begun = Instant::now();
-        // Answers come at once then, not with the next heartbeat that is due. It only fails while this node ends.
+        // Get acknowledgements without waiting for the next scheduled heartbeat. Fails only during shutdown.
         let _ = self.raft.trigger().heartbeat().await;
         let mut watch = self.watch_status();
         loop {
@@ -194,11 +197,11 @@ impl Handle {
         }
     }
 
-    /// What the rules want to know.
+    /// Returns the input of the membership rules.
     fn members(&self, status: &Status, since: Instant) -> Result<Members, MembershipError> {
         let applied = self.applied().index;
         let in_force = status.membership.log_id.as_deref().and_then(parse_log_id);
-        // An id that was removed is remembered once the entry that removed it is applied.
+        // The state lists a removed id only once the removing entry is applied.
         let is_applied = in_force.is_some_and(|id| Some(id.index()) <= applied);
         let removed = self.read(|view| view.removed_nodes())?.into_iter().collect();
         let observed = observed_members(status, since);
@@ -228,7 +231,7 @@ impl Handle {
             let _all = self.inner.in_flight.acquire_many(all).await;
             tokio::time::sleep(Duration::from_secs(2)).await;
         }
-        // On a task of its own: a caller that hangs up must not leave it half done.
+        // Spawned, so that a caller that disconnects cannot leave the change half done.
         let changing = tokio::spawn({
             let raft = self.raft.clone();
             async move {
@@ -237,7 +240,7 @@ impl Handle {
             }
         });
         let result = match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
-            // The task goes on, and ends when its entry is committed or discarded.
+            // The task continues until its entry is committed or discarded.
             Err(_) => return Err(unknown("timed out waiting for a quorum")),
             Ok(ended) => ended.map_err(unknown)?,
         };
@@ -246,16 +249,17 @@ impl Handle {
             Err(RaftError::APIError(error)) => return Err(self.change_error(error, from, expected).await),
             Err(RaftError::Fatal(fatal)) => return Err(unknown(fatal)),
         };
-        // The next step may follow at once: it must not find this one unfinished.
+        // Wait until the status shows the change, because the next step may follow immediately.
         let mut watch = self.watch_status();
         let seen =
             watch.wait_for(|now| now.membership.committed && now.membership.log_id.as_ref() == Some(&done));
-        // Committed it is either way; only the sight of it may lag.
+        // The change is committed even if the status lags.
         let _ = tokio::time::timeout(JOINT_RETRY_DELAY, seen).await;
         Ok(())
     }
 
-    /// What a failed change came to. It has two entries, and only a refusal of the first one says that nothing happened.
+    /// Maps the error of a failed change. A change has two entries, and only a rejection of the first proves that
+    /// nothing changed.
     async fn change_error(
         &self,
         error: ClientWriteError<TypeConfig>,
@@ -294,7 +298,7 @@ impl Handle {
         }
     }
 
-    /// Finishes a change whose leader died between its two entries. Runs for the life of the node.
+    /// Completes changes whose leader crashed between their two entries. Runs for the life of the node.
     pub async fn finish_joint_changes(self) {
         let mut watch = self.watch_status();
         loop {
@@ -303,7 +307,7 @@ impl Handle {
             };
             let id = found.membership.log_id.as_deref().and_then(parse_log_id);
             if id.as_ref().map(leader_of) == found.leading {
-                // This node carries it out itself, and is done before this.
+                // This leader wrote the joint entry, and normally completes the change within this delay.
                 tokio::time::sleep(JOINT_RETRY_DELAY).await;
                 if self.status().membership.log_id != found.membership.log_id {
                     continue;
@@ -326,7 +330,8 @@ impl Handle {
     }
 }
 
-/// What this node has heard of the members, and nothing of its state. Those count as live that have answered since then.
+/// Returns the members as seen in the status alone, without reading the state. A member is live if it has acknowledged
+/// the leader after `since`.
 pub(super) fn observed_members(status: &Status, since: Instant) -> Members {
     Members {
         leader: status.node,
@@ -349,7 +354,8 @@ fn is_half_done(status: &Status) -> bool {
         && status.membership.committed
 }
 
-/// Checks a step against the membership that its caller saw, and then against the rules. The membership that it changes.
+/// Checks a step against the expected membership and then against the rules. Returns the log id of the membership that
+/// it changes.
 pub(super) fn check(
     step: Step,
     expected: &str,
@@ -367,13 +373,13 @@ pub(super) fn check(
     parse_log_id(expected).ok_or_else(changed)
 }
 
-/// A log id as clients compare it.
+/// Formats a log id for clients.
 pub(super) fn log_id_text(id: &LogId) -> String {
     let leader = id.committed_leader_id();
     format!("{}-{}-{}", leader.term, leader.node_id, id.index())
 }
 
-/// The log id of such a text.
+/// The inverse of [`log_id_text`].
 fn parse_log_id(text: &str) -> Option<LogId> {
     let mut parts = text.splitn(3, '-');
     let (term, node, index) = (parts.next()?, parts.next()?, parts.next()?);

@@ -1,4 +1,4 @@
-//! What becomes of a membership change whose leader died between its two entries.
+//! Tests the recovery of a membership change whose leader crashed between its two entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ async fn an_interrupted_joint_change_is_completed() {
     let leads = status.wait_for(|now| now.leading.is_some() && now.membership.is_settled());
     drop(tokio::time::timeout(STEP_TIMEOUT, leads).await.unwrap().unwrap());
 
-    // The first entry of a change, as a leader leaves it that dies then. The sets are equal: one node alone can commit both.
+    // The joint entry that a crashed leader leaves behind. The sets are equal, so that a single node can commit it.
     let voters = BTreeSet::from([node]);
     let members = BTreeMap::from([(node, Member::default())]);
     let joint = Membership::new(vec![voters.clone(), voters.clone()], members).unwrap();

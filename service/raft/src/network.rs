@@ -1,7 +1,7 @@
-//! Raft messages over the peers' transport: what this node sends, and how it answers what others send.
+//! Sends Raft messages over the peer transport, and encodes and decodes the envelope of responses.
 //!
-//! Appends have their own connection. Votes, pre-votes, heartbeats and the transfer of leadership share another, so that a
-//! follower that is busy with a megabyte of entries still hears its leader. Snapshots have a third.
+//! Appends have their own connection. Votes, pre-votes, heartbeats and leadership transfers share a second, so that
+//! heartbeats never queue behind a megabyte of entries. Snapshots use a third.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,18 +28,18 @@ use crate::types::{
 pub(crate) const KIND_APPEND: u8 = 1;
 /// A request for a vote.
 pub(crate) const KIND_VOTE: u8 = 2;
-/// The question whether a vote would be given.
+/// A request for a pre-vote.
 pub(crate) const KIND_PRE_VOTE: u8 = 3;
-/// The request to lead.
+/// A leadership transfer.
 pub(crate) const KIND_TRANSFER: u8 = 4;
-/// The question how the disk does.
+/// The request for a node's disk report.
 pub(crate) const KIND_DISK: u8 = 16;
 
-/// How long a follower may take to make entries durable and answer. Longer than any sound fsync: the leader keeps its place
-/// by heartbeats meanwhile, and giving up early would only send the same entries again.
+/// The time that a follower has to make entries durable and respond. It exceeds any healthy fsync: heartbeats maintain
+/// the leadership meanwhile, and an earlier timeout would only resend the same entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes connections to members.
+/// Creates openraft's connections to members.
 pub(crate) struct ConnectionFactory {
     pool: PeerPool,
     node: NodeId,
@@ -47,7 +47,7 @@ pub(crate) struct ConnectionFactory {
 }
 
 impl ConnectionFactory {
-    /// The network of one node.
+    /// Creates the factory of one node.
     pub(super) fn new(pool: PeerPool, node: NodeId, catch_up_tracker: Arc<CatchUpTracker>) -> Self {
         Self { pool, node, catch_up_tracker }
     }
@@ -79,14 +79,14 @@ impl RaftNetworkFactory<TypeConfig> for ConnectionFactory {
     }
 }
 
-/// One use of one peer.
+/// One of openraft's connections to a peer.
 pub(crate) struct RaftConnection {
     node: NodeId,
     target: NodeId,
     pool: PeerPool,
     /// The peer at the address that it had when openraft asked for this connection.
     peer: Peer,
-    /// Which connection carries appends: heartbeats do not queue behind entries.
+    /// The channel for append requests. Heartbeats use another one than entries.
     appends: CallChannel,
     catch_up_tracker: Arc<CatchUpTracker>,
     /// Whether a snapshot was offered on it.
@@ -112,7 +112,8 @@ impl RaftConnection {
         decode_response(&response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
-    /// What a failed call means to the consensus: unreachable backs off, everything else is tried again at once.
+    /// Maps a failed call to openraft's error. openraft backs off after `Unreachable`, and retries the others
+    /// immediately.
     fn failed(&self, error: &CallError, action: RPCTypes, timeout: Duration) -> RPCError<TypeConfig> {
         match error {
             CallError::NotSent(NotSent::Unreachable(_) | NotSent::Closed) => {
@@ -201,7 +202,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
-        // Once only: nothing is kept for a member that is not there, however often it is tried.
+        // Only on the first attempt, so that retries to an absent member do not keep the log for it.
         let is_first = !std::mem::replace(&mut self.has_offered_snapshot, true);
         if is_first && self.catch_up_tracker.register(self.target, Instant::now()).await {
             let newer = std::io::Error::other("a newer snapshot is available");
@@ -223,7 +224,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                 return Err(StreamingError::Closed(closed));
             }
         };
-        // The snapshot is held until here, so that nobody removes its files.
+        // Holding the snapshot until here keeps its files from being removed.
         let response = sent.map_err(|error| {
             if error.is_damage_here() {
                 tracing::warn!(%error, "local snapshot is damaged");
@@ -249,12 +250,12 @@ fn transfer_failed(error: &TransferError) -> StreamingError<TypeConfig> {
     }
 }
 
-/// What goes ahead of the files of a snapshot.
+/// The header that precedes the files of a snapshot.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotHeader {
-    /// The leadership that sends it.
+    /// The sender's vote.
     pub vote: Vote,
-    /// The sender's manifest: what it contains, and its files with their checksums.
+    /// The snapshot's manifest: its metadata, and its files with their checksums.
     pub manifest: Bytes,
 }
 
@@ -271,12 +272,12 @@ impl Encoded for SnapshotHeader {
     }
 }
 
-/// The first byte of an answer: the message follows.
+/// The first byte of a response that carries a message.
 const RESPONSE_OK: u8 = 0;
-/// The first byte of an answer: the reason follows, as text.
+/// The first byte of a response that carries an error text.
 const RESPONSE_ERROR: u8 = 1;
 
-/// An answer that carries a message.
+/// Encodes a successful response.
 pub(crate) fn encode_response<T: Encoded>(message: &T) -> Bytes {
     let record = codec::encode(&[], message);
     let mut out = BytesMut::with_capacity(1 + record.len());
@@ -285,17 +286,17 @@ pub(crate) fn encode_response<T: Encoded>(message: &T) -> Bytes {
     out.freeze()
 }
 
-/// An answer that says why there is none.
+/// Encodes an error response.
 pub(crate) fn encode_error(reason: &dyn std::fmt::Display) -> Bytes {
     let mut out = vec![RESPONSE_ERROR];
     out.extend_from_slice(reason.to_string().as_bytes());
     Bytes::from(out)
 }
 
-/// What a peer answered, or why it did not.
+/// Decodes a peer's response.
 ///
 /// # Errors
-/// The peer's reason, or that its answer cannot be read.
+/// The peer's error, or a decoding error.
 pub(super) fn decode_response<T: Encoded>(response: &Bytes) -> Result<T, AnyError> {
     match response.first() {
         Some(&RESPONSE_OK) => codec::decode(&[], &response.slice(1..)).map_err(|error| AnyError::new(&error)),

@@ -1,4 +1,4 @@
-//! What this node answers its peers: the other half of `network`.
+//! Serves the Raft calls of peers: the receiving side of `network`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ pub struct RaftPeers {
 }
 
 impl RaftPeers {
-    /// The service of one node.
+    /// Creates the service of one node.
     pub fn new(handle: Handle, pool: PeerPool, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) -> Self {
         let counters = Arc::clone(&handle.inner.counters);
         let snapshot_receiver = SnapshotReceiver::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
@@ -77,8 +77,8 @@ impl RaftPeers {
             KIND_APPEND => {
                 let request = codec::decode_append(payload)?;
                 self.handle.record_leader_contact();
-                // Appends without entries come on the other connection too, and there an answer promises that all before them
-                // is on the disk.
+                // Empty appends also arrive on the append channel, where a response promises that all earlier entries
+                // are durable.
                 if channel == CallChannel::Control && request.entries.is_empty() {
                     return self.heartbeat(request).await;
                 }
@@ -123,9 +123,10 @@ impl RaftPeers {
         })
     }
 
-    /// Answers a heartbeat as soon as the consensus has taken it. Its own answer waits until everything before it is on the
-    /// disk; the leader counts heartbeats as signs of life only, and a slow disk must neither cost it its leadership nor keep
-    /// those waiting who renew a session or read.
+    /// Acknowledges a heartbeat as soon as openraft has processed it.
+    ///
+    /// openraft's own response waits until all earlier entries are durable. The leader uses heartbeats only for
+    /// liveness, and a slow disk must neither cost it the leadership nor delay keepalives and reads.
     async fn heartbeat(
         &self,
         request: AppendEntriesRequest,
@@ -133,13 +134,13 @@ impl RaftPeers {
         let (leadership, matching) = (request.vote, request.prev_log_id);
         self.handle.inner.suspended_lease.renew(leadership);
         let appended = self.raft().append_entries(request);
-        // Asked after the heartbeat was handed in, so answered after it was taken. Whoever has voted for another leadership,
-        // or has lost a part of its log, gives no sign of life.
+        // Queued after the heartbeat, so it runs after the heartbeat was processed. A node that has voted for another
+        // leader, or has lost part of its log, must not acknowledge.
         let follows = async {
             let (sender, receiver) = oneshot::channel();
             let queued = self.raft().external_request(move |state| {
                 let follows = *state.vote_ref() == leadership && matching.as_ref() <= state.log_ids.last();
-                // Nobody waits for it when the heartbeat was answered first.
+                // The receiver is gone if openraft responded first.
                 let _ = sender.send(follows);
             });
             queued.await.is_ok() && receiver.await.unwrap_or(false)
@@ -170,15 +171,17 @@ impl RaftPeers {
         } else {
             let snapshot = StoredSnapshot { meta, snapshot: SnapshotFiles::Received(incoming) };
             let response = self.raft().install_full_snapshot(vote, snapshot).await?;
-            // The consensus answers at once when the log has all that the snapshot has, and that may not be on the disk yet.
+            // openraft responds immediately if the log already covers the snapshot, but those entries may not be
+            // durable yet.
             self.handle.inner.log.wait_synced().await?;
             response
         };
-        // It is installed and lies with the others, or this node needs none.
+        // The snapshot has moved into the store, or was not needed.
         self.snapshot_receiver.clear().await;
         drop(permit);
         if is_for_rebuild {
-            // The consensus must not count on snapshots that went with the state before. It only fails while this node ends.
+            // The old snapshots were removed with the old state, so openraft needs a new one. Fails only during
+            // shutdown.
             let _ = self.raft().trigger().snapshot().await;
         }
         Ok(encode_response(&response))
@@ -202,7 +205,7 @@ impl PeerService for RaftPeers {
         if hello.cluster_id.is_empty() {
             return Err(Refusal::NotAccepting);
         }
-        // The cluster's id is on the disk before the first message is answered: this disk never serves another cluster.
+        // Persist the cluster id before responding to any message, so that this disk never serves another cluster.
         let (data, cluster_id) = (Arc::clone(&self.data), hello.cluster_id.clone());
         let adopted = tokio::task::spawn_blocking(move || data.join_cluster(&cluster_id)).await;
         match adopted {
@@ -254,7 +257,7 @@ impl PeerService for RaftPeers {
         stop: &CancellationToken,
     ) -> Result<PathBuf, String> {
         let header: SnapshotHeader = codec::decode(&[], header).map_err(|error| error.to_string())?;
-        // Who led before may not know it yet, and must not take the place of who leads.
+        // A deposed leader may still be sending, and must not displace the current leader's transfer.
         let known = self.raft().metrics().borrow_watched().vote;
         if header.vote < known {
             return Err(format!("node {from} is no longer the leader"));

@@ -1,4 +1,4 @@
-//! What a follower answers to heartbeats, and to appends that do not fit its log.
+//! Tests of a follower's responses to heartbeats and to conflicting appends.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ async fn follower(dir: &TempDir) -> (RaftPeers, Handle) {
     (RaftPeers::new(started.handle.clone(), pool, data, started.snapshots), started.handle)
 }
 
-/// The answer, or why there is none.
+/// Sends an append request, and returns the response or the error message.
 async fn send_append(
     peers: &RaftPeers,
     channel: CallChannel,
@@ -108,7 +108,7 @@ async fn a_conflict_is_reported_after_a_heartbeat_rules_out_a_regression() {
 async fn a_regressed_log_fails_and_reports_no_conflict() {
     let dir = TempDir::new().unwrap();
     let (peers, handle) = follower(&dir).await;
-    // The consensus answers in order, and the append is handed in first.
+    // openraft responds in order, and the append is submitted first.
     let refusal = tokio::select! {
         biased;
         response = send_append(&peers, CallChannel::Append, heartbeat(3, Some(5))) => panic!("the leader received {response:?}"),

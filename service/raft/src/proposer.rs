@@ -1,15 +1,15 @@
-//! Proposals on their way into the log: those that wait go together.
+//! Group commit: proposals that are queued together are appended together.
 //!
 //! ```text
 //!   request ─┐
 //!   request ─┼─▶ queue ──▶ group ──▶ one append, one sync and one message to each follower
 //!   request ─┘     ▲
-//!                  └── whoever comes while a group is under way waits for the next one
+//!                  └── proposals that arrive while a group is in flight wait for the next one
 //! ```
 //!
-//! An entry costs little, a group of them costs a round of the whole cluster. So the next group begins when the last one has its
-//! answers, and load makes groups larger instead of more. Only a group that could not be larger goes beside another one, for
-//! disks and networks where a round takes long. There is no timer: a lone proposal goes at once.
+//! An entry is cheap, but each group costs a replication round. The next group therefore starts when the previous one
+//! has its results, so load makes groups larger rather than more frequent. Only a full group runs concurrently with
+//! another, which helps on slow disks and networks. There is no timer: a single proposal is appended immediately.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,39 +24,39 @@ use tokio::sync::oneshot;
 use crate::types::{ApplyResponse, ProposalBytes, TypeConfig};
 use crate::{HoldfastRaft, ProposeError};
 
-/// Groups under way, when there is enough for more than one.
+/// The maximum number of groups in flight.
 const GROUPS_MAX: usize = 2;
-/// Proposals of a group: more would make the first of them wait for the last.
+/// The maximum number of proposals in a group, which bounds the latency of its first one.
 const GROUP_PROPOSALS_MAX: usize = 256;
-/// A group is closed when it has so many bytes; its last proposal may be a large one.
+/// A group is closed at this size. Its last proposal may exceed it.
 const GROUP_BYTES_MAX: usize = 1 << 20;
-/// The clients of the last group ask again at the same time. While requests come in, a group waits for them: so many times it
-/// lets everything else run that is ready, ...
+/// The maximum number of times that a group yields to other tasks to collect requests. The clients of the previous
+/// group tend to send their next requests together.
 const GATHER_YIELDS_MAX: usize = 32;
-/// ... and no longer once so many times in a row nothing came.
+/// Collecting stops after this many consecutive yields without a new proposal.
 const IDLE_YIELDS_MAX: usize = 3;
 
-/// The way into the log.
+/// Queues proposals and appends them in groups.
 #[derive(Debug, Default)]
 pub(super) struct Proposer {
     queue: Mutex<ProposalQueue>,
 }
 
-/// When a proposal's turn comes.
+/// The priority of a proposal in the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ProposalPriority {
-    /// Before new work: it frees something that others may wait for.
+    /// Before new work, because it frees something that other clients may be waiting for.
     High,
-    /// In the order in which proposals came.
+    /// In order of arrival.
     Normal,
 }
 
-/// Invariant: proposals wait only while a group is under way, or a task is about to take them.
+/// Invariant: proposals are queued only while a group is in flight or a task is about to take them.
 #[derive(Debug, Default)]
 struct ProposalQueue {
     high: VecDeque<QueuedProposal>,
     normal: VecDeque<QueuedProposal>,
-    /// Bytes of those that wait.
+    /// The total size of the queued proposals.
     bytes: usize,
     groups: usize,
     next_ticket: u64,
@@ -67,12 +67,12 @@ impl ProposalQueue {
         self.high.len() + self.normal.len()
     }
 
-    /// Whether those that wait fill a group.
+    /// Whether the queued proposals fill a group.
     fn fills_group(&self) -> bool {
         GROUP_PROPOSALS_MAX <= self.waiting() || GROUP_BYTES_MAX <= self.bytes
     }
 
-    /// Whether one more group may begin, beside so many others.
+    /// Whether another group may start while `others` are in flight.
     fn may_begin(&self, others: usize) -> bool {
         others == 0 || (others < GROUPS_MAX && self.fills_group())
     }
@@ -85,7 +85,7 @@ struct QueuedProposal {
     response: oneshot::Sender<Result<Applied, ProposeError>>,
 }
 
-/// A proposal that was handed in. Dropping it gives it up: it does not enter the log if it has not yet.
+/// A submitted proposal. Dropping it removes it from the queue, if it is still there.
 #[must_use = "a proposal that is dropped may never be made"]
 pub(super) struct PendingProposal<'a> {
     proposer: &'a Proposer,
@@ -94,7 +94,7 @@ pub(super) struct PendingProposal<'a> {
 }
 
 impl Proposer {
-    /// Hands in an encoded proposal.
+    /// Queues an encoded proposal.
     pub(super) fn propose(
         self: &Arc<Self>,
         raft: &HoldfastRaft,
@@ -137,7 +137,7 @@ impl Proposer {
         }
     }
 
-    /// Refuses all that wait, because those before them get no answers: none of them enters the log.
+    /// Rejects all queued proposals after a quorum loss. None of them is appended.
     pub(super) fn reject_queued(&self) {
         let refused: Vec<QueuedProposal> = {
             let mut queue = self.queue();
@@ -146,12 +146,13 @@ impl Proposer {
             high.into_iter().chain(std::mem::take(&mut queue.normal)).collect()
         };
         for waiting in refused {
-            // Whoever asked may be gone.
+            // The caller may have gone.
             let _ = waiting.response.send(Err(ProposeError::NoQuorum));
         }
     }
 
-    /// The next group; nothing when nobody waits or another group will take them, and then the caller makes no more.
+    /// Takes the next group. Returns `None`, after which the calling task must stop, if the queue is empty or left to
+    /// another task.
     fn next_group(&self) -> Option<Vec<QueuedProposal>> {
         let mut queue = self.queue();
         if queue.waiting() == 0 || !queue.may_begin(queue.groups - 1) {
@@ -170,16 +171,16 @@ impl Proposer {
 }
 
 impl PendingProposal<'_> {
-    /// The outcome, once a majority has the entry and it is applied here.
+    /// Waits until the entry is committed and applied on this node.
     ///
     /// # Errors
-    /// [`ProposeError`] tells whether it can still happen.
+    /// [`ProposeError`] says whether the proposal may still be applied.
     pub(super) async fn outcome(&mut self) -> Result<Applied, ProposeError> {
         let stopped = || ProposeError::Unknown { reason: "Raft has stopped".to_owned() };
         (&mut self.response).await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// Takes the proposal back; whether it has certainly not entered the log.
+    /// Removes the proposal from the queue. Returns `true` if it was still queued, and so will never be appended.
     pub(super) fn cancel(&self) -> bool {
         let mut queue = self.proposer.queue();
         let ProposalQueue { high, normal, bytes, .. } = &mut *queue;
@@ -194,14 +195,14 @@ impl PendingProposal<'_> {
 
 impl Drop for PendingProposal<'_> {
     fn drop(&mut self) {
-        // An answered proposal has left the queue long ago.
+        // A proposal with a result has already left the queue.
         if !self.response.is_terminated() {
             self.cancel();
         }
     }
 }
 
-/// Makes one group after another until nobody waits.
+/// Appends groups until the queue is empty.
 async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
     loop {
         proposer.gather().await;
@@ -209,12 +210,12 @@ async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
         let (responses, proposals): (Vec<_>, Vec<_>) =
             group.into_iter().map(|waiting| (waiting.response, ProposalBytes(waiting.proposal))).unzip();
         let written = raft.client_write_many(proposals).await;
-        // A consensus that stops ends it early, and then it is asked again for each answer that is left.
+        // Fused, because the stream ends early when Raft stops and is polled once for each remaining proposal.
         let mut results =
             written.unwrap_or_else(|fatal| futures_util::stream::once(async { Err(fatal) }).boxed()).fuse();
         for response in responses {
             let result = results.next().await.unwrap_or(Err(Fatal::Stopped));
-            // Whoever asked may be gone.
+            // The caller may have gone.
             let _ = response.send(outcome(result));
         }
     }
@@ -230,7 +231,7 @@ pub(super) fn outcome(
             ApplyResponse::Applied(applied) => Ok(*applied),
             ApplyResponse::Nothing => unknown("the entry was applied but produced no result".to_owned()),
         },
-        // Only this very error says that nothing was appended; every other one leaves it open.
+        // Only this error proves that nothing was appended.
         Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeading),
         Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => {
             unknown("the leader changed before the entry was replicated to a quorum".to_owned())
@@ -252,7 +253,7 @@ mod tests {
         QueuedProposal,
     };
 
-    /// A proposer with one group under way, so that whoever comes waits.
+    /// A proposer with one group in flight, so that new proposals stay queued.
     fn busy() -> Arc<Proposer> {
         let proposer = Arc::new(Proposer::default());
         proposer.queue().groups = 1;
@@ -308,7 +309,7 @@ mod tests {
             assert!(proposer.queue().may_begin(1) && !proposer.queue().may_begin(GROUPS_MAX));
             proposer.queue().groups = 2;
             assert_eq!(tickets(&proposer).unwrap().len(), waiting.len());
-            // What came since is left to the group that is still under way.
+            // Later proposals are left to the group that is still in flight.
             let _late = wait(&proposer, number + 1, bytes, false);
             assert_eq!((tickets(&proposer), proposer.queue().groups), (None, 1));
             assert_eq!((tickets(&proposer), proposer.queue().bytes), (Some(vec![number + 1]), 0));

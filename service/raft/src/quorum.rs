@@ -1,7 +1,7 @@
-//! Whether a leader still reaches its majority.
+//! Detects that a leader has lost contact with its quorum.
 //!
-//! The consensus library keeps a leader in office that lost its majority: what it took on may yet be committed. New work would
-//! only wait until its time is over, so it is refused at once for as long as nobody answers.
+//! openraft does not step down such a leader, because its pending entries may still commit. New requests would only
+//! time out, so they are rejected immediately until contact is restored.
 
 use std::time::Duration;
 
@@ -10,22 +10,23 @@ use tokio::time::Instant;
 
 use crate::handle::Handle;
 
-/// A process that was paused finds everything late. It hears first what waits for it, and judges then.
+/// The delay before a missed deadline counts, so that a process that was paused first handles its queued
+/// acknowledgements.
 const RESUME_GRACE: Duration = Duration::from_millis(200);
 
 impl Handle {
-    /// Whether this node leads, and its majority has been silent for longer than an election takes.
+    /// Whether this node leads and no quorum has acknowledged it for longer than an election takes.
     pub fn has_lost_quorum(&self) -> bool {
         *self.inner.quorum_lost.borrow()
     }
 
-    /// Keeps what [`Handle::has_lost_quorum`] says. Runs for the life of the node.
+    /// Maintains [`Handle::has_lost_quorum`], for the life of the node.
     pub async fn watch_quorum(self, silence_max: Duration) {
         let mut status = self.watch_status();
         loop {
             let elected = status.wait_for(|now| now.leading.is_some()).await.map(|now| now.leading);
             let Ok(elected) = elected else { return };
-            // An election is an answer of the majority, too.
+            // Winning the election counts as an acknowledgement by a quorum.
             let elected_at = Instant::now();
             loop {
                 let now = status.borrow_and_update().clone();

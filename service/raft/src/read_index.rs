@@ -1,33 +1,33 @@
-//! Rounds that confirm a leadership, each shared by all reads that came before it began.
+//! Batches read-index requests: all reads that arrive before a heartbeat round starts share that round.
 //!
 //! ```text
 //!   read ─┐
-//!   read ─┼─▶ waiting ──▶ one round: heartbeats to a majority ──▶ all of them go on
-//!   read ─┘      ▲
-//!                └── whoever comes meanwhile waits for the next round
+//!   read ─┼─▶ queue ──▶ one round of heartbeats to a quorum ──▶ all reads proceed
+//!   read ─┘     ▲
+//!               └── reads that arrive during a round wait for the next one
 //! ```
 //!
-//! A read must never join a round that has begun: what was committed between that and its arrival would be missing.
+//! A read must never join a round that has started: it would miss entries committed between that start and its arrival.
 
 use tokio::sync::{mpsc, oneshot};
 
 use crate::ReadError;
 use crate::handle::stopped;
 
-/// What the round confirmed, or why nobody may read.
+/// The result of a round.
 type ReadIndexResult<T> = Result<T, ReadError>;
 
-/// The reads that wait for a round. Not bounded here: each belongs to a request, which waits for its answer.
+/// The reads that wait for a round. The queue needs no bound of its own: each read belongs to a waiting client request.
 pub(super) type ReadIndexRequests<T> = mpsc::UnboundedReceiver<oneshot::Sender<ReadIndexResult<T>>>;
 
-/// The way to a round.
+/// Queues reads for the next round.
 #[derive(Debug)]
 pub(super) struct ReadIndexBatcher<T> {
     sender: mpsc::UnboundedSender<oneshot::Sender<ReadIndexResult<T>>>,
 }
 
 impl<T: Copy> ReadIndexBatcher<T> {
-    /// The way, and where it leads to: [`run`].
+    /// Returns the batcher and the queue to pass to [`run`].
     pub(super) fn new() -> (Self, ReadIndexRequests<T>) {
         let (sender, requests) = mpsc::unbounded_channel();
         (Self { sender }, requests)
@@ -41,7 +41,7 @@ impl<T: Copy> ReadIndexBatcher<T> {
     }
 }
 
-/// Makes one round after another, as long as somebody waits for one. Ends with the last [`ReadIndexBatcher`].
+/// Runs rounds back to back while reads are waiting. Returns when the [`ReadIndexBatcher`] is dropped.
 pub(super) async fn run<T: Copy>(
     mut requests: ReadIndexRequests<T>,
     round: impl AsyncFn() -> ReadIndexResult<T>,
@@ -54,7 +54,7 @@ pub(super) async fn run<T: Copy>(
         }
         let confirmed = round().await;
         for response in waiting.drain(..) {
-            // Whoever asked may be gone.
+            // The caller may have gone.
             let _ = response.send(confirmed.clone());
         }
     }

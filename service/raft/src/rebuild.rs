@@ -1,15 +1,15 @@
-//! Gives a member another state: that of the leader, below the log that the member has and keeps.
+//! Rebuilds a member: replaces its state with a copy of the leader's, and keeps its log.
 //!
 //! ```text
-//!   leader                                member
-//!     order ────────────────────────────▶ expects a state
-//!     fresh snapshot, sent as any other ▶ verified, its rows counted, unpacked beside the live state,
-//!                                         brought up by the member's own log, and put in place between two batches
+//!   leader                         member
+//!     rebuild request ───────────▶ expects a snapshot
+//!     new snapshot, sent as usual ▶ verifies files and rows, unpacks it as a shadow state,
+//!                                   catches that up from its own log, and switches between two batches
 //! ```
 //!
-//! The consensus refuses a snapshot of entries that a member has, so it is not asked. It need not know: the same entries are
-//! applied before and after. Log and vote stay as they are, and at any moment the data directory points to a whole state. A
-//! crash leaves the member with one of the two.
+//! openraft ignores a snapshot of entries that the member already has, so a rebuild bypasses it. That is safe because
+//! the last applied entry is the same before and after, and the log and the vote are untouched. The data directory
+//! always points to a complete state, so a crash leaves either the old or the new one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,51 +36,53 @@ use crate::state_machine::StateMachine;
 use crate::types::SnapshotResponse;
 use crate::{Handle, MembershipError, codec};
 
-/// The order to expect a state.
+/// The request to treat the next snapshot as a rebuild.
 pub(super) const KIND_REBUILD: u8 = 0x21;
 
-/// How long a member may take to answer the order.
+/// The time that a member has to respond to that request.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a request waits for a rebuild. One that takes longer goes on, and the next request waits for it again.
+/// The time that a client request waits for a rebuild. A longer rebuild continues, and the next request waits for it
+/// again.
 const REBUILD_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long its outcome is kept for whoever asks next.
+/// The time that the outcome of a rebuild is kept for the next request.
 const OUTCOME_TTL: Duration = Duration::from_secs(60);
-/// How long a member may need to apply what the snapshot contains.
+/// The time that a member has to apply the entries that the snapshot covers.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a new state catches up with what was applied meanwhile, before nothing is applied for the last of it.
+/// The number of times that the shadow state catches up in the background. The final catch-up pauses the live state
+/// machine.
 const CATCH_UP_ROUNDS: usize = 3;
 
-/// Why nobody can say that a member has another state.
+/// The reason why a rebuild is not known to have succeeded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RebuildError {
-    /// This node does not lead: nothing happened.
+    /// This node is not the leader. Nothing changed.
     #[error("this node is not the leader")]
     NotLeading,
     /// There is no such member.
     #[error("node {0} is not a member")]
     NotMember(NodeId),
-    /// It did not succeed.
+    /// The rebuild failed.
     #[error("{reason}; the member's state is unchanged")]
     Failed {
-        /// What went wrong.
+        /// The cause.
         reason: String,
     },
-    /// The answer was lost.
+    /// The member's response was lost.
     #[error("{reason}; the member's state may or may not have been replaced; retry the rebuild")]
     Unknown {
-        /// What went wrong.
+        /// The cause.
         reason: String,
     },
 }
 
-/// What became of a rebuild; nothing while it is under way.
+/// The outcome of a rebuild, or `None` while it is in progress.
 type RebuildOutcome = Option<Result<(), RebuildError>>;
 
-/// What a node needs to give its state away, and to take another one.
+/// The rebuilds that this node sends as leader, or expects as a member.
 pub(super) struct Rebuilds {
     pub(super) source: SnapshotSource,
     in_progress: Mutex<BTreeMap<NodeId, watch::Receiver<RebuildOutcome>>>,
-    /// Whether the next snapshot that comes is to take the place of the live state.
+    /// Whether the next incoming snapshot is for a rebuild.
     is_expecting: AtomicBool,
 }
 
@@ -93,7 +95,7 @@ impl Rebuilds {
         self.in_progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets an outcome, unless another rebuild of the member has begun since.
+    /// Removes an outcome, unless another rebuild of the member has started since.
     fn forget(&self, id: NodeId, outcome: &watch::Receiver<RebuildOutcome>) {
         let mut in_progress = self.in_progress();
         if in_progress.get(&id).is_some_and(|known| known.same_channel(outcome)) {
@@ -101,12 +103,12 @@ impl Rebuilds {
         }
     }
 
-    /// Takes the order.
+    /// Marks the next incoming snapshot as a rebuild.
     pub(super) fn expect_snapshot(&self) {
         self.is_expecting.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a state was ordered that has not come yet; the question takes the order back.
+    /// Returns and clears the mark that [`Self::expect_snapshot`] sets.
     fn take_expectation(&self) -> bool {
         self.is_expecting.swap(false, Ordering::Relaxed)
     }
@@ -116,7 +118,7 @@ fn failed(reason: impl ToString) -> RebuildError {
     RebuildError::Failed { reason: reason.to_string() }
 }
 
-/// Lets a member expect a state.
+/// Asks a member to treat the next snapshot as a rebuild.
 async fn prepare_member(id: NodeId, peer: &Peer) -> Result<(), RebuildError> {
     let response = peer.call(CallChannel::Control, KIND_REBUILD, Bytes::new(), PREPARE_TIMEOUT).await;
     let response = response.map_err(|error| failed(format!("no response from node {id}: {error}")))?;
@@ -125,7 +127,7 @@ async fn prepare_member(id: NodeId, peer: &Peer) -> Result<(), RebuildError> {
 }
 
 fn transfer_error(error: TransferError) -> RebuildError {
-    // Once all files are there, the member may put the state in place although nobody hears its answer.
+    // Once it has all files, the member may switch states even if its response is lost.
     if matches!(error, TransferError::Broken(_) | TransferError::Cancelled) {
         return RebuildError::Unknown { reason: error.to_string() };
     }
@@ -133,11 +135,12 @@ fn transfer_error(error: TransferError) -> RebuildError {
 }
 
 impl Handle {
-    /// Gives a member the state of this leader. Whether it has it; if not, it is under way, and the next call waits on. The
-    /// leader itself hands over first, and leaves it to its successor.
+    /// Replaces a member's state with this leader's. Returns `false` if the rebuild is still in progress; the next call
+    /// keeps waiting for it. To rebuild itself, the leader transfers its leadership and leaves the rebuild to its
+    /// successor.
     ///
     /// # Errors
-    /// [`RebuildError`]; the member has the state that it had unless it is `Unknown`.
+    /// [`RebuildError`]. The member's state is unchanged unless it is `Unknown`.
     pub async fn rebuild(&self, id: NodeId, peers: &PeerPool) -> Result<bool, RebuildError> {
         let status = self.status();
         if status.leading.is_none() {
@@ -166,7 +169,7 @@ impl Handle {
         ended.map(|()| true)
     }
 
-    /// Begins to rebuild a member, unless that is under way.
+    /// Starts a rebuild of a member, unless one is in progress.
     fn begin_rebuild(
         &self,
         id: NodeId,
@@ -202,10 +205,10 @@ impl Handle {
         let OutgoingSnapshot { manifest, files } = snapshot.snapshot.to_send().map_err(failed)?;
         let vote = self.raft.metrics().borrow_watched().vote;
         let header = codec::encode(&[], &SnapshotHeader { vote, manifest });
-        // A member that has restarted meanwhile forgot the order, and would say that it needs no snapshot.
+        // A member that restarted meanwhile has lost the first request, and would ignore the snapshot.
         prepare_member(id, &peer).await?;
         let sent = peer.send_files(&header, &files, &CancellationToken::new(), &|| {}).await;
-        // The snapshot is held until here, so that nobody removes its files.
+        // Holding the snapshot until here keeps its files from being removed.
         let response = sent.map_err(|error| {
             if error.is_damage_here() {
                 snapshot.snapshot.mark_suspect();
@@ -217,17 +220,17 @@ impl Handle {
         Ok(())
     }
 
-    /// Whether a snapshot that has come, up to the entry `last`, is one that was ordered. One of many entries that the node
-    /// lacks is for the consensus, which needs it, and puts it in place too.
+    /// Whether a received snapshot that ends at index `last` is for a rebuild. One that is far ahead of the log goes to
+    /// openraft, which needs it and replaces the state as well.
     pub(super) fn is_for_rebuild(&self, last: u64) -> bool {
         let known = self.status().last_log_index.unwrap_or(0);
         self.consistency().rebuilds.take_expectation() && last <= known + CAUGHT_UP_LAG_MAX
     }
 
-    /// Puts a state that was ordered in the place of this node's own; `last` is the last entry in it.
+    /// Replaces this node's state with a rebuild snapshot that ends at index `last`.
     ///
     /// # Errors
-    /// The state is the one that it was then, unless the error is fatal and ends the node.
+    /// The state is unchanged, unless the error is fatal and stops the node.
     pub(super) async fn replace_state(
         &self,
         data: Arc<DataDir>,
@@ -239,7 +242,7 @@ impl Handle {
             let why = format!("the member has not applied entry {last} yet; retry when it has caught up");
             return Err(io::Error::other(why));
         }
-        // The live state's files have all that the snapshot has: a node that restarts must not take the snapshot for newer.
+        // Make the live state durable up to the snapshot, so that a restart does not consider the snapshot newer.
         self.flush().await;
         let unpacking = tokio::task::spawn_blocking(move || unpack(incoming, &store, &data));
         let (snapshot, state) = unpacking.await.map_err(io::Error::other)??;
@@ -254,7 +257,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Brings a state near to the live one while that goes on.
+    /// Brings the shadow state close to the live one, which keeps applying entries.
     async fn catch_up(&self, mut shadow: StateMachine) -> io::Result<StateMachine> {
         for _ in 0..CATCH_UP_ROUNDS {
             if let Err(error) = shadow.catch_up(self.applied().index.unwrap_or(0)).await {
@@ -270,8 +273,7 @@ fn stopped(fatal: impl ToString) -> io::Error {
     io::Error::other(fatal.to_string())
 }
 
-/// Makes a state of what was received, if its rows are those that its hash was kept along with: a damaged state must not take
-/// the place of another one.
+/// Unpacks a received snapshot and verifies its rows against its hash, so that a damaged state never replaces another.
 fn unpack(incoming: Incoming, store: &SnapshotStore, data: &DataDir) -> io::Result<(Arc<Snapshot>, StateDb)> {
     let snapshot = store.accept(incoming).map_err(io::Error::other)?;
     let state = SnapshotStore::unpack(&snapshot, data).map_err(io::Error::other)?;

@@ -1,11 +1,11 @@
-//! How a node learns that it was removed, also when it was down or cut off at that time.
+//! Detects that this node was removed from the cluster, even if it was down or partitioned at the time.
 //!
-//! The entry that removes a node is not sent to it any more. So a node that hears no leader for long knocks at the members that
-//! it knows; whoever has applied its removal refuses it in these words.
+//! The entry that removes a node is not replicated to it. A node that has had no leader for long therefore probes the
+//! members that it knows, and any member that has applied the removal rejects the handshake with that reason.
 //!
 //! ```text
-//!   no leader is heard ─▶ knock at every member ─┬─ taken for a member: the leader is gone, or slow
-//!                                                └─ refused as removed: for ever
+//!   no leader contact ─▶ probe every member ─┬─ accepted: the leader is down or slow
+//!                                            └─ rejected as removed: permanent
 //! ```
 
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use tokio::time::MissedTickBehavior;
 use crate::handle::Handle;
 use crate::status::Role;
 
-/// Between two looks whether there is a reason to knock. Knocking costs a member one handshake.
+/// The interval at which the node checks whether to probe. A probe costs each member one handshake.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Handle {
@@ -27,13 +27,14 @@ impl Handle {
         *self.inner.removed.borrow()
     }
 
-    /// The same, and its change.
+    /// Subscribes to [`Handle::is_removed`].
     pub fn watch_removed(&self) -> watch::Receiver<bool> {
         self.inner.removed.subscribe()
     }
 
-    /// Finds out whether this node was removed from its cluster. If so, it answers no client and stands for no election from
-    /// there on; the process stays, so that whoever looks is told. `silence_max` is how long a leader may be silent.
+    /// Waits until this node is found to be removed. It then serves no clients and never campaigns, but the process
+    /// keeps running so that it can report the removal. Probing starts after `silence_max` without contact from a
+    /// leader.
     pub async fn learn_removal(self, peers: PeerPool, silence_max: Duration) {
         let started = Instant::now();
         let mut interval = tokio::time::interval(CHECK_INTERVAL);
@@ -58,14 +59,14 @@ impl Handle {
         self.raft.runtime_config().elect(false);
     }
 
-    /// A node that leads while it is removed, and one that got a snapshot since, have it in their own state.
+    /// Whether the removal is in this node's own state: it led during its removal, or has received a snapshot since.
     fn has_applied_its_removal(&self) -> bool {
         let status = self.status();
         !status.membership.members.contains_key(&status.node)
             && self.read(|view| view.is_removed(status.node)).is_ok_and(|removed| removed)
     }
 
-    /// Asks all other members whether they take this node for one.
+    /// Makes a handshake with every other member.
     async fn probe(&self, peers: &PeerPool) {
         let status = self.status();
         if status.role == Role::Leader {

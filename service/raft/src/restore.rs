@@ -1,12 +1,12 @@
-//! The beginning of a cluster on the rows of a backup, instead of on a log.
+//! Bootstraps a cluster from the rows of a backup instead of a log.
 //!
 //! ```text
 //!   rows ─▶ begin_lineage: the state after the first entry ─▶ settle_restored: its node is the only voter ─▶ start
 //!             holdfast restore                                  the first start, which knows the addresses
 //! ```
 //!
-//! No log has that first entry: the state says that it contains a log up to index 0, where the foundation of a cluster is. So
-//! the consensus begins with a snapshot, and whoever joins gets that instead of a log from its beginning.
+//! No log contains that first entry. The state records index 0, the index of a cluster's bootstrap entry, as applied.
+//! Raft therefore starts from a snapshot, and joining members receive that snapshot instead of the start of the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,7 +22,7 @@ use crate::state_machine::{applied_row, load_machine, put_applied_row};
 use crate::tables::{self, LiveReader};
 use crate::types::{Membership, SnapshotMeta, StoredMembership, log_id};
 
-/// The revision of a state that nobody uses.
+/// Returns the revision of a state that no state machine is using.
 ///
 /// # Errors
 /// When it cannot be read.
@@ -30,7 +30,7 @@ pub fn revision_of(state: &StateDb) -> io::Result<Revision> {
     Ok(load_machine(state)?.meta().revision)
 }
 
-/// Makes the rows of a backup what the first entry of another history leaves of them.
+/// Converts the restored rows to the state after the first entry of a new lineage.
 ///
 /// # Errors
 /// When they cannot be read or written. Then the state must not be used.
@@ -51,11 +51,11 @@ pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
     Ok(put_applied_row(state, &contained)?)
 }
 
-/// Makes the node of a directory that was restored and never started the only voter of its cluster, as `member`. Changes
-/// nothing in any other directory.
+/// Makes the node of a restored, never started data directory the only voter of its cluster, as `member`. Does nothing
+/// in any other directory.
 ///
 /// # Errors
-/// [`StartError`] names the file. The next start does it again.
+/// [`StartError`] names the file. The next start tries again.
 pub fn settle_restored(data: &DataDir, member: Member) -> Result<(), StartError> {
     if data.restored()?.is_none() {
         return Ok(());

@@ -1,7 +1,7 @@
-//! Rows that were looked up or written lately, so that applying an entry seldom searches the database.
+//! A cache of recently read or written rows, so that applying an entry rarely reads the database.
 //!
-//! There is one writer of a state, and all that it writes passes here: what is remembered is what the database has. What is
-//! not remembered is unknown, and never taken for absent.
+//! A state has a single writer, which records all its writes here, so the cache never differs from the database. A miss
+//! means unknown, never absent.
 
 use std::borrow::Cow;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,29 +9,29 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ahash::AHashMap;
 use holdfast_core::domain::Table;
 
-/// Keys and values of a generation. With the one before it that is twice as much.
+/// The size limit of one generation. The cache holds two.
 const GENERATION_BYTES_MAX: usize = 4 << 20;
-/// What a row costs beside its bytes.
+/// The memory overhead of a cached row.
 const ROW_OVERHEAD_BYTES: usize = 96;
 
-/// The rows of one state. Another state needs another memory. The lock is never waited for: there is one writer.
+/// The cache of one state; a replaced state needs a new one. The lock is uncontended, because there is a single writer.
 #[derive(Debug, Default)]
 pub(super) struct RowCache(Mutex<CacheGenerations>);
 
-/// Rows by their keys. Clients choose the names in them, so the hasher has a key of its own in each process.
+/// Rows by key. Keys contain names that clients choose, so the hasher is seeded per process.
 type CachedRows = AHashMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Invariant: a row is in one of them at most.
 #[derive(Debug, Default)]
 struct CacheGenerations {
-    /// Rows that are known to be absent are remembered as such: whoever writes one looks for it twice.
+    /// Absent rows are cached too, because writing a new row looks it up twice.
     young: CachedRows,
-    /// Forgotten with the next generation, but for what is used until then.
+    /// Dropped at the next rotation. Rows that are used before then move to `young`.
     old: CachedRows,
     young_bytes: usize,
 }
 
-/// Whether entries look rows of this kind up again and again. `key` begins with the table's number.
+/// Whether the row belongs to a table that entries read repeatedly. `key` begins with the table's number.
 fn is_cached(key: &[u8]) -> bool {
     const TABLES: [u8; 7] = [
         Table::Meta.number(),
@@ -50,7 +50,7 @@ impl RowCache {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What `take` makes of the value of a row; `read` finds it in the database if it is not remembered.
+    /// Passes the value of a row to `take`. On a miss, `read` loads it from the database.
     pub(super) fn find<T, E>(
         &self,
         key: &[u8],
@@ -73,7 +73,7 @@ impl RowCache {
         Ok(taken)
     }
 
-    /// Takes in what was written.
+    /// Updates the cache with rows that were written to the database.
     pub(super) fn record_writes(&self, rows: impl IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>) {
         let mut generations = self.generations();
         for (key, value) in rows.into_iter().filter(|(key, _)| is_cached(key)) {

@@ -16,9 +16,9 @@ use crate::counters::RaftCounters;
 use crate::state_machine::applied_row;
 use crate::types::{LogId, SnapshotMeta, StoredSnapshot, TypeConfig};
 
-/// The files of a snapshot, kept here or just received.
+/// The files of a local or a received snapshot.
 pub(crate) enum SnapshotFiles {
-    /// One of this node's.
+    /// A snapshot in this node's store.
     Local(Arc<Snapshot>),
     /// Received from the leader, with all its files, and not verified yet.
     Received(Incoming),
@@ -34,10 +34,10 @@ impl std::fmt::Debug for SnapshotFiles {
 }
 
 impl SnapshotFiles {
-    /// What goes to another node. The files stay as long as this value.
+    /// Returns the manifest and the files to send. The files exist as long as `self` does.
     ///
     /// # Errors
-    /// When it was received and is not this node's own.
+    /// When the snapshot was received and is not installed yet.
     pub(super) fn to_send(&self) -> io::Result<OutgoingSnapshot> {
         match self {
             Self::Local(snapshot) => {
@@ -52,23 +52,23 @@ impl SnapshotFiles {
         }
     }
 
-    /// A byte of its files is not what it should be.
+    /// Marks the snapshot for verification, because one of its files is damaged.
     pub(super) fn mark_suspect(&self) {
         match self {
             Self::Local(snapshot) => snapshot.doubt(),
-            // It is verified before it is used in any case.
+            // A received snapshot is always verified before use.
             Self::Received(_) => {}
         }
     }
 }
 
-/// A snapshot as it goes to another node.
+/// A snapshot to send to another node.
 pub(super) struct OutgoingSnapshot {
     pub(super) manifest: Bytes,
     pub(super) files: Vec<SourceFile>,
 }
 
-/// What snapshots of the live state are made of.
+/// The inputs for building snapshots of the live state.
 #[derive(Clone)]
 pub(super) struct SnapshotSource {
     pub(super) state: StateHandle,
@@ -78,23 +78,23 @@ pub(super) struct SnapshotSource {
 }
 
 impl SnapshotSource {
-    /// The builder of the next one, as soon as nobody else builds one.
+    /// Returns a builder, after waiting for any running build.
     pub(super) async fn builder(self) -> SnapshotBuilder {
         let build_lock = self.catch_up_tracker.build_lock().await;
         SnapshotBuilder { source: self, build_lock: Some(build_lock) }
     }
 
-    /// The same for who must not wait; nothing while somebody else builds one.
+    /// Returns a builder, or `None` while another build is running.
     pub(super) fn try_builder(self) -> Option<SnapshotBuilder> {
         let build_lock = self.catch_up_tracker.try_build_lock()?;
         Some(SnapshotBuilder { source: self, build_lock: Some(build_lock) })
     }
 }
 
-/// Builds a snapshot beside the running state machine.
+/// Builds a snapshot while the state machine keeps applying entries.
 pub(crate) struct SnapshotBuilder {
     source: SnapshotSource,
-    /// Whoever needs a snapshot meanwhile waits for this one. Held until it is built.
+    /// Held until the snapshot is built, so that senders wait for it.
     build_lock: Option<OwnedMutexGuard<()>>,
 }
 
@@ -108,7 +108,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let (state, store) = (live.current(), Arc::clone(snapshots));
             let source = Arc::clone(&state);
             let built = tokio::task::spawn_blocking(move || {
-                // What the snapshot contains is read from the checkpoint itself: the state goes on meanwhile.
+                // Read the metadata from the checkpoint, because the live state keeps advancing.
                 store.build(&state, |checkpoint| {
                     let row = applied_row(|key| checkpoint.get(key))?;
                     Ok(codec::encode(&[], &row))
@@ -118,13 +118,13 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             if Arc::ptr_eq(&source, &live.current()) {
                 break snapshot;
             }
-            // Another state has taken the place of this one, perhaps because it was wrong.
+            // The state was replaced during the build, possibly because it was inconsistent.
             snapshots.forget(&snapshot);
         };
         counters.snapshot_built();
         tracing::debug!(bytes = snapshot.size(), "built snapshot");
         let snapshot = stored(snapshot)?;
-        // Who can make one of its own has no use for a part of an older one, unless that is on its way to replace this state.
+        // This snapshot makes a partly received older one obsolete, unless that is still arriving for a rebuild.
         if counters.arriving().is_none() {
             let (store, last) = (Arc::clone(snapshots), snapshot.meta.last_log_id);
             tokio::task::spawn_blocking(move || remove_obsolete_incoming(&store, last))
@@ -135,18 +135,18 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// Removes what came of another node's snapshot, if this node has everything up to `last` and that is more. Blocks.
+/// Removes a partly received snapshot that does not reach beyond `last`. Blocks.
 pub(super) fn remove_obsolete_incoming(store: &SnapshotStore, last: Option<LogId>) {
     store.forget_incoming(|meta| meta_of(meta).map_or(true, |incoming| incoming.last_log_id <= last));
 }
 
-/// A kept snapshot as the consensus knows it.
+/// Converts a stored snapshot to openraft's type.
 pub(super) fn stored(snapshot: Arc<Snapshot>) -> io::Result<StoredSnapshot> {
     let meta = meta_of(snapshot.meta())?;
     Ok(StoredSnapshot { meta, snapshot: SnapshotFiles::Local(snapshot) })
 }
 
-/// What a manifest says that its snapshot contains.
+/// Decodes the snapshot metadata of a manifest.
 pub(super) fn meta_of(meta: &Bytes) -> io::Result<SnapshotMeta> {
     codec::decode(&[], meta).map_err(io::Error::other)
 }

@@ -1,8 +1,8 @@
-//! The snapshot that this node receives: one at a time, and the newest leader's.
+//! Receives snapshots, one at a time. A newer transfer replaces an older one.
 //!
-//! What has come of it lies on the disk ([`SnapshotStore`]), so that a transfer goes on after a broken connection, and after a
-//! crash of either node. When all is here it is verified: only then does the consensus see it, for which damage would be a
-//! reason to end the node.
+//! Received files stay in the [`SnapshotStore`], so a transfer resumes after a broken connection or a crash of either
+//! node. A complete snapshot is verified before openraft sees it, because a storage error during installation stops the
+//! node.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::counters::RaftCounters;
 use crate::disk::FULL_BACKOFF;
 
-/// How long a new transfer waits for the end of the earlier one, which may have to write what it has.
+/// The time that a new transfer waits for the previous one, which may have to write out its data.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Receives snapshots.
@@ -26,7 +26,7 @@ pub(super) struct SnapshotReceiver {
     data: Arc<DataDir>,
     store: Arc<SnapshotStore>,
     counters: Arc<RaftCounters>,
-    /// One for the only [`ReceivePermit`].
+    /// Has a single permit: see [`ReceivePermit`].
     permits: Arc<Semaphore>,
     current: Mutex<Option<IncomingTransfer>>,
 }
@@ -34,12 +34,12 @@ pub(super) struct SnapshotReceiver {
 /// A snapshot that is being received.
 struct IncomingTransfer {
     incoming: Incoming,
-    /// Ends its transfer.
+    /// Cancels the transfer.
     stop: CancellationToken,
     permit: ReceivePermit,
 }
 
-/// The right to work on the incoming snapshot. While somebody has it, this node says how far that is.
+/// Exclusive access to the incoming snapshot. The node reports the snapshot's progress while it is held.
 pub(super) struct ReceivePermit {
     counters: Arc<RaftCounters>,
     _permit: OwnedSemaphorePermit,
@@ -60,11 +60,11 @@ impl SnapshotReceiver {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins to receive the snapshot that `manifest` describes, or goes on with it, instead of any other: whoever may send one
-    /// has taken the place of whoever did before. Returns where its files go.
+    /// Starts or resumes receiving the snapshot that `manifest` describes, and returns the directory for its files.
+    /// Cancels any other transfer, because an accepted sender supersedes the previous one.
     ///
     /// # Errors
-    /// In words for the sender.
+    /// A message for the sender.
     pub(super) async fn begin(
         &self,
         manifest: Bytes,
@@ -105,20 +105,20 @@ impl SnapshotReceiver {
         Ok(dir)
     }
 
-    /// So many bytes of it are here.
+    /// Records the number of bytes received so far.
     pub(super) fn advance(&self, bytes: u64) {
         self.counters.snapshot_advanced(bytes);
     }
 
-    /// The transfer has ended too early. What came stays for the next one.
+    /// Ends an incomplete transfer. Its files are kept for the next one.
     pub(super) fn abort(&self) {
         drop(self.current().take());
     }
 
-    /// Takes the snapshot, of which all is here, and reads every byte of it. Nothing else is received while its place is held.
+    /// Takes the completed snapshot and verifies every byte. No other snapshot is received while the permit is held.
     ///
     /// # Errors
-    /// When a file is damaged: it has to be sent again, and the others stay.
+    /// When a file is damaged. Only that file has to be sent again.
     pub(super) async fn take_verified(
         &self,
     ) -> Result<(Incoming, ReceivePermit), Box<dyn std::error::Error + Send + Sync>> {
@@ -128,7 +128,7 @@ impl SnapshotReceiver {
         Ok((verified.await??, permit))
     }
 
-    /// Removes what the consensus did not want, if there is anything.
+    /// Removes the files of an incoming snapshot that openraft did not install, if any.
     pub(super) async fn clear(&self) {
         let store = Arc::clone(&self.store);
         let cleared = tokio::task::spawn_blocking(move || store.forget_incoming(|_| true)).await;

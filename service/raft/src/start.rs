@@ -1,4 +1,4 @@
-//! Opens what is on the disk and starts the consensus on it; keeps [`Status`] up to date.
+//! Opens the stores, starts Raft on them, and keeps [`Status`] up to date.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,13 +43,13 @@ const INSTALL_SNAPSHOT_MS: u64 = 300_000;
 /// Entries in one message to a follower.
 const PAYLOAD_ENTRIES: u64 = 300;
 
-/// How often positions in the log and acknowledgements are looked at while they move.
+/// The interval at which changing log positions and acknowledgements are published.
 const PROGRESS_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 
-/// How long the consensus may take to report what it found on the disk.
+/// The time that openraft has to publish the persisted vote after it starts.
 const VOTE_LOAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Why the consensus could not start.
+/// The reason why Raft could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory.
@@ -70,28 +70,28 @@ pub enum StartError {
     /// The state machine cannot read its own state.
     #[error("cannot load the state: {0}")]
     Load(std::io::Error),
-    /// The consensus refused what it found.
+    /// openraft rejected the configuration or the stored data.
     #[error("cannot start Raft: {0}")]
     Consensus(String),
 }
 
 impl StartError {
-    /// What it says of the data.
+    /// Classifies what the error reveals about the stored data.
     pub fn finding(&self) -> Finding {
         match self {
             Self::Log(error) => error.finding(),
             Self::State(error) => error.finding(),
             Self::Level(_) => Finding::Newer,
             Self::Load(error) => finding_of_load(error),
-            // The consensus library passes on only the words, also where it applies entries again.
+            // openraft preserves only the text of an error, including those of the log replay.
             Self::Consensus(text) => Finding::of_text(text),
-            // Snapshots are copies, and the data directory has words of its own.
+            // Snapshots are only copies, and the data directory reports its own errors.
             Self::Snapshot(_) | Self::Data(_) => Finding::Nothing,
         }
     }
 }
 
-/// What it says of the rows that the state machine could not read.
+/// Classifies an error from loading the state machine.
 fn finding_of_load(error: &std::io::Error) -> Finding {
     let Some(inner) = error.get_ref() else { return Finding::Nothing };
     if let Some(error) = inner.downcast_ref::<StorageError>() {
@@ -105,15 +105,15 @@ fn finding_of_load(error: &std::io::Error) -> Finding {
     }
 }
 
-/// A running consensus.
+/// A running Raft instance.
 pub struct Started {
-    /// The way in.
+    /// The interface to it.
     pub handle: Handle,
-    /// What happens in the state, in order.
+    /// The changes of the state, in order.
     pub notices: mpsc::Receiver<Notice>,
-    /// This node's snapshots, for those that are received.
+    /// The snapshot store, which also holds incoming snapshots.
     pub snapshots: Arc<SnapshotStore>,
-    /// Keeps the status up to date, sends the heartbeats and polls the members' levels; ends with the consensus.
+    /// Keeps the status up to date, sends the heartbeats and polls the members' levels; ends when Raft stops.
     pub watcher: JoinHandle<()>,
     /// Confirms the leadership for reads; ends with the last [`Handle`].
     pub rounds: JoinHandle<()>,
@@ -130,17 +130,17 @@ fn consensus_config(settings: &RaftConfig) -> Config {
         replication_lag_threshold: settings.keep_entries.max(1_000),
         max_payload_entries: PAYLOAD_ENTRIES,
         enable_pre_vote: Some(true),
-        // A leader without a majority gives up its term, so that a partial partition cannot leave the cluster without a
-        // usable leader for ever. It must be at least twice the lease.
+        // A leader without a quorum gives up its term, so that a partial partition cannot leave the cluster without a
+        // usable leader forever. The interval must be at least twice the lease.
         quorum_loss_probe_interval: Some(3 * settings.election_ms_max),
-        // A leader that restarts is a follower: what it remembers of its lease is gone.
+        // A restarted leader starts as a follower, because its lease state is lost.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         ..heartbeats::timing(settings.heartbeat_ms, settings.election_ms_min, settings.election_ms_max)
     }
 }
 
-/// Opens log, state and snapshots of a data directory and starts the consensus of its node.
+/// Opens the log, state and snapshots of a data directory, and starts Raft on them.
 ///
 /// # Errors
 /// [`StartError`] names the file; nothing was changed then.
@@ -190,7 +190,7 @@ pub async fn start(
     let raft = discard_notices_during(Box::pin(starting), &mut notice_receiver)
         .await
         .map_err(|error| consensus(&error))?;
-    // Nobody may be told of a term before the one that this node voted in.
+    // The status must never show a term older than the persisted vote.
     let known = |metrics: &RaftMetrics<TypeConfig>| voted.is_none_or(|voted| voted <= metrics.vote);
     let loaded = raft.wait(Some(VOTE_LOAD_TIMEOUT)).metrics(known, "persisted vote is loaded").await;
     loaded.map_err(|error| consensus(&error))?;
@@ -232,8 +232,8 @@ pub async fn start(
     Ok(Started { handle, notices: notice_receiver, snapshots, watcher, rounds: rounds_task })
 }
 
-/// Lets the consensus start, which applies again what a crash took from the state. That is over before anybody looks, so nobody
-/// is told of it.
+/// Runs openraft's startup, which replays entries lost in a crash, and discards the notices of the replay. No client
+/// can be waiting for them yet.
 async fn discard_notices_during<T>(
     mut starting: impl Future<Output = T> + Unpin,
     notice_receiver: &mut mpsc::Receiver<Notice>,
@@ -270,7 +270,7 @@ fn open(data: &DataDir) -> Result<OpenedStores, StartError> {
     Ok(OpenedStores { log, state, snapshots: Arc::new(snapshots) })
 }
 
-/// What of the consensus library's metrics decides who does what: somebody may wait for it to change.
+/// The part of openraft's metrics whose changes are published immediately, because tasks wait for them.
 #[derive(PartialEq)]
 struct LeadershipMetrics {
     role: ServerState,
@@ -296,8 +296,8 @@ impl LeadershipMetrics {
     }
 }
 
-/// Turns the consensus library's metrics into [`Status`], until it stops. Under load they change with every batch of
-/// entries: what decides is told at once, positions and acknowledgements every [`PROGRESS_INTERVAL`].
+/// Converts openraft's metrics to [`Status`] until Raft stops. Under load they change with every batch, so only
+/// [`LeadershipMetrics`] are published immediately, and positions and acknowledgements every [`PROGRESS_INTERVAL`].
 async fn watch_status(
     raft: HoldfastRaft,
     mut applied: watch::Receiver<AppliedPosition>,
@@ -339,7 +339,7 @@ async fn watch_status(
                         break;
                     }
                 }
-                // Only the first entry of a term can make a leader serve; what follows needs no look.
+                // A leader serves once the first entry of its term is applied. Later entries need no immediate update.
                 changed = applied.changed(), if status.borrow().leading.is_none() => {
                     if changed.is_err() {
                         return;
@@ -358,7 +358,7 @@ async fn watch_status(
     }
 }
 
-/// A node that is out of service never counts as leading: nothing is served or proposed by its state.
+/// Builds the status. A withdrawn node never counts as leading, so it neither serves nor proposes from its state.
 fn status_of(metrics: &RaftMetrics<TypeConfig>, applied: AppliedPosition, is_withdrawn: bool) -> Status {
     let role = match metrics.state {
         ServerState::Leader => Role::Leader,
@@ -394,7 +394,7 @@ fn status_of(metrics: &RaftMetrics<TypeConfig>, applied: AppliedPosition, is_wit
     }
 }
 
-/// The instant that lies this far back.
+/// Returns the instant `elapsed` ago.
 fn instant(elapsed: std::time::Duration) -> Instant {
     let now = Instant::now();
     now.checked_sub(elapsed).unwrap_or(now)

@@ -1,7 +1,8 @@
-//! Applies committed entries: decode → core → one write → answers, events and wake-ups, in order.
+//! Applies committed entries in batches: decodes them, runs the core, writes once, and then emits events and responses
+//! in order.
 //!
-//! An entry is applied only when it is durable in this node's log: so the state on disk is never ahead of the log on disk,
-//! whatever a crash leaves of either. The database has no log of its own; what a crash takes from it is applied again.
+//! An entry is applied only once it is durable in this node's log, so after any crash the stored state is not ahead of
+//! the stored log. The state database has no write-ahead log: entries lost in a crash are replayed from the Raft log.
 
 mod replacement;
 mod seeded;
@@ -40,12 +41,12 @@ use crate::types::{
     ApplyResponse, LogId, Payload, SnapshotMeta, StoredMembership, StoredSnapshot, TypeConfig,
 };
 
-/// The row that says what the state contains.
+/// The key of the row with the last applied log id and membership.
 const APPLIED_KEY: [u8; 2] = [RAFT_ROWS, b'a'];
-/// Entries that are written together at most: enough to share one write, few enough to answer the first soon.
+/// The maximum size of a batch: large enough to amortize the write, small enough to respond to its first entry soon.
 const BATCH_ENTRIES_MAX: usize = 256;
 
-/// What the state contains, as its own row says.
+/// Reads the last applied log id and membership of a state.
 pub(super) fn applied_row(
     get: impl FnOnce(&[u8]) -> Result<Option<Vec<u8>>, StorageError>,
 ) -> Result<SnapshotMeta, StorageError> {
@@ -56,7 +57,7 @@ pub(super) fn applied_row(
     }
 }
 
-/// Makes a state say that it contains this.
+/// Writes the last applied log id and membership of a state.
 pub(super) fn put_applied_row(state: &StateDb, contained: &SnapshotMeta) -> Result<(), StorageError> {
     state.write([(APPLIED_KEY, Some(codec::encode(&APPLIED_KEY, contained)))])
 }
@@ -80,7 +81,7 @@ pub(crate) struct StateMachine {
     notices: mpsc::Sender<Notice>,
 }
 
-/// What a state machine is made of.
+/// The arguments of [`StateMachine::load`].
 pub(super) struct StateMachineParts {
     pub(super) state: StateHandle,
     pub(super) hash_tracker: Arc<HashTracker>,
@@ -94,7 +95,7 @@ pub(super) struct StateMachineParts {
 }
 
 impl StateMachine {
-    /// The state machine of what is on the disk.
+    /// Loads the state machine from the stored state.
     pub(super) fn load(parts: StateMachineParts) -> io::Result<Self> {
         let StateMachineParts {
             state,
@@ -154,8 +155,8 @@ impl StateMachine {
         });
     }
 
-    /// Whether no snapshot is to be made, because the log below it would be dropped and a member needs that, or this node for a
-    /// state that it is being sent. A disk that is nearly full needs the room more.
+    /// Whether to defer snapshots, because the purge after one would remove entries that are still needed: by a member
+    /// that is catching up, or by this node for an incoming rebuild. A nearly full disk takes precedence.
     fn defers_snapshot(&self) -> bool {
         let is_worth_it = !self.catch_up_tracker.is_over_budget() && !self.data.space().is_low;
         let is_needed =
@@ -172,7 +173,7 @@ impl StateMachine {
         }
     }
 
-    /// The newest snapshot that is intact and that the log goes on from, if there is one.
+    /// Returns the newest intact snapshot that reaches the start of the log, if any.
     async fn usable_snapshot(&self) -> io::Result<Option<StoredSnapshot>> {
         let store = Arc::clone(&self.snapshots);
         let found = tokio::task::spawn_blocking(move || store.newest_valid()).await;
@@ -190,12 +191,12 @@ impl StateMachine {
         flushed.await.map(drop).map_err(|_| io::Error::other("the Raft log has stopped"))
     }
 
-    /// Applies entries as one write. Answers go out after it, in order.
+    /// Applies entries in one write, and then sends their responses in order.
     async fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let Some((last, _)) = entries.last() else { return Ok(()) };
         let last = last.log_id.index();
         self.wait_flushed(last).await?;
-        // Nobody follows only while the node ends.
+        // The receiver is gone only during shutdown.
         let permit = self.notices.reserve().await.ok();
         let begun = Instant::now();
         let state = self.state.current();
@@ -209,7 +210,7 @@ impl StateMachine {
                 Payload::Membership(membership) => {
                     let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
                     batch.note_membership(&members).map_err(io::Error::other)?;
-                    // Only the leader that makes a change has somebody to answer.
+                    // Only the leader that proposed the change has a responder.
                     let is_half_done = responder.is_some() && 1 < membership.get_joint_config().len();
                     if active(SeededBug::ChangeLeftHalfDone) && is_half_done {
                         seeded_bugs::die();
@@ -287,7 +288,7 @@ fn check_no_newer_table(state: &StateDb) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// The leadership that made an entry.
+/// Returns the leadership that appended an entry.
 pub(super) fn leader_of(id: &LogId) -> LeaderId {
     let leader = id.committed_leader_id();
     LeaderId { term: Term(leader.term), node: leader.node_id }
@@ -320,12 +321,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        // It writes out what is in memory, and a failed one would end the node. Without it the log stays as it is.
+        // A build flushes the memtables, and a failed build stops the node. Skipping it only postpones the purge.
         let has_room = self.data.space().fullness < Fullness::Spent;
         if !force && (!has_room || self.defers_snapshot()) {
             return None;
         }
-        // Nothing is applied while this waits: when one is being built for a member, the next one comes later.
+        // Waiting here blocks applying, so an optional build is skipped while another one is running.
         let source = self.snapshot_source();
         if force { Some(source.builder().await) } else { source.try_builder() }
     }
@@ -358,19 +359,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.read_applied()?;
         self.counters.snapshot_installed();
         tracing::info!(last = self.last_applied.map(|id| id.index()), "installed snapshot");
-        // Nobody listens only while the node ends.
+        // The receiver is gone only during shutdown.
         let _ = self.notices.send(Notice::Replaced).await;
         Ok(())
     }
 
-    /// Nothing is applied meanwhile: after the start this reads no files, and the sender of a snapshot finds what is wrong.
+    /// Blocks applying, so files are verified only at startup. Later damage is detected when the snapshot is sent.
     async fn get_current_snapshot(&mut self) -> Result<Option<StoredSnapshot>, io::Error> {
         let found = self.usable_snapshot().await?;
         let purged = self.log.purged()?;
         if found.is_some() || purged.is_none() || self.last_applied < purged {
             return Ok(found);
         }
-        // What is left of them ends before the log begins, and would help no member. This state can make another one.
+        // Every remaining snapshot ends before the log begins, so none can serve a member. Build a new one from the
+        // state.
         if let SnapshotFiles::Local(made) = self.get_snapshot_builder().await.build_snapshot().await?.snapshot
         {
             made.doubt();

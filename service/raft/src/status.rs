@@ -1,11 +1,11 @@
-//! What a node knows of its cluster, in our own words: no type of the consensus library leaves the module `raft`.
+//! A node's view of its cluster, without openraft's types.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_core::{LeaderId, Member, NodeId, Suffrage};
 use tokio::time::Instant;
 
-/// A node's part in the cluster.
+/// A node's role in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// It leads.
@@ -20,12 +20,12 @@ pub enum Role {
     Idle,
 }
 
-/// What a node knows of its cluster at one moment.
+/// A node's view of its cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// This node.
     pub node: NodeId,
-    /// Its part.
+    /// Its role.
     pub role: Role,
     /// The highest term it has seen.
     pub term: u64,
@@ -43,19 +43,19 @@ pub struct Status {
     pub applied_index: Option<u64>,
     /// The last index in its newest snapshot.
     pub snapshot_index: Option<u64>,
-    /// The last index dropped from its log.
+    /// The last index purged from its log.
     pub purged_index: Option<u64>,
-    /// On the leader: when a majority last acknowledged it.
+    /// On the leader: when a quorum last acknowledged it.
     pub quorum_acked: Option<Instant>,
-    /// On the leader: the last index each member has.
+    /// On the leader: the match index of each member.
     pub matched: BTreeMap<NodeId, Option<u64>>,
-    /// On the leader: when each member last answered.
+    /// On the leader: when each member last acknowledged it.
     pub last_acked: BTreeMap<NodeId, Option<Instant>>,
-    /// Why the consensus stopped for good; the node ends with it.
+    /// The fatal error that stopped Raft, which also stops the node.
     pub fatal: Option<String>,
 }
 
-/// A membership: who votes, and everybody's addresses.
+/// A membership: the voters, and the addresses of all members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Membership {
     /// The log id of its entry as clients compare it, `<term>-<node id>-<index>`.
@@ -69,7 +69,7 @@ pub struct Membership {
 }
 
 impl Status {
-    /// That of a node that has no log and has heard of nobody.
+    /// Returns the status of a node with an empty log and no known peers.
     pub fn initial(node: NodeId) -> Self {
         Self {
             node,
@@ -90,24 +90,24 @@ impl Status {
         }
     }
 
-    /// On the leader: milliseconds since a majority acknowledged it. A leader that is the only voter is its own majority, and
-    /// nobody else's answers are counted.
+    /// On the leader: milliseconds since a quorum acknowledged it. A sole voter is its own quorum, so this is zero for
+    /// it.
     pub fn quorum_ack_ms(&self) -> Option<u64> {
         if self.leads_alone() { Some(0) } else { self.quorum_acked.map(age_ms) }
     }
 
-    /// Whether this node leads and nobody else votes.
+    /// Whether this node leads and is the only voter.
     pub(crate) fn leads_alone(&self) -> bool {
         self.role == Role::Leader && self.membership.voters().iter().eq([&self.node])
     }
 
-    /// On the leader: who has answered to something that was sent after `since`.
+    /// On the leader: the members that acknowledged a message sent after `since`.
     pub(super) fn acked_since(&self, since: Instant) -> impl Iterator<Item = NodeId> {
         let acked = self.last_acked.iter().filter(move |(_, acked)| Some(since) < **acked);
         acked.map(|(node, _)| *node)
     }
 
-    /// On the leader: milliseconds since a member answered.
+    /// On the leader: milliseconds since a member acknowledged it.
     pub fn last_ack_ms(&self, node: NodeId) -> Option<u64> {
         self.last_acked.get(&node).copied().flatten().map(age_ms)
     }
@@ -123,13 +123,13 @@ impl Membership {
         self.committed && !self.is_joint()
     }
 
-    /// Those who never vote.
+    /// The members that never vote.
     pub(super) fn observers(&self) -> impl Iterator<Item = NodeId> {
         let observers = self.members.iter().filter(|(_, member)| member.suffrage == Suffrage::Observer);
         observers.map(|(node, _)| *node)
     }
 
-    /// Whether a change is half done.
+    /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         1 < self.voter_sets.len()
     }

@@ -10,7 +10,7 @@ use holdfast_storage::sticky_error::StorageError;
 
 use crate::row_cache::RowCache;
 
-/// The first byte of the rows that belong to the consensus and not to the core. No table has this number.
+/// The key prefix of the rows that belong to Raft rather than to the core. No table has this number.
 pub(super) const RAFT_ROWS: u8 = 0xf0;
 
 /// The tables at one moment.
@@ -25,16 +25,17 @@ impl<'a> StateReader<'a> {
     }
 }
 
-/// The tables as they are, for the one writer: nobody else changes them while it reads.
+/// The current tables, without a snapshot. Only for the single writer, because no other task changes them while it
+/// reads.
 pub(super) struct LiveReader<'a> {
     state: &'a StateDb,
     row_cache: &'a RowCache,
-    /// The key of the last look-up: its room serves the next one.
+    /// Reused between lookups to avoid allocations.
     key_buffer: RefCell<Vec<u8>>,
 }
 
 impl<'a> LiveReader<'a> {
-    /// The tables of a state; `row_cache` was told of all that was written to it.
+    /// The tables of a state. `row_cache` must have recorded every write to it.
     pub(super) fn new(state: &'a StateDb, row_cache: &'a RowCache) -> Self {
         Self { state, row_cache, key_buffer: RefCell::default() }
     }
@@ -77,7 +78,7 @@ fn start(table: Table, from: Bound<&[u8]>) -> Vec<u8> {
     }
 }
 
-/// The first key that an upper bound leaves out.
+/// The first key beyond an upper bound.
 fn end(table: Table, to: Bound<&[u8]>) -> Vec<u8> {
     match to {
         Bound::Included(key) => successor(row_key(table, key)),
@@ -92,10 +93,10 @@ fn successor(mut key: Vec<u8>) -> Vec<u8> {
     key
 }
 
-/// What a scan of the database calls with each pair.
+/// The callback of a database scan.
 type RowVisitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
-/// Up to `limit` rows of a range; `scan` gets its first key and the key after its last one.
+/// Returns up to `limit` rows of a range. `scan` receives the inclusive start key and the exclusive end key.
 fn range(
     table: Table,
     from: Bound<&[u8]>,
@@ -171,7 +172,7 @@ impl Tables for LiveReader<'_> {
     }
 }
 
-/// A batch's rows as the database takes them, in the order of their keys.
+/// Converts a batch's changes to database rows, in key order.
 pub(super) fn rows(changes: Changes) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
     changes.into_iter().map(|((table, key), value)| (row_key(table, &key), value))
 }

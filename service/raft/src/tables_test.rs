@@ -1,5 +1,5 @@
-//! The same log gives the same bytes on both stores, whatever the batch borders, and after a snapshot and its
-//! installation. The histories are the core's own random ones.
+//! Tests that a log produces the same bytes on disk and in memory, for any batch boundaries and across a snapshot
+//! installation. The logs are the core's random histories.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -83,7 +83,7 @@ fn both_stores_hold_equal_bytes_after_any_batches_and_after_a_snapshot() {
         let state = StateDb::open(&data.current_state_dir().unwrap()).unwrap();
         let half = log.len() / 2;
         let mut responses = apply_to_disk(&state, seed, 0, &log[..half]);
-        // The second half goes to the state that a snapshot of the first was installed as, and to the original.
+        // Apply the second half to both the original state and one installed from a snapshot of the first half.
         let (store, _) = SnapshotStore::open(&data.snapshots_dir()).unwrap();
         let snapshot = store.build(&state, |_| Ok(bytes::Bytes::new())).unwrap();
         let installed = SnapshotStore::install(&snapshot, &data, |_| Ok(())).unwrap();

@@ -1,8 +1,8 @@
-//! Handing the leadership over.
+//! Leadership transfer.
 //!
-//! The consensus library stops a leader's work the moment it is told to hand over, and never lets it go on: from there on only
-//! another leader ends the standstill. So a successor that does not take over, because it died at that very moment, is followed
-//! by the next voter that was fit.
+//! Once a transfer starts, openraft stops the leader from serving and never resumes it, so only a new leader restores
+//! service. If the successor does not take over, for instance because it has just crashed, the next eligible voter is
+//! tried.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,10 +70,10 @@ impl Handle {
         Ok(Some((now, ranked)))
     }
 
-    /// Asks one voter after the other to lead, until another node than this one does.
+    /// Transfers the leadership to each candidate in turn, until another node leads.
     ///
     /// # Errors
-    /// `Unknown` when nobody took over in time.
+    /// `Unknown` when no candidate took over in time.
     pub(super) async fn transfer_to_first(
         &self,
         before: &Status,

@@ -1,14 +1,14 @@
-//! How Holdfast instantiates openraft, and short names for the types that follow from it.
+//! The openraft type configuration, and aliases for the types derived from it.
 
 use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What a log entry carries: one proposal of the core, already encoded.
+/// The payload of a normal log entry: one encoded proposal.
 ///
-/// It is encoded once, where the request enters the cluster. The same bytes go to the log, to the followers and to apply,
-/// so that no node can read another proposal than the one that was agreed on.
+/// A proposal is encoded once. The same bytes are logged, replicated and applied, so every node decodes exactly the
+/// proposal that was committed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProposalBytes(pub Bytes);
 
@@ -25,19 +25,19 @@ impl fmt::Display for ProposalBytes {
     }
 }
 
-/// What applying one entry answers to the node that proposed it. It never leaves the node; openraft asks for serde's traits
-/// of every application type all the same.
+/// The result of applying an entry, for the node that proposed it. It is never sent, but openraft requires serde's
+/// traits of every application type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ApplyResponse {
     /// A proposal's outcome.
     Applied(Box<holdfast_core::domain::Applied>),
-    /// The entry was the consensus's own.
+    /// A blank or membership entry, which has no outcome.
     Nothing,
 }
 
 openraft::declare_raft_types!(
-    /// The types that Holdfast gives openraft. The leader id is the advanced one, (term, node): several candidates may win
-    /// in one term, in order, which makes elections conflict less.
+    /// Holdfast's types for openraft. It uses the advanced leader id, (term, node): candidates within a term are
+    /// ordered and several may win in turn, which reduces split votes.
     pub(crate) TypeConfig:
         D = ProposalBytes,
         R = ApplyResponse,
@@ -54,35 +54,35 @@ pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// One entry of the log.
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
-/// What an entry holds.
+/// The payload of an entry.
 pub(crate) type Payload = openraft::alias::PayloadOf<TypeConfig>;
 /// The voters (two sets while a change is under way) and every node's addresses.
 pub(crate) type Membership = openraft::Membership<holdfast_core::NodeId, holdfast_core::Member>;
 /// A membership and the entry that set it.
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
-/// What a snapshot contains: the last applied entry and the membership there.
+/// The metadata of a snapshot: the last applied entry and the membership at that entry.
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
 /// Leader to follower: entries, or a heartbeat when there are none.
 pub(crate) type AppendEntriesRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-/// The follower's answer.
+/// The follower's response.
 pub(crate) type AppendEntriesResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
-/// The answer to one request of a replication stream.
+/// The response to one request of a replication stream.
 pub(crate) type StreamAppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
 /// Candidate to voter; a pre-vote has the same form.
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
-/// The voter's answer; a pre-vote's has the same form.
+/// The response to a vote or pre-vote request.
 pub(crate) type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
-/// Leader to the node that shall succeed it.
+/// Leader to voters: names the successor.
 pub(crate) type TransferLeaderRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
-/// Why the successor refused, if it did.
+/// The successor's response, with the reason for a rejection.
 pub(crate) type TransferLeaderResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
-/// The answer to a whole snapshot.
+/// The response to a complete snapshot.
 pub(crate) type SnapshotResponse = openraft::raft::SnapshotResponse<TypeConfig>;
 /// A snapshot with its files.
 pub(crate) type StoredSnapshot = openraft::alias::SnapshotOf<TypeConfig, crate::snapshot::SnapshotFiles>;
 
-/// The log id of these parts.
+/// Builds a log id.
 pub(crate) fn log_id(term: u64, node: holdfast_core::NodeId, index: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: node }, index)
 }

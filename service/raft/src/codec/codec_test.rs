@@ -1,4 +1,4 @@
-//! The bytes of version 1, pinned; round trips; and what damage looks like.
+//! Tests of the codec: the golden bytes of version 1, round trips, and damage detection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -84,7 +84,7 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Checks that `value` is the golden file's bytes of that name and reads back as itself, and that no damage passes.
+/// Checks that `value` encodes to the named golden bytes and decodes again, and that every corruption is detected.
 fn check<T: Encoded + Debug + PartialEq>(name: &str, value: &T) {
     let record = encode(b"", value);
     check_golden(name, &record);

@@ -1,4 +1,4 @@
-//! What is known of a state lasts as long as the state and no longer, and a count finds what no write meets.
+//! Tests of the hash encodings, the hash history, full scans and the inconsistency marker.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ fn open(dir: &TempDir, name: &str) -> StateDb {
     StateDb::open(&path).unwrap()
 }
 
-/// The state that a random history leaves, and the hash that was kept along.
+/// Applies a random history, and returns the state and its incremental hash.
 fn state_after_history(dir: &TempDir, seed: u64) -> (StateDb, StoredHash) {
     let (state, row_cache) = (open(dir, "state"), RowCache::default());
     let mut machine = Machine::load(&LiveReader::new(&state, &row_cache)).unwrap();
@@ -97,7 +97,7 @@ fn a_scan_detects_every_lost_or_changed_row() {
 
     let rows = state.range(&[], &[RAFT_ROWS], usize::MAX).unwrap();
     assert!(50 < rows.len());
-    // Whether a prunable row is there does not count.
+    // The hash does not cover prunable rows.
     let counted = rows.iter().filter(|(key, _)| key[0] != Table::Prunable.number());
     for (key, value) in counted.step_by(7) {
         let mut flipped = value.clone();
@@ -142,7 +142,7 @@ fn the_inconsistency_marker_survives_a_restart_but_not_a_state_replacement() {
     let hash_tracker = begin(&handle);
     assert!(hash_tracker.is_withdrawn(), "the marker survives a restart");
 
-    // Somebody still judges the state that was, while another one takes its place.
+    // A check of the old state is still running while the state is replaced.
     let (generation, _) = hash_tracker.report();
     hash_tracker.reset();
     handle.replace(open(&dir, "right"));

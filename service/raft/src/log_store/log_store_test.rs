@@ -233,8 +233,7 @@ fn log_store_futures_are_send() {
     check(store.save_vote(&leading(1)));
 }
 
-/// Copies a directory with all it holds. Of an open database this is what a crash at this moment would leave: buffers in
-/// memory are not in it.
+/// Copies a directory recursively. The copy of an open database lacks its in-memory buffers, as after a crash.
 fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {

@@ -1,5 +1,5 @@
-//! Another state in the place of the live one, between two batches: prepared beside it, and brought up to it by this node's
-//! own log. To the consensus nothing has happened: the same entries are applied before and after.
+//! Replaces the live state between two batches with a shadow state that has caught up from this node's log. openraft
+//! does not notice, because the last applied entry is the same before and after.
 
 use std::io;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::row_cache::RowCache;
 use crate::types::LogId;
 
 impl StateMachine {
-    /// A state machine of the same log on another state. Nobody hears what it applies.
+    /// Creates a shadow state machine that applies the same log to `state`. Its notices are discarded.
     pub(crate) fn shadow(&self, state: StateDb) -> io::Result<Self> {
         let state = StateHandle::new(state);
         let (notices, _) = mpsc::channel(1);
@@ -40,15 +40,15 @@ impl StateMachine {
         shadow
     }
 
-    /// Gives up a state that is not the live one.
+    /// Deletes a shadow state.
     pub(crate) fn discard(self) {
         self.state.current().retire();
     }
 
-    /// Applies what the log has up to an index.
+    /// Applies the log up to index `until`.
     ///
     /// # Errors
-    /// When the log does not reach back to what was applied last, or the state cannot take an entry.
+    /// When the next entry has been purged, or applying fails.
     pub(crate) async fn catch_up(&mut self, until: u64) -> io::Result<()> {
         loop {
             let next = self.last_applied.map_or(0, |id| id.index() + 1);
@@ -64,10 +64,11 @@ impl StateMachine {
         }
     }
 
-    /// Goes on with the state of `other`, which came from `snapshot`. The snapshots of the state before go with it.
+    /// Switches to the state of `other`, which was unpacked from `snapshot`, and removes the snapshots of the old
+    /// state.
     ///
     /// # Errors
-    /// The state before is still the live one then, unless its database is latched, which ends the node.
+    /// The old state stays live, unless its database was marked as failed, which stops the node.
     pub(crate) async fn take_over(&mut self, mut other: Self, snapshot: Arc<Snapshot>) -> io::Result<()> {
         let ready = other.catch_up_and_flush(self.last_applied).await;
         let state = other.state.current();
@@ -80,7 +81,7 @@ impl StateMachine {
         let switched = tokio::task::spawn_blocking({
             let snapshot = Arc::clone(&snapshot);
             move || {
-                // Before the switch, because whoever restarts after it trusts what snapshots there are.
+                // Before the switch, because a restart after it trusts every snapshot that it finds.
                 snapshots.keep_only(&snapshot);
                 data.switch_state(next.path())
             }
@@ -88,14 +89,14 @@ impl StateMachine {
         let switched =
             switched.await.map_err(io::Error::other).and_then(|done| done.map_err(io::Error::other));
         switched.and_then(|()| self.switch_to(state)).map_err(|error| self.fail(&error))?;
-        // One that was being built meanwhile is of the state before, too.
+        // A snapshot that was being built meanwhile is also of the old state.
         self.snapshots.keep_only(&snapshot);
-        // Nobody listens only while the node ends.
+        // The receiver is gone only during shutdown.
         let _ = self.notices.send(Notice::Replaced).await;
         Ok(())
     }
 
-    /// Applies what another state machine has applied, down to the disk.
+    /// Applies the log up to `applied`, and makes the state durable.
     async fn catch_up_and_flush(&mut self, applied: Option<LogId>) -> io::Result<()> {
         self.catch_up(applied.map_or(0, |id| id.index())).await?;
         if self.last_applied != applied {
@@ -116,7 +117,8 @@ impl StateMachine {
         self.read_applied()
     }
 
-    /// Nobody knows any more which state is the live one: the node ends, and its next start looks.
+    /// Fails the database when it is unknown which state is live. The node stops, and its next start uses the state
+    /// that the data directory points to.
     fn fail(&self, error: &io::Error) -> io::Error {
         let state = self.state.current();
         let (path, detail) = (state.path().to_owned(), error.to_string());

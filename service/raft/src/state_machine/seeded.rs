@@ -4,7 +4,7 @@ use holdfast_core::domain::{Changes, Table};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::data_dir::DataDir;
 
-/// What the core's part of the bugs is.
+/// Returns the active seeded bugs of the core.
 pub(super) fn core_bugs() -> holdfast_core::domain::SeededBugs {
     holdfast_core::domain::SeededBugs {
         session_check_dropped: active(SeededBug::SessionCheckDropped),
@@ -12,12 +12,12 @@ pub(super) fn core_bugs() -> holdfast_core::domain::SeededBugs {
         fifo_by_arrival: active(SeededBug::FifoByArrival),
         release_by_lock_name: active(SeededBug::ReleaseByLockName),
         replay_reevaluated: active(SeededBug::ReplayReevaluated),
-        // The others show in the core's own properties alone.
+        // Only the core's own property tests use the others.
         ..holdfast_core::domain::SeededBugs::default()
     }
 }
 
-/// Takes the heads of config items out of what a batch changes, if their keys end with the name of this node.
+/// Drops from a batch's changes the config heads whose keys end with this node's name.
 pub(super) fn lose_row(bug: SeededBug, data: &DataDir, changes: &mut Changes) {
     if active(bug) {
         let name = data.identity().name;

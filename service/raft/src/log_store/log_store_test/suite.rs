@@ -1,7 +1,7 @@
 //! openraft's test suite for stores, on the real log store.
 //!
-//! The suite makes node ids of any number, 0 included, which ours refuse. So it runs with a configuration of its own, whose
-//! log store translates ids and hands everything else through; the state machine that it needs is kept in memory.
+//! The suite uses arbitrary node ids, including 0, which Holdfast rejects. It therefore runs with its own type
+//! configuration, whose log store translates ids and delegates to the real one. Its state machine is in memory.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
