@@ -54,6 +54,10 @@ pub struct HoldfastClusterStatus {
     /// Range of Holdfast versions that the members run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<VersionRange>,
+    /// Cluster level, which selects the commands and formats in use. It never decreases, and a version that
+    /// does not support it cannot run as a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub level: Option<i64>,
     /// The current Raft leader. Absent while there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderStatus>,
@@ -295,6 +299,12 @@ pub struct MemberStatus {
     /// Kubernetes node that the pod runs on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+    /// Holdfast version that the member runs. Absent while the member does not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// Highest cluster level that the member's version supports. Absent while the member does not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supported_level: Option<i64>,
 }
 
 /// Health of a member, derived from Raft, gossip, Kubernetes and the member's own response.

@@ -44,6 +44,8 @@ pub(super) struct ReconcileMemory {
     pub(super) rejected: Option<(Step, Blocked)>,
     /// When a status was written that differed in words only.
     pub(super) text_written_at: Option<Instant>,
+    /// When the API server last pruned the version and level fields from the status, if it still does.
+    pub(super) levels_pruned_at: Option<Instant>,
     /// What was warned of lately, and when.
     warnings: HashMap<String, Instant>,
     /// A copy of the last valid spec, because `kubectl replace` drops the annotation that holds it.

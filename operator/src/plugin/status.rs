@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::cluster::evidence::{
     self, GossipEvidence, MemberEvidence, PodEvidence, RaftEvidence, SelfReport, Sources, role_to_text,
 };
-use crate::cluster::observe;
+use crate::cluster::observe::{self, ClusterLevels, LevelResponse};
 use crate::cluster::observed::{MemberResponse, Observed, Slot};
 use crate::cluster::validate::validate;
 use crate::members::Members;
@@ -42,7 +42,9 @@ pub(super) async fn run(
     let cluster = target.cluster(cluster).await?;
     let now = Timestamp::now();
     let report = match Box::pin(observe_cluster(target, &cluster, now)).await {
-        Ok((observed, members)) => StatusReport::of_observation(&cluster, &observed, members),
+        Ok((observed, members, levels)) => {
+            StatusReport::of_observation(&cluster, &observed, members).with_levels(&levels)
+        }
         Err(why) => {
             output::warning(&format!(
                 "showing the status last recorded by the operator, because the members could not \
@@ -65,7 +67,7 @@ async fn observe_cluster(
     target: &KubeTarget,
     cluster: &HoldfastCluster,
     now: Timestamp,
-) -> Result<(Observed, Vec<MemberEvidence>), String> {
+) -> Result<(Observed, Vec<MemberEvidence>, ClusterLevels), String> {
     // No verdict depends on the image, and only the operator knows its own.
     let some = Some("unknown".to_owned());
     let image = ImageSpec { repository: some.clone(), tag: some, ..ImageSpec::default() };
@@ -81,26 +83,31 @@ async fn observe_cluster(
     let observe::Observation { mut observed, members, .. } =
         objects.map_err(|error| format!("cannot {error}"))?;
     let members = &members;
-    let answers = pods.iter().map(|pod| async move { (pod.slot, query_member(target, members, pod).await) });
-    for (slot, answer) in join_all(answers).await {
-        observed.slots.entry(Slot(slot)).or_default().answer = answer;
+    let requests = pods.iter().map(|pod| async move { (pod.slot, query_member(target, members, pod).await) });
+    let mut levels = ClusterLevels::default();
+    for (slot, responses) in join_all(requests).await {
+        levels.record(&mut observed, Slot(slot), responses);
     }
     let evidence = evidence::assess(&desired, &observed, now);
-    Ok((observed, evidence))
+    Ok((observed, evidence, levels))
 }
 
 /// What the node in a pod answers.
-async fn query_member(target: &KubeTarget, members: &Members, pod: &MemberPod) -> Option<MemberResponse> {
+async fn query_member(
+    target: &KubeTarget,
+    members: &Members,
+    pod: &MemberPod,
+) -> Option<(MemberResponse, LevelResponse)> {
     let route = target.route_to(pod).await.ok()?;
     let client = members.client(&route.endpoint()).ok()?;
     let timeout = target.timeout.unwrap_or(RESPONSE_TIMEOUT);
     let client = client.with_attempt_timeout(timeout).with_deadline(timeout);
-    let answer = observe::query_status(&client, &pod.name).await;
+    let responses = observe::with_level(&client, observe::query_status(&client, &pod.name)).await;
     // Without this, a broken port-forward would look like a member that is down.
-    if let Some(last_error) = route.last_error().filter(|_| answer.is_none()) {
+    if let Some(last_error) = route.last_error().filter(|_| responses.is_none()) {
         output::warning(&terminal::printable(&last_error));
     }
-    answer
+    responses
 }
 
 /// What is told of a cluster.
@@ -118,6 +125,8 @@ struct StatusReport {
     leader: Option<LeaderSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    level: Option<i64>,
     next_step: String,
     is_held_back: bool,
     members: Vec<MemberRow>,
@@ -143,6 +152,10 @@ struct MemberRow {
     reason: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     machine: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    supported_level: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     evidence: Option<EvidenceSummary>,
 }
@@ -186,6 +199,7 @@ impl StatusReport {
             cluster_id: status.cluster_id,
             leader,
             revision: None,
+            level: status.level,
             is_held_back: !status.plan.blocked_by.is_empty(),
             next_step: status.plan.next_step,
             members: status.members.into_iter().map(MemberRow::of_status).collect(),
@@ -207,6 +221,22 @@ impl StatusReport {
             members: members.into_iter().map(|member| MemberRow::of_observation(member, observed)).collect(),
             ..Self::of_status(cluster)
         }
+    }
+
+    /// Adds the versions and levels that the members have just reported.
+    fn with_levels(mut self, levels: &ClusterLevels) -> Self {
+        self.level = self.level.max(levels.level.map(i64::from));
+        for member in &mut self.members {
+            let Some(node) = member.node_id.as_deref().and_then(|id| id.parse().ok()) else { continue };
+            member.version = levels.version(node);
+            member.supported_level = levels.supported_level(node).map(i64::from);
+        }
+        self
+    }
+
+    /// Whether the table has columns for versions. A status that an older operator wrote has none.
+    fn has_versions(&self) -> bool {
+        self.members.iter().any(|member| member.version.is_some())
     }
 
     /// Returns the headline for a bootstrapped cluster without a serving leader. The phase cannot show that: it
@@ -235,6 +265,7 @@ impl StatusReport {
             ("voters", self.voters()),
         ];
         facts.extend(self.revision.map(|revision| ("revision", revision.to_string())));
+        facts.extend(self.level.map(|level| ("level", level.to_string())));
         if self.is_held_back {
             let by = format!("blocked; run `kubectl holdfast why {}` for details", self.cluster);
             facts.push(("next", format!("{} ({by})", self.next_step)));
@@ -242,11 +273,15 @@ impl StatusReport {
             facts.push(("next", self.next_step.clone()));
         }
         let rows: Vec<Vec<String>> = self.members.iter().map(|member| self.row(member, now)).collect();
-        let headings =
-            ["MEMBER", "ROLE", "STATE", "DURATION", "NODE", "RAFT", "GOSSIP", "KUBERNETES", "SELF-REPORT"];
-        let shown = if self.is_live { &headings[..] } else { &headings[..5] };
+        let mut headings = vec!["MEMBER", "ROLE", "STATE", "DURATION", "NODE"];
+        if self.is_live {
+            headings.extend(["RAFT", "GOSSIP", "KUBERNETES", "SELF-REPORT"]);
+        }
+        if self.has_versions() {
+            headings.extend(["VERSION", "SUPPORTED-LEVEL"]);
+        }
         let outage = self.outage().map(|outage| outage + "\n\n").unwrap_or_default();
-        let mut text = format!("{outage}{}\n{}", terminal::facts(&facts), terminal::table(shown, &rows));
+        let mut text = format!("{outage}{}\n{}", terminal::facts(&facts), terminal::table(&headings, &rows));
         for member in self.members.iter().filter(|member| member.state != MemberState::Alive) {
             let MemberRow { name, state, reason, .. } = member;
             text.push_str(&format!("\n{name} is {}: {}", state_name(*state), terminal::printable(reason)));
@@ -277,14 +312,40 @@ impl StatusReport {
         if let Some(evidence) = &member.evidence {
             row.extend_from_slice(&evidence.cells);
         }
+        if self.has_versions() {
+            row.push(member.version.clone().unwrap_or_else(unknown));
+            row.push(member.supported_level.map_or_else(unknown, |level| level.to_string()));
+        }
         row
     }
 }
 
 impl MemberRow {
     fn of_status(member: MemberStatus) -> Self {
-        let MemberStatus { name, slot: _, node_id, role, state, since, reason, node } = member;
-        Self { name, node_id, role, state, since, reason, machine: node, evidence: None }
+        let MemberStatus {
+            name,
+            slot: _,
+            node_id,
+            role,
+            state,
+            since,
+            reason,
+            node,
+            version,
+            supported_level,
+        } = member;
+        Self {
+            name,
+            node_id,
+            role,
+            state,
+            since,
+            reason,
+            machine: node,
+            version,
+            supported_level,
+            evidence: None,
+        }
     }
 
     fn of_observation(member: MemberEvidence, observed: &Observed) -> Self {
@@ -298,6 +359,8 @@ impl MemberRow {
             since: Time(since),
             reason,
             machine: pod.and_then(|pod| Some(pod.machine.as_ref()?.name.clone())),
+            version: None,
+            supported_level: None,
             evidence: Some(EvidenceSummary::of(&sources)),
         }
     }
@@ -499,6 +562,25 @@ prod-1  voter   Down   2m5s      -     unreachable  0/1 alive, 1 dead  not ready
 prod-1 is Down: CrashLoopBackOff
 "
         );
+    }
+
+    #[test]
+    fn versions_and_levels_are_shown_when_they_are_known() {
+        let mut cluster = cluster();
+        let status = cluster.status.as_mut().unwrap();
+        status.level = Some(1);
+        (status.members[0].version, status.members[0].supported_level) = (Some("0.2.0".to_owned()), Some(2));
+        let report = StatusReport::of_status(&cluster);
+
+        let text = report.text(now());
+        let table = "\
+MEMBER  ROLE    STATE  DURATION  NODE       VERSION  SUPPORTED-LEVEL
+prod-0  leader  Alive  1h0m      machine-a  0.2.0    2
+prod-1  voter   Down   1h0m      machine-a  -        -
+";
+        assert!(text.contains("\nlevel    1\n") && text.contains(table), "{text}");
+        let json = json!(report);
+        assert_eq!(json!([json["level"], json["members"][0]["supportedLevel"]]), json!([1, 2]));
     }
 
     #[test]

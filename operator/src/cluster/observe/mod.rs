@@ -9,6 +9,7 @@
 
 mod affinity;
 mod kube_nodes;
+mod levels;
 mod objects;
 mod obstacles;
 mod responses;
@@ -27,6 +28,7 @@ use crate::cluster::observed::{Observed, ObservedPod, ObservedPvc, ObservedSlot,
 use crate::kubernetes::{CallError, failed};
 use crate::members::{Members, STATUS_TIMEOUT, admin_token};
 
+pub(crate) use levels::{ClusterLevels, LevelResponse, with_level};
 pub(crate) use objects::job_state;
 pub(crate) use obstacles::of_job as job_obstacle;
 pub(crate) use responses::{MemberClients, query_status};
@@ -49,14 +51,26 @@ pub struct Observation {
 /// [`CallError`] names what could not be read. Nodes that do not answer are no error.
 pub(crate) async fn all(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Observation, CallError> {
     let mut observation = Box::pin(objects(kube, cluster)).await?;
-    let clients = MemberClients::new(
-        &observation,
-        &cluster.name_any(),
-        &cluster.namespace().unwrap_or_default(),
-        STATUS_TIMEOUT,
-    );
-    clients.query_all(&mut observation.observed).await;
+    clients(&observation, cluster).query_all(&mut observation.observed).await;
     Ok(observation)
+}
+
+/// Like [`all`], and also returns the versions and levels for the status.
+///
+/// # Errors
+/// As for [`all`].
+pub(crate) async fn all_with_levels(
+    kube: &kube::Client,
+    cluster: &HoldfastCluster,
+) -> Result<(Observation, ClusterLevels), CallError> {
+    let mut observation = Box::pin(objects(kube, cluster)).await?;
+    let levels = clients(&observation, cluster).query_all_with_levels(&mut observation.observed).await;
+    Ok((observation, levels))
+}
+
+fn clients(observation: &Observation, cluster: &HoldfastCluster) -> MemberClients {
+    let namespace = cluster.namespace().unwrap_or_default();
+    MemberClients::new(observation, &cluster.name_any(), &namespace, STATUS_TIMEOUT)
 }
 
 /// What the API server has of a cluster. Nobody was asked for an answer yet.

@@ -9,7 +9,11 @@ use holdfast_crds::names;
 use tracing::debug;
 
 use crate::cluster::observe::Observation;
+use crate::cluster::observe::levels::{ClusterLevels, with_level};
 use crate::cluster::observed::{MemberResponse, Observed, Slot};
+
+/// Timeout of a level request. A member waits up to 2 seconds for another member that hangs.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Clients of all pods of a cluster that have an address. They keep their connections between requests.
 #[derive(Debug)]
@@ -43,6 +47,19 @@ impl MemberClients {
         for (slot, response) in join_all(requests).await {
             observed.slots.entry(slot).or_default().answer = response;
         }
+    }
+
+    /// Like [`Self::query_all`], and also returns the versions and levels.
+    pub(super) async fn query_all_with_levels(&self, observed: &mut Observed) -> ClusterLevels {
+        let requests = self.clients.iter().map(|(slot, client)| async move {
+            let client = client.with_attempt_timeout(LEVEL_TIMEOUT).with_deadline(LEVEL_TIMEOUT);
+            (*slot, with_level(&client, self.of(*slot)).await)
+        });
+        let mut levels = ClusterLevels::default();
+        for (slot, responses) in join_all(requests).await {
+            levels.record(observed, slot, responses);
+        }
+        levels
     }
 
     /// The response of the pod in a slot, unless another member responds there: pod addresses are reused.

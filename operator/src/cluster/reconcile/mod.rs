@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::core::DeserializeGuard;
 use kube::{Api, Resource, ResourceExt};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use crate::cluster::build::Headcount;
 use crate::cluster::children::ChildError;
@@ -27,7 +27,7 @@ use crate::cluster::desired::{Desired, Identity};
 use crate::cluster::events::ClusterEvent;
 use crate::cluster::execute::{self, FINALIZER, StepContext, StepError, StepOutcome};
 use crate::cluster::last_valid::{self, InEffect};
-use crate::cluster::observe::{self, Observation};
+use crate::cluster::observe::{self, ClusterLevels, Observation};
 use crate::cluster::observed::{Observed, Slot};
 use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Step, invariants, plan};
 use crate::cluster::status::{self, StatusChange};
@@ -49,6 +49,9 @@ const REQUEUE_REJECTED: Duration = Duration::from_secs(3);
 const TEXT_WRITE_INTERVAL: Duration = Duration::from_secs(10);
 /// Between two looks at a cluster that is left alone: it is somebody else's, or its resource is not valid.
 const REQUEUE_UNMANAGED: Duration = Duration::from_secs(300);
+/// How long the status omits the fields that an outdated CRD has pruned. With them it would always differ from
+/// the stored status, and every reconcile would write it.
+const PRUNED_RETRY: Duration = Duration::from_secs(300);
 
 /// Why a look, or its step, came to nothing.
 #[derive(Debug, thiserror::Error)]
@@ -155,7 +158,8 @@ impl<'a> ClusterReconciler<'a> {
         {
             return Ok(REQUEUE_NOW);
         }
-        let mut observation = Box::pin(observe::all(&self.context.kube, &self.cluster)).await?;
+        let (mut observation, levels) =
+            Box::pin(observe::all_with_levels(&self.context.kube, &self.cluster)).await?;
         if let Some(owner) = self.other_owner(&observation.observed) {
             self.report_other_owner(&owner).await;
             return Ok(REQUEUE_UNMANAGED);
@@ -170,7 +174,7 @@ impl<'a> ClusterReconciler<'a> {
         }
         self.stalls.extend(stalls::pod(&self.desired, &observation.observed, self.now));
         let plan = plan(&self.desired, &observation.observed, self.now);
-        Box::pin(self.write_status(&observation.observed, &plan)).await?;
+        Box::pin(self.write_status(&observation.observed, &levels, &plan)).await?;
         match plan.decision {
             Decision::Step(step) => Box::pin(self.execute_step(&step)).await,
             Decision::Hold(_) | Decision::Done => Ok(plan.look_again),
@@ -231,12 +235,21 @@ impl<'a> ClusterReconciler<'a> {
     }
 
     /// Writes what is told and what has to be remembered, the step that is about to be taken among it.
-    async fn write_status(&mut self, observed: &Observed, plan: &Plan) -> Result<(), ReconcileError> {
+    async fn write_status(
+        &mut self,
+        observed: &Observed,
+        levels: &ClusterLevels,
+        plan: &Plan,
+    ) -> Result<(), ReconcileError> {
         let earlier = self.cluster.status.clone().unwrap_or_default();
         let describe = |step: &Step| step.in_words(&self.desired.identity.name, observed);
         let reported = self.with_rejection(observed, plan).blocked_by(self.stalls.clone(), describe);
         let evidence = evidence::assess(&self.desired, observed, self.now);
         let mut next = status::next(&self.desired, observed, &evidence, &reported, self.now);
+        let pruned_at = self.context.memories.with(&self.reference, |memory| memory.levels_pruned_at);
+        if pruned_at.is_none_or(|pruned_at| PRUNED_RETRY < pruned_at.elapsed()) {
+            status::add_levels(&mut next, levels);
+        }
         next.image.get_or_insert_with(|| inherited_image(&self.cluster, &self.context.image));
         if let Decision::Step(step) = &plan.decision {
             let cluster = &self.desired.identity.name;
@@ -258,11 +271,31 @@ impl<'a> ClusterReconciler<'a> {
             }),
         };
         if is_due {
+            let has_levels = status::has_levels(&next);
             let written = execute::write_status(&self.context.kube, &self.cluster, next).await?;
+            if has_levels {
+                self.set_levels_pruned(!written.status.as_ref().is_some_and(status::has_levels));
+            }
             (self.cluster.metadata, self.cluster.status) = (written.metadata, written.status);
         }
         self.report_new_guards(&earlier, &reported).await;
         Ok(())
+    }
+
+    /// Records whether the API server pruned the version and level fields, as it does under an outdated CRD.
+    fn set_levels_pruned(&self, is_pruned: bool) {
+        let earlier = self.context.memories.with(&self.reference, |memory| {
+            std::mem::replace(&mut memory.levels_pruned_at, is_pruned.then(Instant::now))
+        });
+        if is_pruned && earlier.is_none() {
+            let Identity { name, namespace, .. } = &self.desired.identity;
+            warn!(
+                cluster = name,
+                namespace,
+                "the installed HoldfastCluster CRD lacks the status fields for versions and levels; apply \
+                 the CRDs of this release"
+            );
+        }
     }
 
     /// The plan as it is told: a step that somebody refuses is held back by that.

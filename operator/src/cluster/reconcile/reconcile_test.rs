@@ -2,17 +2,22 @@
 
 use std::sync::Arc;
 
+use holdfast_crds::HoldfastCluster;
 use holdfast_crds::cluster::{BootstrapSpec, FromBackup, HoldfastClusterSpec};
 use holdfast_crds::names::ANNOTATION_LAST_VALID_SPEC;
 use kube::core::Status;
 use serde_json::{Value, json};
 
-use super::{REQUEUE_NOW, reconcile};
+use super::{ClusterReconciler, PRUNED_RETRY, REQUEUE_NOW, reconcile};
 use crate::cluster::children::Monitor;
 use crate::cluster::context::{ClusterContext, ReconcileMemories};
 use crate::cluster::events::EventPublisher;
+use crate::cluster::last_valid::InEffect;
+use crate::cluster::observe::{ClusterLevels, LevelResponse};
+use crate::cluster::observed::{MemberResponse, Slot};
+use crate::cluster::plan::plan;
 use crate::fixtures::api_server::ApiServer;
-use crate::fixtures::{NAME, cluster, image};
+use crate::fixtures::{NAME, cluster, desired, image, observed, view};
 use crate::kubernetes::CapabilityCache;
 use crate::metrics::OperatorMetrics;
 
@@ -264,4 +269,54 @@ async fn a_pod_that_a_quota_rejects_is_reported_with_the_event() {
     });
     run(&operator, 1).await;
     assert_stalled(&server, "PodBlocked", "StatefulSet prod: FailedCreate: exceeded quota");
+}
+
+/// Writes the status of a healthy cluster whose members run a release without levels. Returns the stored status.
+async fn write_healthy_status(server: &ApiServer, context: &ClusterContext) -> Value {
+    let cluster: HoldfastCluster = serde_json::from_value(server.object(CLUSTER).unwrap()).unwrap();
+    let desired = desired(|_| {});
+    let (mut observed, mut levels) = (observed(&desired, 3), ClusterLevels::default());
+    observed.status = cluster.status.clone().unwrap_or(observed.status);
+    for slot in 0..3 {
+        let status = MemberResponse { cluster: view(slot, 3), gossip: None };
+        levels.record(&mut observed, Slot(slot), Some((status, LevelResponse::RouteMissing)));
+    }
+    let in_effect = InEffect { spec: cluster.spec.clone(), desired, faults: Vec::new() };
+    let mut reconciler = ClusterReconciler::new(context, cluster, in_effect);
+    let plan = plan(&reconciler.desired, &observed, reconciler.now);
+    Box::pin(reconciler.write_status(&observed, &levels, &plan)).await.unwrap();
+    server.object(CLUSTER).unwrap()["status"].clone()
+}
+
+#[tokio::test]
+async fn level_fields_that_an_outdated_crd_prunes_cause_no_write_loop_and_return_with_a_new_crd() {
+    let server = server(|_| {});
+    let context = context(&server);
+    server.prune_status(|status| {
+        status.as_object_mut().unwrap().remove("level");
+        for member in status["members"].as_array_mut().unwrap() {
+            member
+                .as_object_mut()
+                .unwrap()
+                .retain(|field, _| field != "version" && field != "supportedLevel");
+        }
+    });
+    for _ in 0..3 {
+        assert_eq!(Box::pin(write_healthy_status(&server, &context)).await["level"], Value::Null);
+    }
+    assert_eq!(changes(&server).len(), 1);
+
+    server.prune_status(|_| {});
+    context.memories.with(&kube::Resource::object_ref(&cluster(|_| {}), &()), |memory| {
+        memory.levels_pruned_at = memory.levels_pruned_at.unwrap().checked_sub(PRUNED_RETRY);
+    });
+    for _ in 0..3 {
+        let status = Box::pin(write_healthy_status(&server, &context)).await;
+        let member = &status["members"][2];
+        assert_eq!(
+            json!([status["level"], member["version"], member["supportedLevel"]]),
+            json!([1, "1.2.3", 1])
+        );
+    }
+    assert_eq!(changes(&server).len(), 2);
 }

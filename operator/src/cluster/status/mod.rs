@@ -19,6 +19,7 @@ use crate::cluster::build;
 use crate::cluster::conditions::{self, ConditionInputs};
 use crate::cluster::desired::Desired;
 use crate::cluster::evidence::{MemberEvidence, role_to_text};
+use crate::cluster::observe::ClusterLevels;
 use crate::cluster::observed::Observed;
 use crate::cluster::plan::{Activity, Decision, Guard, IntentState, Plan, Step, intent_state, remember};
 
@@ -59,6 +60,7 @@ pub(crate) fn next(
         ready_replicas: count(pods.filter(|pod| pod.is_ready).count()),
         image: earlier.image.clone(),
         version: versions(observed).or_else(|| earlier.version.clone()),
+        level: earlier.level,
         leader: leader_view.map(leader),
         membership,
         quorum,
@@ -69,6 +71,23 @@ pub(crate) fn next(
         plan: plan_status(desired, observed, plan, now),
         conditions,
     }
+}
+
+/// Adds the cluster level and each member's version and supported level. The cluster level never decreases,
+/// so the recorded one stays if no member reports it or only lagging members do.
+pub(crate) fn add_levels(status: &mut HoldfastClusterStatus, levels: &ClusterLevels) {
+    status.level = status.level.max(levels.level.map(i64::from));
+    for member in &mut status.members {
+        let Some(node) = member.node_id.as_deref().and_then(|id| id.parse().ok()) else { continue };
+        member.version = levels.version(node);
+        member.supported_level = levels.supported_level(node).map(i64::from);
+    }
+}
+
+/// Whether a status has any field that [`add_levels`] sets.
+pub(crate) fn has_levels(status: &HoldfastClusterStatus) -> bool {
+    status.level.is_some()
+        || status.members.iter().any(|member| member.version.is_some() || member.supported_level.is_some())
 }
 
 /// The status of an invalid resource that has no earlier valid spec: the last known state, and what is wrong.
@@ -110,6 +129,8 @@ fn member_status(member: &MemberEvidence, observed: &Observed) -> Option<MemberS
         since: Time(member.since),
         reason: member.reason.clone(),
         node: pod.and_then(|pod| Some(pod.machine.as_ref()?.name.clone())),
+        version: None,
+        supported_level: None,
     })
 }
 

@@ -5,8 +5,9 @@ use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::{MemberState, Outcome};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::{StatusChange, begin, difference, next, of_invalid, versions};
+use super::{StatusChange, add_levels, begin, difference, next, of_invalid, versions};
 use crate::cluster::evidence::assess;
+use crate::cluster::observe::ClusterLevels;
 use crate::cluster::observed::{Observed, ObservedSlot, Slot};
 use crate::cluster::plan::{Activity, Blocked, Decision, Guard, Hold, Plan, Step};
 use crate::fixtures::{NAME, at, desired, node, observed, view};
@@ -267,4 +268,15 @@ fn an_invalid_resource_keeps_its_last_known_status() {
         difference(&invalid, &of_invalid(&invalid, "spec.replicas: 4 is even", Some(8), at(30))),
         StatusChange::None
     );
+}
+
+#[test]
+fn the_level_is_kept_while_no_member_responds() {
+    let mut observed = observed(&desired(|_| {}), 3);
+    observed.status.level = Some(2);
+    let mut next = status(&observed, &done(), 10);
+
+    add_levels(&mut next, &ClusterLevels::default());
+
+    assert_eq!((next.level, next.members[0].supported_level), (Some(2), None));
 }

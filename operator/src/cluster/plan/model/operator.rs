@@ -234,5 +234,7 @@ fn member_status(member: &MemberEvidence) -> Option<MemberStatus> {
         since: Time(member.since),
         reason: member.reason.clone(),
         node: None,
+        version: None,
+        supported_level: None,
     })
 }

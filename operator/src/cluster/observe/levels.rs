@@ -1,0 +1,165 @@
+//! Reads the cluster level, and the version and supported level of each member.
+//!
+//! These values are only reported. No plan depends on them, and the operator never raises the level.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join;
+use holdfast_api::ErrorCode;
+use holdfast_api::client::Client;
+use holdfast_api::cluster::{LevelView, NodeId};
+use tracing::debug;
+
+use crate::cluster::observed::{MemberResponse, Observed, Slot};
+
+/// The only level that a release without `GET /v1/cluster/level` supports.
+const FIRST_LEVEL: u32 = 1;
+
+/// A member's response to `GET /v1/cluster/level`.
+#[derive(Debug)]
+pub(crate) enum LevelResponse {
+    View(LevelView),
+    /// The member runs a release without levels.
+    RouteMissing,
+    Failed,
+}
+
+/// Requests the levels while `status`, the status request to the same member, runs. Gives up when `status`
+/// fails, so that a member that is down costs no additional time.
+pub(crate) async fn with_level(
+    client: &Client,
+    status: impl Future<Output = Option<MemberResponse>>,
+) -> Option<(MemberResponse, LevelResponse)> {
+    let level = async {
+        Ok(match Box::pin(client.cluster_level()).await {
+            Ok(response) => LevelResponse::View(response.value),
+            Err(error) if error.code() == Some(ErrorCode::RouteNotFound) => LevelResponse::RouteMissing,
+            Err(error) => {
+                debug!(%error, "cluster level request failed");
+                LevelResponse::Failed
+            }
+        })
+    };
+    try_join(async { status.await.ok_or(()) }, level).await.ok()
+}
+
+/// The versions and levels that the members of one cluster report.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterLevels {
+    /// The highest cluster level that a member reports. A member that lags may still report a lower one.
+    pub(crate) level: Option<u32>,
+    versions: BTreeMap<NodeId, String>,
+    supported: BTreeMap<NodeId, u32>,
+}
+
+impl ClusterLevels {
+    /// Stores the status response of a slot in `observed`, and keeps its version and levels.
+    pub(crate) fn record(
+        &mut self,
+        observed: &mut Observed,
+        slot: Slot,
+        responses: Option<(MemberResponse, LevelResponse)>,
+    ) {
+        let Some((status, level)) = responses else { return };
+        let node = status.cluster.node_id;
+        self.versions.extend(status.cluster.version.clone().map(|version| (node, version)));
+        let level = match level {
+            LevelResponse::View(view) => {
+                for member in view.members {
+                    self.versions.extend(member.version.map(|version| (member.id, version)));
+                    self.supported.extend(member.supported_level.map(|level| (member.id, level)));
+                }
+                Some(view.level)
+            }
+            LevelResponse::RouteMissing => {
+                self.supported.insert(node, FIRST_LEVEL);
+                Some(FIRST_LEVEL)
+            }
+            LevelResponse::Failed => None,
+        };
+        // A pod may hold no data yet, or the data of another cluster.
+        if status.cluster.cluster_id.is_some() && status.cluster.cluster_id == observed.status.cluster_id {
+            self.level = self.level.max(level);
+        }
+        observed.slots.entry(slot).or_default().answer = Some(status);
+    }
+
+    /// Returns the Holdfast version of a member, if it responded to the operator or to another member.
+    pub(crate) fn version(&self, node: NodeId) -> Option<String> {
+        self.versions.get(&node).cloned()
+    }
+
+    /// Returns the highest level that a member supports, if it responded to the operator or to another member.
+    pub(crate) fn supported_level(&self, node: NodeId) -> Option<u32> {
+        self.supported.get(&node).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use axum::Router;
+    use axum::http::{StatusCode, header};
+    use holdfast_api::cluster::{LevelView, MemberLevelView};
+    use holdfast_api::{ErrorCode, Problem};
+    use tokio::net::TcpListener;
+
+    use super::{ClusterLevels, LevelResponse, with_level};
+    use crate::cluster::observed::{MemberResponse, Slot};
+    use crate::fixtures::{desired, node, observed, view};
+    use crate::members::Members;
+
+    fn status(slot: u32) -> MemberResponse {
+        MemberResponse { cluster: view(slot, 3), gossip: None }
+    }
+
+    /// The view of a member that supports level 2 and reaches no other member.
+    fn own_view(slot: u32, level: u32) -> LevelResponse {
+        let member = |other: u32| {
+            let is_own = other == slot;
+            let version = is_own.then(|| "2.0.0".to_owned());
+            MemberLevelView::new(node(other), format!("prod-{other}"), version, is_own.then_some(2))
+        };
+        LevelResponse::View(LevelView::new(level, (0..3).map(member).collect()))
+    }
+
+    #[test]
+    fn old_new_and_unresponsive_members_are_distinguished() {
+        let (mut observed, mut levels) = (observed(&desired(|_| {}), 3), ClusterLevels::default());
+        levels.record(&mut observed, Slot(0), Some((status(0), LevelResponse::RouteMissing)));
+        levels.record(&mut observed, Slot(1), Some((status(1), own_view(1, 1))));
+        levels.record(&mut observed, Slot(2), None);
+
+        assert_eq!(levels.level, Some(1));
+        assert_eq!([0, 1, 2].map(|slot| levels.supported_level(node(slot))), [Some(1), Some(2), None]);
+        let versions = [0, 1, 2].map(|slot| levels.version(node(slot)));
+        assert_eq!(versions, [Some("1.2.3".to_owned()), Some("2.0.0".to_owned()), None]);
+    }
+
+    #[test]
+    fn neither_a_lagging_member_nor_another_cluster_changes_the_level() {
+        let (mut observed, mut levels) = (observed(&desired(|_| {}), 3), ClusterLevels::default());
+        let mut foreign = status(2);
+        foreign.cluster.cluster_id = Some("another".to_owned());
+        levels.record(&mut observed, Slot(0), Some((status(0), own_view(0, 2))));
+        levels.record(&mut observed, Slot(1), Some((status(1), own_view(1, 1))));
+        levels.record(&mut observed, Slot(2), Some((foreign, own_view(2, 3))));
+
+        assert_eq!(levels.level, Some(2));
+    }
+
+    #[tokio::test]
+    async fn a_member_without_the_level_route_still_has_a_status() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Members::new(None).client(&listener.local_addr().unwrap().to_string()).unwrap();
+        let problem = serde_json::to_string(&Problem::new(ErrorCode::RouteNotFound, "no route")).unwrap();
+        let response = (StatusCode::NOT_FOUND, [(header::CONTENT_TYPE, "application/problem+json")], problem);
+        let old_member = Router::new().fallback(move || ready(response.clone()));
+        tokio::spawn(async move { axum::serve(listener, old_member).await });
+
+        let responses = with_level(&client, ready(Some(status(0)))).await;
+
+        assert!(matches!(responses, Some((_, LevelResponse::RouteMissing))), "{responses:?}");
+    }
+}
