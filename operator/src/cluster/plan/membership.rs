@@ -46,7 +46,10 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
         );
         return (Guard::QuorumLost, reason);
     }
-    let silent = describe_each(&away, |voter| voter.sources.kubernetes.to_string());
+    let silent = describe_each(&away, |voter| match situation.downgrade_remedy(voter) {
+        Some(remedy) => format!("{}; {remedy}", voter.sources.kubernetes),
+        None => voter.sources.kubernetes.to_string(),
+    });
     if away.iter().any(|voter| voter.sources.kubernetes == PodEvidence::Ready) {
         let reason = format!(
             "pods are ready but do not respond to the operator; check whether a NetworkPolicy blocks it; \
@@ -71,7 +74,7 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
 }
 
 /// Says something of each member.
-fn describe_each(members: &[&MemberEvidence], describe: fn(&MemberEvidence) -> String) -> String {
+fn describe_each(members: &[&MemberEvidence], describe: impl Fn(&MemberEvidence) -> String) -> String {
     let parts: Vec<String> =
         members.iter().map(|member| format!("{}: {}", member.name, describe(member))).collect();
     parts.join("; ")

@@ -14,6 +14,7 @@ use crate::cluster::evidence::{self, MemberEvidence, PodEvidence, RaftEvidence};
 use crate::cluster::observed::{
     KubeNodeState, Observed, ObservedPod, ObservedPvc, ObservedSlot, Slot, Termination, VolumeState,
 };
+use crate::exit::ExitReason;
 
 /// A node that ended less than this ago may do so again: the next one waits.
 const SETTLED_SECONDS: i64 = 10;
@@ -259,6 +260,9 @@ impl<'a> Situation<'a> {
         if let PodEvidence::MachineSilent { machine: kube_node, .. } = &member.sources.kubernetes {
             return Some(kube_node_remedy(kube_node));
         }
+        if let Some(remedy) = self.downgrade_remedy(member) {
+            return Some(remedy.to_owned());
+        }
         let slot = member.slot.filter(|_| member.state == MemberState::Down)?;
         let is_hidden = self.pvc(slot).is_some_and(|pvc| pvc.volume == VolumeState::Unknown);
         is_hidden.then(|| {
@@ -269,6 +273,15 @@ impl<'a> Situation<'a> {
                 member.name,
             )
         })
+    }
+
+    /// Returns the remedy for a member that exits because its image is too old for its data.
+    pub(crate) fn downgrade_remedy(&self, member: &MemberEvidence) -> Option<&'static str> {
+        let end = self.pod(member.slot?)?.unsettled_end()?;
+        (end.ending.as_deref() == Some(ExitReason::DataNewer.name())).then_some(
+            "its data is intact but needs a newer Holdfast version: set spec.image back to the version \
+             that it ran before, and keep its PVC",
+        )
     }
 
     /// Whether a pod does not run with the template that it has, so that it might as well have another one.
@@ -311,9 +324,12 @@ impl<'a> Situation<'a> {
 
     /// A pod that fails because of the present template: another one would fare no better. One without hope goes first.
     pub(crate) fn stalled(&self) -> Option<(Slot, &'a ObservedPod)> {
-        // What a node says of its own data or disk is no fault of the template.
-        let may_be_its = |end: &Termination| end.ending.as_deref().is_none_or(|ending| ending == "usage");
-        let fails = |pod: &ObservedPod| self.is_broken(pod) && pod.last_end.as_ref().is_none_or(may_be_its);
+        // An error about the member's own disk or damaged data is not caused by the template.
+        let causes = [ExitReason::Usage, ExitReason::DataNewer, ExitReason::DataOlder].map(ExitReason::name);
+        let blames_template =
+            |end: &Termination| end.ending.as_deref().is_none_or(|ending| causes.contains(&ending));
+        let fails =
+            |pod: &ObservedPod| self.is_broken(pod) && pod.last_end.as_ref().is_none_or(blames_template);
         let failing = self.pods().filter(|(_, pod)| !self.is_outdated(pod) && fails(pod));
         failing.max_by_key(|(_, pod)| self.needs_intervention(pod))
     }

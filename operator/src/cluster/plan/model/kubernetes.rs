@@ -4,7 +4,7 @@
 use holdfast_api::cluster::NodeId;
 use jiff::SignedDuration;
 
-use super::{BROKEN, ClusterModel, ModelDisk, ModelPod, ModelPvc, TICK_SECONDS};
+use super::{BROKEN, ClusterModel, ModelDisk, ModelPod, ModelPvc, TICK_SECONDS, TOO_OLD};
 use crate::cluster::observed::JobState;
 
 impl ClusterModel {
@@ -31,7 +31,9 @@ impl ClusterModel {
         let slots: Vec<u32> = self.pods.keys().copied().collect();
         for slot in slots {
             let pod = &self.pods[&slot];
-            let can_start = pod.kube_node.is_some() && self.is_up(pod.kube_node) && pod.spec_hash.0 != BROKEN;
+            let can_start = pod.kube_node.is_some()
+                && self.is_up(pod.kube_node)
+                && ![BROKEN, TOO_OLD].contains(&pod.spec_hash.0.as_str());
             let has_disk = self.pvcs.get(&slot).is_some_and(|pvc| !pvc.is_deleting && !pvc.disk.is_damaged);
             if pod.is_started || pod.is_deleting || !can_start || !has_disk {
                 continue;

@@ -34,6 +34,8 @@ const TICK_SECONDS: i64 = 5;
 const KUBE_NODES: usize = 7;
 /// The template whose image does not exist.
 pub(crate) const BROKEN: &str = "broken";
+/// The template whose image is too old for the cluster's data.
+pub(crate) const TOO_OLD: &str = "too-old";
 
 /// Everything there is.
 #[derive(Clone)]

@@ -6,9 +6,10 @@ use holdfast_crds::cluster::{MemberState, ScaleIn};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use super::guards;
 use crate::cluster::observed::{Observed, ObservedStatefulSet, Slot, VolumeState};
-use crate::cluster::plan::model::ClusterModel;
-use crate::cluster::plan::{Decision, Hold, Step, plan};
+use crate::cluster::plan::model::{ClusterModel, TOO_OLD};
+use crate::cluster::plan::{Decision, Guard, Hold, Step, plan};
 
 /// Why nothing is done.
 fn reasons(model: &ClusterModel, observed: &Observed) -> String {
@@ -179,4 +180,42 @@ fn a_rejected_expansion_does_not_block_other_steps() {
     observed.status.intent = Some(next(&observed, 0).intent(model.now, "because"));
     let names = [0, 29, 30, 599, 600].map(|seconds| next(&observed, seconds).name());
     assert_eq!(names, ["GrowClaim", "GrowClaim", "SetReplicas", "SetReplicas", "GrowClaim"]);
+}
+
+const DOWNGRADE: &str = "the cluster is at level 2; its data is intact but needs a newer Holdfast version";
+
+#[test]
+fn a_downgrade_below_the_cluster_level_stalls_at_the_first_member_and_keeps_its_data() {
+    let mut model = ClusterModel::bootstrapped(3);
+    model.change_template(TOO_OLD);
+
+    assert_eq!(guards(&model.run_for(300)), [Guard::UpdateStalled]);
+    assert_eq!(model.steps, ["UpdateTemplate statefulset prod", "DeletePod pod prod-2"]);
+    assert_eq!(model.status.members[2].state, MemberState::Down);
+    let mut observed = model.observe();
+    assert_reason(&model, &observed, DOWNGRADE);
+    // Without access to the volume, the usual advice would be to delete the PVC.
+    observed.slots.get_mut(&Slot(2)).unwrap().claim.as_mut().unwrap().volume = VolumeState::Unknown;
+    assert!(!reasons(&model, &observed).contains("delete PVC"));
+
+    model.change_template("a");
+    assert_eq!(model.settle(), ["UpdateTemplate statefulset prod", "DeletePod pod prod-2"]);
+}
+
+#[test]
+fn a_downgrade_of_all_members_loses_no_data_and_can_be_reverted() {
+    for voters in [1, 3] {
+        let mut model = ClusterModel::bootstrapped(voters);
+        model.change_template(TOO_OLD);
+        model.run_for(1);
+        model.pods.clear();
+
+        assert_eq!(guards(&model.run_for(300)), [Guard::QuorumLost]);
+        assert_reason(&model, &model.observe(), DOWNGRADE);
+
+        model.change_template("a");
+        model.settle();
+        let restarts = |step: &String| step.starts_with("UpdateTemplate") || step.starts_with("DeletePod");
+        assert!(model.steps.iter().all(restarts) && model.violations.is_empty(), "{}", model.summary());
+    }
 }
