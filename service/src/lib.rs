@@ -3,7 +3,7 @@
 //! `docs/architecture.md` shows the crates below this one.
 
 pub mod cli;
-mod node;
+mod server;
 mod telemetry;
 
 #[doc(hidden)]

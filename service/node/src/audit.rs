@@ -8,7 +8,7 @@ use holdfast_core::{FencingToken, SessionId};
 use holdfast_raft::Handle;
 
 /// A force-release that is about to be proposed.
-pub struct ForceRelease<'a> {
+pub(crate) struct ForceRelease<'a> {
     token: FencingToken,
     reason: &'a str,
     /// The label of the holder's claim, or else the name of its session.
@@ -17,7 +17,7 @@ pub struct ForceRelease<'a> {
 
 impl<'a> ForceRelease<'a> {
     /// Looks up the holder, whose label is gone after the release.
-    pub fn prepare(raft: &Handle, lock: &LockRef, token: FencingToken, reason: &'a str) -> Self {
+    pub(crate) fn prepare(raft: &Handle, lock: &LockRef, token: FencingToken, reason: &'a str) -> Self {
         let holders = raft.read(|view| view.lock(lock, 0)).map(|lock| lock.holders).unwrap_or_default();
         let holder = holders.into_iter().find(|holder| holder.token == token);
         let holder = holder
@@ -26,7 +26,7 @@ impl<'a> ForceRelease<'a> {
     }
 
     /// Logs that the release was applied.
-    pub fn log(&self, claim: &ClaimRef, session: &SessionId) {
+    pub(crate) fn log(&self, claim: &ClaimRef, session: &SessionId) {
         tracing::info!(
             namespace = claim.lock.namespace.as_str(),
             lock = claim.lock.lock.as_str(),

@@ -1,5 +1,5 @@
-//! Who asks, and whether they may: every request passes [`Policy::authorize`] once, over everything that it touches.
-//! Handlers never check rights by themselves.
+//! Identities and the access policy. The service layer checks every request against the policy, for all resources that the
+//! request touches. Front ends never check access themselves.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,6 +8,7 @@ use constant_time_eq::constant_time_eq_32;
 use holdfast_core::domain::{ClaimRef, LockRef};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 use holdfast_runtime::keys::{Secret, SecretError};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// The shortest token: shorter ones can be guessed.
@@ -15,22 +16,22 @@ const TOKEN_BYTES_MIN: usize = 16;
 /// The longest token: any longer one is another kind of file.
 const TOKEN_BYTES_MAX: usize = 256;
 
-/// Who sends a request. Until identities are configured, nobody has a name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The credentials of a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Identity {
-    /// Nobody in particular.
+    /// No credentials.
     Anonymous,
-    /// Whoever shows a token, which may be a valid one or not.
+    /// A bearer token, which may be invalid.
     Bearer(TokenDigest),
 }
 
 impl Identity {
-    /// Whoever shows this token.
+    /// Returns the identity of a request with this token.
     pub fn bearer(token: &[u8]) -> Self {
         Self::Bearer(TokenDigest::of(token))
     }
 
-    /// A stable text for scopes of idempotency keys. A token says what its bearer may do, not who it is: a request that is
+    /// Returns the caller's name in the scopes of idempotency keys. A token says what its bearer may do, not who it is: a request that is
     /// repeated with the next token is the same request.
     pub fn scope(&self) -> &'static str {
         match self {
@@ -40,7 +41,7 @@ impl Identity {
 }
 
 /// The SHA-256 of a token: all that a node keeps of it.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct TokenDigest([u8; 32]);
 
 impl TokenDigest {
@@ -69,7 +70,7 @@ impl fmt::Debug for TokenDigest {
 pub struct AdminTokens(Vec<TokenDigest>);
 
 impl AdminTokens {
-    /// Whether somebody shows one of them.
+    /// Checks that the identity has one of them.
     fn check(&self, identity: &Identity) -> Result<(), Denial> {
         match identity {
             Identity::Anonymous => Err(Denial::NoToken),
@@ -98,12 +99,12 @@ impl FromStr for AdminTokens {
     }
 }
 
-/// What a request does to what it touches.
+/// The kind of access that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
-    /// Looks.
+    /// Reads.
     Read,
-    /// Changes.
+    /// Writes.
     Write,
     /// Overrides others, changes the cluster, or copies all of it.
     Administer,
@@ -130,21 +131,21 @@ pub enum Resource {
     Cluster,
 }
 
-/// Why a request is refused that only who has an admin token may send.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The reason why an administrative request is denied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Denial {
-    /// It shows none.
+    /// It has no token.
     NoToken,
-    /// It shows one that is not valid here.
+    /// Its token is not valid on this node.
     WrongToken,
 }
 
 /// The access policy of the cluster.
 #[derive(Debug, Clone)]
 pub enum Policy {
-    /// Everybody may do everything: for trusted networks only.
+    /// Every caller may do everything: for trusted networks only.
     Open,
-    /// The same, but for what administers: that takes one of these tokens.
+    /// The same, except that administration needs one of these tokens.
     Administered(Secret<AdminTokens>),
 }
 

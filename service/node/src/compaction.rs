@@ -36,7 +36,7 @@ struct CompactedBatch {
 
 /// Checks every `period` while this node leads, and compacts if it is due. Runs for the life of the
 /// node.
-pub async fn run(handle: Handle, metrics: Arc<Metrics>, period: Duration) {
+pub(crate) async fn run(handle: Handle, metrics: Arc<Metrics>, period: Duration) {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

@@ -1,4 +1,4 @@
-//! The leader's deadlines in real time: follows the state, answers keepalives, proposes what is due.
+//! The leader's deadlines in real time: follows the state, renews sessions, and proposes expiries.
 //!
 //! The bookkeeping is `core::deadlines`, which knows no clock. This module gives it one (monotonic), feeds it every event in
 //! order, and turns what is due into entries. Only such an entry ends a session; nothing here does.
@@ -11,26 +11,27 @@ use holdfast_core::domain::{Change, ClaimRef, ClaimView, Command, Event, Expire,
 use holdfast_core::{LeaderId, Revision, SessionId};
 use holdfast_raft::{Handle, Notice, ProposeError, ReadError};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::waits::Waits;
 use crate::watch::Feed;
 
-/// The loop looks at least this often, so that its own lateness is noticed soon.
-const LOOK_PERIOD: Duration = Duration::from_millis(100);
+/// The loop wakes at least this often, so that it soon notices a stall.
+const CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// A loop that is later than this was stalled, and so were the keepalives: all deadlines move by the stall.
 const STALL_MIN: Duration = Duration::from_millis(200);
-/// An idle leader moves the replicated clock this often, for what ages by it.
+/// An idle leader moves the replicated clock this often, for the records that age by it.
 const TICK_PERIOD: Duration = Duration::from_secs(60);
-/// How long the loop pauses after a proposal that was refused.
-const REFUSED_PAUSE: Duration = Duration::from_millis(50);
+/// How long the loop pauses after a proposal that was rejected.
+const REJECTED_PAUSE: Duration = Duration::from_millis(50);
 /// How long a keepalive waits for this node to have followed its own state.
-const FOLLOW_PATIENCE: Duration = Duration::from_secs(5);
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The deadlines of one node, filled while it leads. Cheap to clone.
 #[derive(Clone)]
-pub struct Leases {
+pub(crate) struct Leases {
     inner: Arc<Inner>,
 }
 
@@ -44,17 +45,17 @@ struct Inner {
 struct Current {
     leadership: Option<LeaderId>,
     deadlines: Deadlines,
-    /// What the deadlines were rebuilt from: events up to here are in them.
+    /// The revision that the deadlines were rebuilt from. They include the events up to it.
     rebuilt_at: Revision,
-    under_way: Option<UnderWay>,
+    pending: Option<PendingExpiry>,
 }
 
 /// An expiry that was proposed and is not settled. There is one at a time, and it is proposed until it is.
-struct UnderWay {
+struct PendingExpiry {
     expire: Expire,
-    /// Whether nobody heard the outcome of an attempt. It may still be applied, and leave alive some of what it names. Only the
+    /// Whether the outcome of an attempt is unknown. It may still be applied, and spare some of its sessions. Only the
     /// outcome of a later attempt settles both: its entry is behind the other one.
-    is_open: bool,
+    is_unknown: bool,
 }
 
 /// How far the deadlines follow the state.
@@ -67,22 +68,23 @@ struct Followed {
 }
 
 /// An acknowledged keepalive.
-pub struct Kept {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Renewed {
     /// The session's time to live in milliseconds.
     pub ttl_ms: u64,
-    /// What is left of it, from the receipt of the keepalive.
+    /// The time that is left, counted from the receipt of the keepalive.
     pub remaining_ms: u64,
-    /// What the session holds and waits for.
+    /// The session's held and queued claims.
     pub claims: Vec<ClaimView>,
-    /// The revision of that.
+    /// The revision that the claims reflect.
     pub revision: Revision,
 }
 
 /// Why a keepalive is not acknowledged.
-pub enum KeepaliveError {
+pub(crate) enum KeepaliveError {
     /// The session is over, or was never seen.
     Gone(Option<SessionState>),
-    /// This node cannot answer for the cluster.
+    /// This node cannot confirm that it is the leader.
     Read(ReadError),
 }
 
@@ -101,7 +103,7 @@ impl Default for Leases {
 
 impl Leases {
     /// This node's monotonic clock, in milliseconds.
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         u64::try_from(self.inner.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
@@ -109,15 +111,21 @@ impl Leases {
         self.inner.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a session has left, when this node leads.
-    pub fn remaining_ms(&self, session: &SessionId) -> Option<u64> {
+    /// Returns the time that a session has left, if this node is the leader.
+    pub(crate) fn remaining_ms(&self, session: &SessionId) -> Option<u64> {
         let current = self.current();
         current.leadership?;
         current.deadlines.remaining_ms(session, self.now_ms())
     }
 
     /// Follows the state for the life of the node: every event in order, and every change of leadership.
-    pub async fn follow(self, handle: Handle, waits: Waits, feed: Feed, mut notices: mpsc::Receiver<Notice>) {
+    pub(crate) async fn follow(
+        self,
+        handle: Handle,
+        waits: Waits,
+        feed: Feed,
+        mut notices: mpsc::Receiver<Notice>,
+    ) {
         let mut status = handle.watch_status();
         loop {
             tokio::select! {
@@ -125,12 +133,13 @@ impl Leases {
                 biased;
                 notice = notices.recv() => match notice {
                     Some(Notice::Applied { events, revision }) => {
-                        tell_grants(&events);
+                        log_grants(&events);
                         self.on_events(&events, revision);
                         waits.on_events(&events);
                         feed.push(events, revision);
                     }
                     Some(Notice::Replaced) => {
+                        waits.close_all();
                         self.lead(&handle, None);
                         waits.on_replaced();
                         feed.replace(handle.applied().revision);
@@ -141,6 +150,7 @@ impl Leases {
             }
             let leading = status.borrow_and_update().leading;
             if leading != self.current().leadership {
+                waits.close_all();
                 self.lead(&handle, leading);
             }
         }
@@ -168,7 +178,7 @@ impl Leases {
         let mut current = self.current();
         *current = match rebuilt {
             Some(Ok((leader, rebuilt_at, deadlines))) => {
-                Current { leadership: Some(leader), deadlines, rebuilt_at, under_way: None }
+                Current { leadership: Some(leader), deadlines, rebuilt_at, pending: None }
             }
             Some(Err(error)) => {
                 tracing::error!(
@@ -195,7 +205,7 @@ impl Leases {
                 && followed.leadership == handle.status().leading
                 && revision <= followed.revision
         });
-        match tokio::time::timeout(FOLLOW_PATIENCE, reached).await {
+        match tokio::time::timeout(FOLLOW_TIMEOUT, reached).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(ReadError::NotLeading),
         }
@@ -205,12 +215,12 @@ impl Leases {
     ///
     /// # Errors
     /// [`KeepaliveError`]; the session is not renewed then.
-    pub async fn keepalive(
+    pub(crate) async fn keepalive(
         &self,
         handle: &Handle,
         session: &SessionId,
         received_at_ms: u64,
-    ) -> Result<Kept, KeepaliveError> {
+    ) -> Result<Renewed, KeepaliveError> {
         loop {
             let mut followed = self.inner.followed.subscribe();
             let settled = followed.borrow_and_update().settled;
@@ -230,15 +240,22 @@ impl Leases {
             let renewal = self.current().deadlines.renew(session, received_at_ms);
             match renewal {
                 Renewal::Renewed { ttl_ms } => {
+                    let (claims, revision) = if claims.iter().all(|claim| claim.token.is_some()) {
+                        (claims, revision)
+                    } else {
+                        // A follower may have applied a grant before this node, and reported it to the client.
+                        handle.confirm_leadership().await?;
+                        handle.read(|view| Ok((view.session_claims(session)?, view.meta()?.revision)))?
+                    };
                     let remaining_ms = self.remaining_ms(session).unwrap_or(0);
-                    return Ok(Kept { ttl_ms, remaining_ms, claims, revision });
+                    return Ok(Renewed { ttl_ms, remaining_ms, claims, revision });
                 }
                 // The entry that names the session decides; the keepalive waits for it.
                 Renewal::Expiring => {
                     let outcome = followed.wait_for(|followed| {
                         followed.settled != settled || followed.leadership != handle.status().leading
                     });
-                    match tokio::time::timeout(FOLLOW_PATIENCE, outcome).await {
+                    match tokio::time::timeout(FOLLOW_TIMEOUT, outcome).await {
                         Ok(Ok(_)) => {}
                         Ok(Err(_)) | Err(_) => return Err(ReadError::NotLeading.into()),
                     }
@@ -249,23 +266,23 @@ impl Leases {
         }
     }
 
-    /// Counts a request that waits for a claim, until the returned value is dropped.
+    /// Counts a request that waits for a claim, until the returned value is dropped. Returns `None` if the claim is
+    /// not queued.
     ///
     /// # Errors
     /// [`ReadError::NotLeading`] when this node no longer leads.
-    pub async fn open_wait(
+    pub(crate) async fn open_wait(
         &self,
         handle: &Handle,
-        wait: WaitRef,
-        revision: Revision,
-    ) -> Result<OpenWait, ReadError> {
-        self.wait_followed(handle, revision).await?;
-        let counted = self.current().deadlines.wait_open(&wait.claim);
-        Ok(OpenWait { leases: self.clone(), claim: wait.claim, counted })
+        wait: &WaitRef,
+    ) -> Result<Option<OpenWait>, ReadError> {
+        self.wait_followed(handle, wait.enqueued).await?;
+        let is_queued = self.current().deadlines.wait_open(&wait.claim);
+        Ok(is_queued.then(|| OpenWait { leases: self.clone(), claim: wait.claim.clone() }))
     }
 
-    /// Proposes what is due, while this node leads. Runs for the life of the node.
-    pub async fn expire(self, handle: Handle) {
+    /// Proposes the expiries that are due, while this node leads. Runs for the life of the node.
+    pub(crate) async fn expire(self, handle: Handle) {
         let mut last_tick = Instant::now();
         loop {
             let wake = Instant::now() + self.until_due();
@@ -283,7 +300,7 @@ impl Leases {
                 last_tick = Instant::now();
                 if let Err(error) = handle.propose(Command::Tick, None).await {
                     tracing::debug!(%error, "failed to propose a clock tick");
-                    tokio::time::sleep(REFUSED_PAUSE).await;
+                    tokio::time::sleep(REJECTED_PAUSE).await;
                 }
             }
         }
@@ -292,7 +309,7 @@ impl Leases {
     fn until_due(&self) -> Duration {
         let due = self.current().deadlines.next_due();
         let wait = due.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(self.now_ms())));
-        wait.unwrap_or(LOOK_PERIOD).clamp(Duration::from_millis(1), LOOK_PERIOD)
+        wait.unwrap_or(CHECK_PERIOD).clamp(Duration::from_millis(1), CHECK_PERIOD)
     }
 
     fn move_by_stall(&self, late: Duration) {
@@ -309,18 +326,18 @@ impl Leases {
         }
     }
 
-    /// What is to be proposed: the expiry that is under way, or else what is due.
+    /// Returns the expiry to propose: the pending one, or else one for the deadlines that have passed.
     fn due(&self, leader: LeaderId) -> Option<Expire> {
         let now_ms = self.now_ms();
         let mut current = self.current();
         if current.leadership != Some(leader) {
             return None;
         }
-        if current.under_way.is_none() {
+        if current.pending.is_none() {
             let due = current.deadlines.due(leader, now_ms);
-            current.under_way = due.map(|expire| UnderWay { expire, is_open: false });
+            current.pending = due.map(|expire| PendingExpiry { expire, is_unknown: false });
         }
-        current.under_way.as_ref().map(|under_way| under_way.expire.clone())
+        current.pending.as_ref().map(|pending| pending.expire.clone())
     }
 
     async fn propose(&self, handle: &Handle, expire: Expire) {
@@ -336,7 +353,7 @@ impl Leases {
                 if self.wait_followed(handle, applied.revision).await.is_ok() {
                     self.settled(&expire);
                 } else {
-                    self.unanswered();
+                    self.outcome_unknown();
                 }
             }
             Err(
@@ -348,34 +365,34 @@ impl Leases {
                 | ProposeError::TooLarge { .. }),
             ) => {
                 tracing::debug!(%error, "expiry proposal rejected");
-                self.refused(&expire);
-                tokio::time::sleep(REFUSED_PAUSE).await;
+                self.rejected(&expire);
+                tokio::time::sleep(REJECTED_PAUSE).await;
             }
             Err(ProposeError::Unknown { reason }) => {
                 tracing::debug!(reason, "outcome of expiry proposal is unknown");
-                self.unanswered();
+                self.outcome_unknown();
             }
         }
     }
 
-    /// Nobody heard the outcome of an attempt. Another leadership counts afresh, and has nothing under way.
-    fn unanswered(&self) {
-        if let Some(under_way) = &mut self.current().under_way {
-            under_way.is_open = true;
+    /// Records that the outcome of an attempt is unknown. A new leadership starts without a pending expiry.
+    fn outcome_unknown(&self) {
+        if let Some(pending) = &mut self.current().pending {
+            pending.is_unknown = true;
         }
     }
 
     /// An attempt will certainly never be applied. That says nothing of an earlier one.
-    fn refused(&self, expire: &Expire) {
-        let is_open = self.current().under_way.as_ref().is_some_and(|under_way| under_way.is_open);
-        if !is_open {
+    fn rejected(&self, expire: &Expire) {
+        let is_unknown = self.current().pending.as_ref().is_some_and(|pending| pending.is_unknown);
+        if !is_unknown {
             self.settled(expire);
         }
     }
 
     fn settled(&self, expire: &Expire) {
         let mut current = self.current();
-        current.under_way = None;
+        current.pending = None;
         current.deadlines.settled(expire);
         drop(current);
         self.inner.followed.send_modify(|followed| followed.settled += 1);
@@ -393,8 +410,8 @@ impl Leases {
     }
 }
 
-/// Writes the grants to the log, before anybody who waits for one is told.
-fn tell_grants(events: &[Event]) {
+/// Writes the grants to the log, before any waiter is woken.
+fn log_grants(events: &[Event]) {
     for event in events {
         if let Change::ClaimGranted { claim, session, mode: _, token } = &event.change {
             tracing::debug!(
@@ -411,15 +428,14 @@ fn tell_grants(events: &[Event]) {
 
 /// A request that waits for a queued claim.
 #[must_use = "dropping it ends the wait"]
-pub struct OpenWait {
+pub(crate) struct OpenWait {
     leases: Leases,
     claim: ClaimRef,
-    counted: bool,
 }
 
 impl OpenWait {
-    /// Renews the session that the waiting claim made: the connection that waits is its sign of life.
-    pub fn renew(&self, session: &SessionId) {
+    /// Renews the session that the waiting claim made: the waiting request shows that its client is alive.
+    pub(crate) fn renew(&self, session: &SessionId) {
         let now_ms = self.leases.now_ms();
         // A session that is expiring or gone is not saved by a wait.
         let _: Renewal = self.leases.current().deadlines.renew(session, now_ms);
@@ -428,10 +444,8 @@ impl OpenWait {
 
 impl Drop for OpenWait {
     fn drop(&mut self) {
-        if self.counted {
-            let now_ms = self.leases.now_ms();
-            self.leases.current().deadlines.wait_closed(&self.claim, now_ms);
-        }
+        let now_ms = self.leases.now_ms();
+        self.leases.current().deadlines.wait_closed(&self.claim, now_ms);
     }
 }
 
@@ -444,7 +458,7 @@ mod tests {
     use super::Leases;
 
     #[test]
-    fn an_expiry_whose_outcome_nobody_heard_is_proposed_again_until_a_later_entry_settles_it() {
+    fn an_expiry_with_an_unknown_outcome_is_proposed_again_until_a_later_entry_settles_it() {
         let leases = Leases::default();
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
         leases.current().leadership = Some(leader);
@@ -455,13 +469,13 @@ mod tests {
         let renew = || leases.current().deadlines.renew(&id, 0);
 
         let expire = leases.due(leader).unwrap();
-        leases.refused(&expire);
-        assert_eq!(renew(), Renewal::Renewed { ttl_ms: 0 }, "nothing is under way");
+        leases.rejected(&expire);
+        assert_eq!(renew(), Renewal::Renewed { ttl_ms: 0 }, "no expiry is pending");
 
         assert_eq!(leases.due(leader).as_ref(), Some(&expire));
-        leases.unanswered();
+        leases.outcome_unknown();
         assert_eq!(leases.due(leader).as_ref(), Some(&expire));
-        leases.refused(&expire);
+        leases.rejected(&expire);
         assert_eq!(renew(), Renewal::Expiring, "the first attempt may still be applied");
 
         assert_eq!(leases.due(leader).as_ref(), Some(&expire));

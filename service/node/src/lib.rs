@@ -1,15 +1,20 @@
-//! One Holdfast node, independent of the protocol that clients use.
+//! One Holdfast node, independent of the protocol that its clients use.
+//!
+//! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and depend on no crate below this one.
 
-pub mod audit;
+mod audit;
 pub mod auth;
 pub mod backup;
-pub mod compaction;
+mod compaction;
 pub mod config;
-pub mod disk;
-pub mod gossip;
-pub mod leases;
+mod disk;
+mod gossip;
+mod leases;
 pub mod metrics;
-pub mod ready;
+mod node;
+mod ready;
 pub mod service;
-pub mod waits;
+mod waits;
 pub mod watch;
+
+pub use node::{ListenError, Node, PeerListeners, data_refused, listen};

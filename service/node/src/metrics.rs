@@ -2,12 +2,12 @@
 //! sets, never names or keys.
 
 mod access;
+mod admission;
 mod agreement;
 mod arrival;
 mod disk;
 mod gossip;
 mod log;
-mod room;
 mod streams;
 
 use std::sync::Arc;
@@ -27,12 +27,11 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::auth::Denial;
 use crate::metrics::access::AccessCounters;
+use crate::metrics::admission::AdmissionGauges;
 use crate::metrics::agreement::AgreementGauges;
 use crate::metrics::arrival::ArrivalGauges;
 use crate::metrics::disk::DiskGauges;
 use crate::metrics::gossip::GossipCounters;
-pub use crate::metrics::room::Load;
-use crate::metrics::room::RoomGauges;
 use crate::metrics::streams::StreamGauges;
 use crate::service::Service;
 
@@ -65,7 +64,7 @@ pub struct Metrics {
     raft: RaftGauges,
     store: StoreGauges,
     streams: StreamGauges,
-    room: RoomGauges,
+    admission: AdmissionGauges,
     access: AccessCounters,
     arrival: ArrivalGauges,
     disk: DiskGauges,
@@ -197,8 +196,8 @@ impl Metrics {
         store.register(&mut registry);
         let streams = StreamGauges::default();
         streams.register(&mut registry);
-        let room = RoomGauges::default();
-        room.register(&mut registry);
+        let admission = AdmissionGauges::default();
+        admission.register(&mut registry);
         let access = AccessCounters::default();
         access.register(&mut registry);
         let arrival = ArrivalGauges::default();
@@ -217,7 +216,7 @@ impl Metrics {
             raft,
             store,
             streams,
-            room,
+            admission,
             access,
             arrival,
             disk,
@@ -240,7 +239,7 @@ impl Metrics {
     }
 
     /// Counts a request that nobody may send without a valid token.
-    pub fn denied(&self, denial: Denial) {
+    pub(crate) fn denied(&self, denial: Denial) {
         self.access.count(denial);
     }
 
@@ -251,7 +250,7 @@ impl Metrics {
     }
 
     /// Copies what is counted elsewhere.
-    pub fn observe(&self, service: &Service, load: &Load) {
+    pub(crate) fn observe(&self, service: &Service, connections: usize) {
         let status = service.raft.status();
         let raft = &self.raft;
         raft.has_leader.set(i64::from(status.leader.is_some()));
@@ -272,7 +271,7 @@ impl Metrics {
         raft.leader_changes.set(self.counters.leader_changes());
         raft.peers.observe(&self.peers);
         self.streams.observe(&service.feed);
-        self.room.observe(load);
+        self.admission.observe(&service.admission, connections);
         self.arrival.observe(&self.counters);
         self.disk.observe(service);
         self.agreement.observe(service, &self.counters);

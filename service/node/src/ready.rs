@@ -1,4 +1,4 @@
-//! Whether this node should get requests, and if not, why: for `/readyz` and for the phase in `GET /v1/cluster`.
+//! The readiness of a node: whether it should get requests, and the phase that its status shows.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use tokio::sync::watch;
 /// A follower that lacks more entries than this is not caught up.
 const LAG_MAX: u64 = 1_000;
 
-/// How long a majority may be silent to its leader, and a leader to its followers, before that counts as lost: two leases,
-/// because one may pass in an election that goes well.
-pub const fn silence_max(election_ms_max: u64) -> Duration {
+/// Returns how long a quorum may be silent to its leader, and a leader to its followers, before contact counts as lost. It
+/// is two leases, because a normal election can take one.
+pub(crate) const fn silence_max(election_ms_max: u64) -> Duration {
     Duration::from_millis(2 * election_ms_max)
 }
 
@@ -24,7 +24,7 @@ const ISOLATION_CHECK_PERIOD: Duration = Duration::from_millis(100);
 ///
 /// A leader is isolated while it cannot reach a quorum. Any other member is isolated after three leases
 /// without a leader, which leaves time for an election with one split vote.
-pub async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: watch::Sender<bool>) {
+pub(crate) async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: watch::Sender<bool>) {
     let limit = Duration::from_millis(3 * election_ms_max);
     let mut changes = handle.watch_status();
     // Counted in checks, so that a process that was paused reads its connections before it judges.
@@ -48,8 +48,8 @@ pub async fn detect_isolation(handle: Handle, election_ms_max: u64, isolated: wa
     }
 }
 
-/// What a node knows of its place in the cluster.
-pub struct Readiness<'a> {
+/// The facts that decide a node's readiness.
+pub(crate) struct Readiness<'a> {
     status: &'a Status,
     /// Whether its state was proved wrong.
     is_withdrawn: bool,
@@ -60,8 +60,8 @@ pub struct Readiness<'a> {
 }
 
 impl<'a> Readiness<'a> {
-    /// The sight of a node at one moment; `election_ms_max` is the lease of a leader.
-    pub fn new(handle: &Handle, status: &'a Status, election_ms_max: u64) -> Self {
+    /// Collects them at one moment; `election_ms_max` is the lease of a leader.
+    pub(crate) fn new(handle: &Handle, status: &'a Status, election_ms_max: u64) -> Self {
         Self {
             status,
             is_withdrawn: handle.is_withdrawn(),
@@ -72,8 +72,8 @@ impl<'a> Readiness<'a> {
         }
     }
 
-    /// Where the node stands.
-    pub fn phase(&self) -> Phase {
+    /// Returns the node's phase.
+    pub(crate) fn phase(&self) -> Phase {
         let status = self.status;
         if self.is_removed {
             return Phase::Removed;
@@ -81,7 +81,7 @@ impl<'a> Readiness<'a> {
         if status.membership.members.is_empty() {
             return Phase::Waiting;
         }
-        // A node that joins reads first how the cluster was before it came.
+        // A joining node first replays the memberships from before it was added.
         if !status.membership.members.contains_key(&status.node) {
             return Phase::Synchronizing;
         }
@@ -98,8 +98,8 @@ impl<'a> Readiness<'a> {
         }
     }
 
-    /// The leader that this node is, or follows and still hears: the consensus remembers a dead one until it knows another.
-    pub fn leader(&self) -> Option<NodeId> {
+    /// Returns the leader, if it is this node or is in contact with it. Raft remembers a dead leader until it knows another.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         let heard = self.leader_silence.is_some_and(|silence| silence <= self.silence_max);
         self.status.leader.filter(|leader| *leader == self.status.node || heard)
     }
@@ -109,8 +109,8 @@ impl<'a> Readiness<'a> {
         known.saturating_sub(self.status.applied_index.unwrap_or(0))
     }
 
-    /// Why the node should get no requests; nothing when it should.
-    pub fn unready(&self, drain: &Drain) -> Vec<String> {
+    /// Returns the reasons why the node should get no requests.
+    pub(crate) fn unready(&self, drain: &Drain) -> Vec<String> {
         let mut reasons = Vec::new();
         if drain.is_leaving() {
             reasons.push("the node is shutting down".to_owned());

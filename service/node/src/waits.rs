@@ -1,80 +1,134 @@
-//! Who waits for a claim to change, on the node that holds the connection.
+//! The requests that wait for a claim to be granted or to end.
 //!
-//! A waiter registers before it proposes and looks at the state whenever it is woken, so that no change can fall between the
-//! look and the wait. It owns nothing else: the queue itself is in the replicated state.
+//! A [`Waiter`] is on the node that holds the connection. It registers before the claim is proposed, and reads the state
+//! whenever it is woken, so it misses no change. The queue itself is in the replicated state.
+//!
+//! The leader also counts the waiting requests of all nodes. Each counts for a limited time, because its node may fail.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use holdfast_core::domain::{Change, ClaimRef, Event};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
-/// The waiters of one node. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct Waits {
-    by_claim: Arc<Mutex<HashMap<ClaimRef, Vec<Arc<Notify>>>>>,
+use crate::leases::OpenWait;
+
+/// The longest time between two renewals of a waiting request at the leader.
+pub(crate) const RENEW_PERIOD: Duration = Duration::from_secs(1);
+/// How long the leader counts a waiting request without a renewal.
+const RENEW_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The waiting requests of one node. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Waits {
+    waiters: Arc<Mutex<HashMap<ClaimRef, Vec<Arc<Notify>>>>>,
+    counted: Arc<Mutex<HashMap<ClaimRef, Vec<CountedRequest>>>>,
 }
 
-/// One waiter; it ends when it is dropped.
-#[derive(Debug)]
+/// A waiting request, on the leader.
+struct CountedRequest {
+    id: u64,
+    until: Instant,
+    _wait: OpenWait,
+}
+
+/// A waiting request, on the node that received it.
 #[must_use = "a waiter that is dropped is not woken"]
-pub struct Waiter {
+pub(crate) struct Waiter {
     waits: Waits,
     claim: ClaimRef,
-    bell: Arc<Notify>,
+    notify: Arc<Notify>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Removes some of the values of a claim, and the claim with its last one.
+fn remove<T>(map: &Mutex<HashMap<ClaimRef, Vec<T>>>, claim: &ClaimRef, is_it: impl Fn(&T) -> bool) {
+    let mut map = lock(map);
+    if let Some(values) = map.get_mut(claim) {
+        values.retain(|value| !is_it(value));
+        if values.is_empty() {
+            map.remove(claim);
+        }
+    }
 }
 
 impl Waits {
-    /// Wakes the returned waiter at each later change of the claim.
-    pub fn register(&self, claim: ClaimRef) -> Waiter {
-        let bell = Arc::new(Notify::new());
-        self.lock().entry(claim.clone()).or_default().push(Arc::clone(&bell));
-        Waiter { waits: self.clone(), claim, bell }
+    /// Returns a waiter that is woken when the claim is granted or ends.
+    pub(crate) fn register(&self, claim: ClaimRef) -> Waiter {
+        let notify = Arc::new(Notify::new());
+        lock(&self.waiters).entry(claim.clone()).or_default().push(Arc::clone(&notify));
+        Waiter { waits: self.clone(), claim, notify }
     }
 
-    /// How many wait.
-    pub fn count(&self) -> usize {
-        self.lock().values().map(Vec::len).sum()
+    /// Counts a request on the leader, or renews it.
+    pub(crate) fn open(&self, claim: ClaimRef, id: u64, wait: OpenWait) {
+        let mut counted = lock(&self.counted);
+        let requests = counted.entry(claim).or_default();
+        requests.retain(|request| request.id != id);
+        requests.push(CountedRequest { id, until: Instant::now() + RENEW_TIMEOUT, _wait: wait });
     }
 
-    /// Wakes those whose claims were granted or ended.
+    /// Stops counting a request.
+    pub(crate) fn close(&self, claim: &ClaimRef, id: u64) {
+        remove(&self.counted, claim, |request| request.id == id);
+    }
+
+    /// Stops counting all requests, because the leadership changed.
+    pub(crate) fn close_all(&self) {
+        lock(&self.counted).clear();
+    }
+
+    /// Stops counting the requests that are not renewed. Runs for the life of the node.
+    pub(crate) async fn close_expired(self) {
+        loop {
+            tokio::time::sleep(RENEW_PERIOD).await;
+            let now = Instant::now();
+            lock(&self.counted).retain(|_, requests| {
+                requests.retain(|request| now < request.until);
+                !requests.is_empty()
+            });
+        }
+    }
+
+    /// Returns the number of requests that this node counts as the leader.
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.counted).values().map(Vec::len).sum()
+    }
+
+    /// Wakes the waiters whose claims were granted or ended.
     pub(crate) fn on_events(&self, events: &[Event]) {
         for event in events {
             if let Change::ClaimGranted { claim, .. }
             | Change::SetGranted { claim, .. }
             | Change::ClaimEnded { claim, .. } = &event.change
             {
-                self.lock().get(claim).into_iter().flatten().for_each(|bell| bell.notify_one());
+                lock(&self.waiters).get(claim).into_iter().flatten().for_each(|notify| notify.notify_one());
+                remove(&self.counted, claim, |_| true);
             }
         }
     }
 
-    /// Wakes everybody: the whole state was replaced.
+    /// Wakes all waiters, because the whole state was replaced.
     pub(crate) fn on_replaced(&self) {
-        self.lock().values().flatten().for_each(|bell| bell.notify_one());
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<ClaimRef, Vec<Arc<Notify>>>> {
-        self.by_claim.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiters).values().flatten().for_each(|notify| notify.notify_one());
     }
 }
 
 impl Waiter {
     /// Waits for a change since the last call. A change that came before the call counts.
-    pub async fn changed(&self) {
-        self.bell.notified().await;
+    pub(crate) async fn changed(&self) {
+        self.notify.notified().await;
     }
 }
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        let mut by_claim = self.waits.lock();
-        if let Some(bells) = by_claim.get_mut(&self.claim) {
-            bells.retain(|bell| !Arc::ptr_eq(bell, &self.bell));
-            if bells.is_empty() {
-                by_claim.remove(&self.claim);
-            }
-        }
+        remove(&self.waits.waiters, &self.claim, |notify| Arc::ptr_eq(notify, &self.notify));
     }
 }
 
@@ -83,7 +137,7 @@ mod tests {
     use holdfast_core::domain::{Change, ClaimRef, Event, LockMode, LockRef};
     use holdfast_core::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId};
 
-    use super::Waits;
+    use super::{Waits, lock};
 
     fn claim(id: &str) -> ClaimRef {
         let lock =
@@ -111,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_claims_change_wakes_nobody_and_a_replaced_state_wakes_all() {
+    async fn another_claims_change_wakes_no_waiter_and_a_replaced_state_wakes_all() {
         let waits = Waits::default();
         let waiter = waits.register(claim("a"));
         waits.on_events(&[granted("b")]);
@@ -126,8 +180,8 @@ mod tests {
         let waits = Waits::default();
         let (one, two) = (waits.register(claim("a")), waits.register(claim("a")));
         drop(one);
-        assert_eq!(waits.count(), 1);
+        assert_eq!(lock(&waits.waiters)[&claim("a")].len(), 1);
         drop(two);
-        assert!(waits.lock().is_empty());
+        assert!(lock(&waits.waiters).is_empty());
     }
 }

@@ -11,12 +11,11 @@ use std::time::Duration;
 use axum::response::Response;
 use holdfast_api::ErrorCode;
 use holdfast_core::domain::ClaimRef;
-use http::Method;
+use holdfast_node::service::Caller;
 
 use crate::App;
-use crate::claims::release;
-use crate::dispatch::without_conditions;
 use crate::error::{self, ApiError};
+use crate::relay::HttpRelay;
 use crate::request::Context;
 
 /// How long a node tries to release an abandoned claim. After that, the claim ends with its wait or session.
@@ -30,17 +29,19 @@ pub(super) struct Unclaimed(Option<Release>);
 
 struct Release {
     app: Arc<App>,
-    /// The context of a `DELETE` of the claim. It keeps the request's admission, which bounds the releases.
-    context: Context,
+    /// It keeps the request's permit, which bounds the number of releases.
+    caller: Caller,
+    relay: Arc<HttpRelay>,
     claim: ClaimRef,
 }
 
 impl Unclaimed {
     /// Guards the claim at `path`, which the request of `context` is about to create.
     pub(super) fn new(app: &Arc<App>, context: &Context, claim: ClaimRef, path: &str) -> Self {
-        let uri = path.parse().expect("an encoded path is a valid URI");
-        let context = Context { method: Method::DELETE, uri, ..without_conditions(context) };
-        Self(Some(Release { app: Arc::clone(app), context, claim }))
+        let relay = Arc::new(context.relay.delete(path));
+        let caller = Caller::new(context.caller.identity().clone(), Arc::clone(context.caller.permit()));
+        let caller = caller.with_relay(Arc::clone(&relay) as _, false);
+        Self(Some(Release { app: Arc::clone(app), caller, relay, claim }))
     }
 
     /// Passes on the result of the request. The claim is released if the outcome is unknown.
@@ -69,10 +70,16 @@ impl Drop for Unclaimed {
 
 impl Release {
     async fn run(self) {
-        let Self { app, context, claim } = self;
-        context.pass.leave();
+        let Self { app, caller, relay, claim } = self;
+        caller.permit().begin_wait();
         let released = async {
-            while !is_final(&release(&app, &context, &claim).await) {
+            while let Err(error) = app.service.release(&caller, claim.clone()).await {
+                let relayed = relay.take_response().map(|response| response.status().as_u16());
+                let status = relayed.unwrap_or_else(|| ApiError::from(error).0.status());
+                // After such a status, a retry would change nothing.
+                if status < 500 && status != 429 {
+                    return;
+                }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
@@ -85,13 +92,4 @@ impl Release {
             );
         }
     }
-}
-
-/// Whether repeating the release would change nothing.
-fn is_final(result: &Result<Response, ApiError>) -> bool {
-    let status = match result {
-        Ok(response) => response.status().as_u16(),
-        Err(failure) => failure.0.status(),
-    };
-    status < 500 && status != 429
 }

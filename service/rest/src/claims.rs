@@ -2,31 +2,22 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use axum::routing::{MethodRouter, post, put};
-use bytes::Bytes;
-use holdfast_api::claims::{
-    ClaimMode, ClaimRequest, ClaimView, ContestKind, EndedClaim, HeldClaim, QueuedClaim,
-};
+use holdfast_api::claims::{ClaimMode, ClaimRequest, ClaimView, ContestKind, EndedClaim};
 use holdfast_api::{ErrorCode, path};
-use holdfast_core::domain::{
-    Acquire, ClaimOwner, ClaimRef, ClaimState, Command, IfHeld, LockMode, Rejection, Success,
-};
+use holdfast_core::domain::{Acquire, ClaimOwner, ClaimRef, ClaimState, IfHeld, LockMode};
 use holdfast_core::{ClaimId, FencingToken, RESERVED_ID_PREFIX, SessionId, limits};
-use holdfast_node::auth::{Resource, Verb};
+use holdfast_node::service::{Acquisition, GetClaim, Revised};
 use http::StatusCode;
 
-use crate::App;
 use crate::abandoned::Unclaimed;
-use crate::acquire::{self, Ask, Wanted};
+use crate::acquire::{self, LiveClaim};
 use crate::contest::{claim_ref, kind_and_name, lock_ref};
-use crate::dispatch::{Call, dispatch};
 use crate::error::{self, ApiError};
-use crate::read::{self, ReadMode};
 use crate::request::{self, Context, in_range, invalid_field, short_text};
-use crate::respond;
+use crate::{App, read, respond};
 
 /// Namespace, lock or election, and claim of a path.
 type ClaimPath = Path<(String, String, String)>;
@@ -38,13 +29,13 @@ pub(crate) fn all(kind: ContestKind) -> MethodRouter<Arc<App>> {
 
 /// The route of one claim of a lock, or of one candidate of an election.
 pub(crate) fn one(kind: ContestKind) -> MethodRouter<Arc<App>> {
-    put(move |app, path, request| take(kind, app, path, request))
+    put(move |app, path, request| put_claim(kind, app, path, request))
         .get(move |app, path, request| get(kind, app, path, request))
         .delete(move |app, path, request| delete(kind, app, path, request))
 }
 
 /// `PUT …/claims/{claim}`: take the lock, or learn what became of that.
-async fn take(
+async fn put_claim(
     kind: ContestKind,
     State(app): State<Arc<App>>,
     Path(path): ClaimPath,
@@ -55,8 +46,8 @@ async fn take(
     if claim.claim.is_reserved() {
         return Err(reserved("claim"));
     }
-    let (ask, _) = read_ask(&app, &context, &claim, body).await?;
-    acquire::acquire(&app, &context, claim_path(&claim), &ask).await
+    let (sent, _) = request::json::<ClaimRequest>(&context, body).await?;
+    acquire::acquire(&app, &context, acquisition(claim, &sent)?, &sent).await
 }
 
 /// `POST …/claims`: the same with an id that this node chooses before it sends the request on.
@@ -71,17 +62,20 @@ async fn create(
     let claim = ClaimRef { lock: lock_ref(kind, namespace, name)?, claim };
     let location = claim_path(&claim);
     let keyed = context.idempotency_key()?.is_some();
-    let (ask, outlives_request) = read_ask(&app, &context, &claim, body).await?;
-    let acquiring = acquire::acquire(&app, &context, location.clone(), &ask);
-    let answer = if keyed || outlives_request {
+    let (sent, _) = request::json::<ClaimRequest>(&context, body).await?;
+    context.relay.put_at(&location);
+    let acquiring = acquire::acquire(&app, &context, acquisition(claim.clone(), &sent)?, &sent);
+    // Such a client asks to stay queued without a request, and can find the claim through its session.
+    let outlives_request = sent.keep_waiting && sent.session.is_some();
+    let result = if keyed || outlives_request {
         acquiring.await
     } else {
         let unclaimed = Unclaimed::new(&app, &context, claim, &location);
-        unclaimed.settle(acquiring.await).await
+        let result = acquiring.await;
+        unclaimed.settle(context.relay.take_response().map_or(result, Ok)).await
     };
     // The id comes from the key, so another body under the same id is another request under the same key.
-    let reused = keyed.then_some(ErrorCode::ClaimConflict);
-    respond::created_at(answer, &location, reused).await
+    respond::created_at(&context, result, &location, keyed.then_some(ErrorCode::ClaimConflict)).await
 }
 
 fn claim_path(claim: &ClaimRef) -> String {
@@ -96,8 +90,8 @@ pub(super) fn reserved(what: &str) -> ApiError {
     )
 }
 
-/// The claim that a request asks for.
-fn wanted(claim: ClaimRef, sent: &ClaimRequest) -> Result<Acquire, ApiError> {
+/// Validates the body of an acquire request.
+fn acquisition(claim: ClaimRef, sent: &ClaimRequest) -> Result<Acquisition, ApiError> {
     let ClaimRequest { session, ttl_ms, mode, permits, of, wait_ms, keep_waiting, label } = sent.clone();
     let owner = match (session, ttl_ms) {
         (Some(session), None) => ClaimOwner::Session(SessionId::new(session)?),
@@ -123,7 +117,7 @@ fn wanted(claim: ClaimRef, sent: &ClaimRequest) -> Result<Acquire, ApiError> {
     }
     let if_held = if_held(wait_ms, keep_waiting)?;
     let label = short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?;
-    Ok(Acquire { claim, owner, mode, if_held, label })
+    Ok(Acquisition::Claim(Acquire { claim, owner, mode, if_held, label }))
 }
 
 /// The mode of a claim, or of the part of a set that `at` points to.
@@ -165,26 +159,6 @@ pub(super) fn if_held(wait_ms: u64, keep_waiting: bool) -> Result<IfHeld, ApiErr
     Ok(if tries { IfHeld::Refuse } else { IfHeld::Queue { wait_ms, keep_waiting } })
 }
 
-/// Reads an acquire request. Also returns whether the client asks to stay queued without a request, and can
-/// find the claim through its session.
-async fn read_ask(
-    app: &App,
-    context: &Context,
-    claim: &ClaimRef,
-    body: Body,
-) -> Result<(Ask, bool), ApiError> {
-    app.authorize(context, Verb::Write, &[Resource::Claim(claim.clone())])?;
-    let (sent, _) = request::json::<ClaimRequest>(context, body).await?;
-    let acquire = wanted(claim.clone(), &sent)?;
-    let outlives_request = sent.keep_waiting && sent.session.is_some();
-    let (wait_ms, keep_waiting) = (sent.wait_ms, sent.keep_waiting);
-    let again = move |wait_ms| {
-        let request = ClaimRequest { wait_ms, ..sent.clone() };
-        serde_json::to_vec(&request).expect("a claim request holds only plain data").into()
-    };
-    Ok((Ask::new(Wanted::Claim(acquire), wait_ms, keep_waiting, Box::new(again)), outlives_request))
-}
-
 /// `GET …/claims/{claim}`: the truth after a lost answer.
 async fn get(
     kind: ContestKind,
@@ -194,41 +168,22 @@ async fn get(
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
     let claim = claim_ref(kind, path)?;
-    app.authorize(&context, Verb::Read, &[Resource::Claim(claim.clone())])?;
-    let mode = ReadMode::of(&context)?;
-    read::read(&app, &context, mode, |view| {
-        let Some(_) = view.namespace(&claim.lock.namespace)? else {
-            return Ok(Err(error::from_rejection(Rejection::NamespaceNotFound)));
-        };
-        let Some(state) = super::ages::claim(&app, view, &claim)? else {
-            return Ok(Err(error::from_rejection(Rejection::ClaimNotFound)));
-        };
-        let claim = claim.claim.as_str().to_owned();
-        let answer = match state {
-            ClaimState::Held { token, session, label, .. } => ClaimView::Held(HeldClaim {
-                claim,
-                fencing_token: token.as_u64(),
-                revision: token.revision().as_u64(),
-                remaining_ms: app.leases.remaining_ms(&session),
-                session: session.as_str().to_owned(),
-                label: Some(label).filter(|label| !label.is_empty()),
-            }),
-            ClaimState::Queued { session, position, holders, label, .. } => ClaimView::Queued(QueuedClaim {
-                claim,
-                session: session.as_str().to_owned(),
-                position: position + 1,
-                holders: holders.iter().map(error::holder_view).collect(),
-                label: Some(label).filter(|label| !label.is_empty()),
-            }),
-            ClaimState::Ended { reason, token, .. } => ClaimView::ended(EndedClaim {
-                claim,
-                reason: error::end_reason(reason),
-                fencing_token: token.map(FencingToken::as_u64),
-            }),
-        };
-        Ok(Ok(respond::json(StatusCode::OK, &answer, view.meta()?.revision)))
-    })
-    .await
+    let read = app.service.read(&context.caller, read::mode(&context)?, GetClaim(claim.clone())).await?;
+    let (Revised { value: (state, remaining_ms), revision }, claim) = (read, claim.claim);
+    let view = match state {
+        ClaimState::Held { token, session, label, .. } => {
+            LiveClaim { claim, session, label }.held(token, remaining_ms)
+        }
+        ClaimState::Queued { session, position, holders, label, .. } => {
+            LiveClaim { claim, session, label }.queued(position, &holders)
+        }
+        ClaimState::Ended { reason, token, .. } => ClaimView::ended(EndedClaim {
+            claim: claim.into(),
+            reason: error::end_reason(reason),
+            fencing_token: token.map(FencingToken::as_u64),
+        }),
+    };
+    Ok(respond::json(StatusCode::OK, &view, revision))
 }
 
 /// `DELETE …/claims/{claim}`: release, or leave the queue.
@@ -240,24 +195,5 @@ async fn delete(
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
     let claim = claim_ref(kind, path)?;
-    app.authorize(&context, Verb::Write, &[Resource::Claim(claim.clone())])?;
-    release(&app, &context, &claim).await
-}
-
-/// Ends a claim, or a set as a whole.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
-pub(super) async fn release(app: &App, context: &Context, claim: &ClaimRef) -> Result<Response, ApiError> {
-    let no_body = |_| Bytes::new();
-    dispatch(app, Call::same(context, &no_body, true), || async {
-        let applied = app
-            .raft
-            .propose(Command::Release { claim: claim.clone() }, None)
-            .await
-            .map_err(|failure| error::from_propose(failure, true))?;
-        match applied.outcome.map_err(error::from_rejection)? {
-            Success::Released => Ok(respond::no_content(applied.revision)),
-            other => Err(error::unexpected_outcome(&other)),
-        }
-    })
-    .await
+    Ok(respond::no_content(app.service.release(&context.caller, claim).await?))
 }

@@ -5,29 +5,21 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use bytes::Bytes;
-use holdfast_api::ErrorCode;
 use holdfast_api::config::{ConfigList, ETag};
 use holdfast_api::query::{PutQuery, ReadQuery};
-use holdfast_core::domain::{
-    self, Command, ConfigAt, ConfigQuery, DeleteConfig, Fault, Guard, LockRef, PutConfig, Rejection, Success,
-    Tables, View,
-};
+use holdfast_core::domain::{self, DeleteConfig, PutConfig};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
-use holdfast_node::auth::{Resource, Verb};
-use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_node::service::{GetConfig, ListConfig, Revised};
 use http::{HeaderValue, StatusCode};
 
-use crate::App;
-use crate::dispatch::{Call, dispatch};
-use crate::error::{self, ApiError};
-use crate::read::{self, Cursor, Page, ReadMode};
-use crate::request::conditions::{ReadCondition, WriteCondition};
+use crate::error::ApiError;
+use crate::read::{self, Page};
+use crate::request::conditions::{self, ReadCondition};
 use crate::request::{self, Context, OCTETS, content_type};
-use crate::{item, respond, write};
+use crate::{App, item, respond};
 
 /// The namespace and key of a path.
-pub(crate) fn place(
+pub(crate) fn parse_path(
     Path((namespace, key)): Path<(String, String)>,
 ) -> Result<(NamespaceName, ConfigKey), ApiError> {
     Ok((request::namespace(namespace)?, ConfigKey::new(key)?))
@@ -39,70 +31,24 @@ pub(crate) fn etag(revision: Revision) -> HeaderValue {
 }
 
 /// `PUT …/config/{key…}`.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn put(
     State(app): State<Arc<App>>,
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::split(request);
-    let (namespace, key) = place(path)?;
+    let (namespace, key) = parse_path(path)?;
     let PutQuery { session } = read::query(&context)?;
     let session = session.map(SessionId::new).transpose()?;
-    let mut touched = vec![Resource::Key(namespace.clone(), key.clone())];
-    touched.extend(session.clone().map(|session| Resource::Session(Some(session))));
-    app.authorize(&context, Verb::Write, &touched)?;
     let value = request::value_body(&context, body).await?;
     let (content_type, managed_by) = (content_type(&context)?, context.managed_by()?);
-    let (condition, guard) = (WriteCondition::of(&context)?, context.guard()?);
-    let replay = context.replay_key(namespace.as_str(), &value)?;
-    let replays = replay.is_some();
-    let same_body = |_| value.clone();
-    dispatch(&app, Call::same(&context, &same_body, replays), || async {
-        let precondition = condition.precondition(&app, &namespace, &key).await?;
-        let mut put = PutConfig {
-            namespace: namespace.clone(),
-            key: key.clone(),
-            value: value.clone(),
-            content_type: content_type.clone(),
-            session: session.clone(),
-            managed_by: managed_by.clone(),
-            precondition,
-            guard: guard.clone(),
-        };
-        if seeded_bugs::active(SeededBug::GuardBeforePropose) {
-            Box::pin(check_guard_early(&app, &put.namespace, &mut put.guard)).await?;
-        }
-        let (success, revision) = write::propose(&app, Command::PutConfig(put), replay).await?;
-        match success {
-            Success::ConfigPut { mod_revision, version, .. } => {
-                let status = if version == 1 { StatusCode::CREATED } else { StatusCode::OK };
-                let mut response = respond::empty(status, revision);
-                response.headers_mut().insert(http::header::ETAG, etag(mod_revision));
-                Ok(response)
-            }
-            other => Err(error::unexpected_outcome(&other)),
-        }
-    })
-    .await
-}
-
-/// A seeded bug: the guard is looked at before the entry is proposed, and not when it is applied.
-async fn check_guard_early(
-    app: &App,
-    namespace: &NamespaceName,
-    guard: &mut Option<Guard>,
-) -> Result<(), ApiError> {
-    let Some(Guard { lock, token }) = guard.take() else { return Ok(()) };
-    let lock = LockRef { namespace: namespace.clone(), lock };
-    let held = app.raft.read(|view| view.lock(&lock, 0)).map_err(error::from_read)?;
-    if held.holders.iter().all(|holder| holder.token != token) {
-        return Err(error::from_rejection(Rejection::StaleToken {
-            held: held.holders.first().map(|h| h.token),
-        }));
-    }
-    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-    Ok(())
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, &value)?;
+    let put = PutConfig { namespace, key, value, content_type, session, managed_by, precondition, guard };
+    let Revised { value: written, revision } = app.service.put_config(&context.caller, put, options).await?;
+    let mut response =
+        respond::empty(if written.version == 1 { StatusCode::CREATED } else { StatusCode::OK }, revision);
+    response.headers_mut().insert(http::header::ETAG, etag(written.mod_revision));
+    Ok(response)
 }
 
 /// `DELETE …/config/{key…}`.
@@ -112,24 +58,10 @@ pub(crate) async fn delete(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
-    let (namespace, key) = place(path)?;
-    app.authorize(&context, Verb::Write, &[Resource::Key(namespace.clone(), key.clone())])?;
-    let (condition, guard) = (WriteCondition::of(&context)?, context.guard()?);
-    let replay = context.replay_key(namespace.as_str(), b"")?;
-    let replays = replay.is_some();
-    let no_body = |_| Bytes::new();
-    dispatch(&app, Call::same(&context, &no_body, replays), || async {
-        let precondition = condition.precondition(&app, &namespace, &key).await?;
-        let delete = DeleteConfig {
-            namespace: namespace.clone(),
-            key: key.clone(),
-            precondition,
-            guard: guard.clone(),
-        };
-        let (_, revision) = write::propose(&app, Command::DeleteConfig(delete), replay).await?;
-        Ok(respond::no_content(revision))
-    })
-    .await
+    let (namespace, key) = parse_path(path)?;
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, b"")?;
+    let delete = DeleteConfig { namespace, key, precondition, guard };
+    Ok(respond::no_content(app.service.delete_config(&context.caller, delete, options).await?))
 }
 
 /// `GET …/config/{key…}`: the raw value.
@@ -139,45 +71,13 @@ pub(crate) async fn get(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let (namespace, key) = place(path)?;
-    app.authorize(&context, Verb::Read, &[Resource::Key(namespace.clone(), key.clone())])?;
+    let (namespace, key) = parse_path(path)?;
     let query: ReadQuery = read::query(&context)?;
-    let mode = ReadMode::from_parameters(query.consistency, query.min_revision)?;
+    let mode = read::mode_of(query.consistency, query.min_revision)?;
     let at = query.at_revision.map(Revision::new);
     let condition = ReadCondition::of(&context)?;
-    read::read(&app, &context, mode, |store| {
-        let meta = store.meta()?;
-        if let Some(refusal) = refuse_place(store, &namespace, at, meta.revision)? {
-            return Ok(Err(refusal));
-        }
-        let found = match at {
-            None => store.config_get(&namespace, &key)?.map_or(ConfigAt::Absent, ConfigAt::Item),
-            Some(at) => store.config_at(&namespace, &key, at, meta.compacted_revision)?,
-        };
-        match found {
-            ConfigAt::Item(item) => Ok(value(&condition, item, meta.revision)),
-            ConfigAt::Absent => {
-                let detail = format!("the key {key} does not exist");
-                Ok(Err(ApiError::new(ErrorCode::KeyNotFound, detail)))
-            }
-            ConfigAt::Compacted => Ok(Err(error::revision_compacted(meta.compacted_revision))),
-        }
-    })
-    .await
-}
-
-/// Why a read of this namespace at this revision is refused, if it is.
-pub(crate) fn refuse_place(
-    store: &View<'_, impl Tables>,
-    namespace: &NamespaceName,
-    at: Option<Revision>,
-    revision: Revision,
-) -> Result<Option<ApiError>, Fault> {
-    if at.is_some_and(|at| revision < at) {
-        return Ok(Some(error::future_revision(revision)));
-    }
-    let missing = store.namespace(namespace)?.is_none();
-    Ok(missing.then(|| error::from_rejection(Rejection::NamespaceNotFound)))
+    let read = app.service.read(&context.caller, mode, GetConfig { namespace, key, at }).await?;
+    value(&condition, read.value, read.revision)
 }
 
 fn value(
@@ -207,29 +107,11 @@ pub(crate) async fn list(
     let (context, _) = Context::split(request);
     let namespace = request::namespace(namespace)?;
     let page = Page::at_any_revision(&context)?;
-    app.authorize(&context, Verb::Read, &[Resource::Keys(namespace.clone(), page.prefix.clone())])?;
-    let after = page.after.as_ref().map(|cursor| ConfigKey::new(cursor.after.clone())).transpose()?;
-    read::read(&app, &context, page.mode, |store| {
-        let meta = store.meta()?;
-        if let Some(refusal) = refuse_place(store, &namespace, page.at, meta.revision)? {
-            return Ok(Err(refusal));
-        }
-        let revision = page.at.unwrap_or(meta.revision);
-        if revision < meta.compacted_revision {
-            return Ok(Err(error::revision_compacted(meta.compacted_revision)));
-        }
-        let found = store.config_list(&ConfigQuery {
-            namespace: &namespace,
-            prefix: &page.prefix,
-            after: after.as_ref(),
-            limit: page.limit,
-            at: Some(revision),
-            with_values: page.values,
-        })?;
-        let next = found.next.map(|last| Cursor { revision, after: last.as_str().to_owned() }.to_text());
-        let items = found.items.into_iter().map(item::of_entry).collect();
-        let answer = ConfigList { items, revision: revision.as_u64(), next_cursor: next };
-        Ok(Ok(respond::json(StatusCode::OK, &answer, meta.revision)))
-    })
-    .await
+    let query =
+        ListConfig { namespace, page: page.request(ConfigKey::new)?, at: page.at, with_values: page.values };
+    let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
+    let at = page.at.unwrap_or(revision);
+    let items = value.items.into_iter().map(item::of_entry).collect();
+    let list = ConfigList { items, revision: at.as_u64(), next_cursor: read::next_cursor(value.next, at) };
+    Ok(respond::json(StatusCode::OK, &list, revision))
 }

@@ -18,7 +18,7 @@ pub(super) struct Spare;
 
 /// The connections of one server.
 #[derive(Debug)]
-pub struct Connections {
+pub(crate) struct Connections {
     max: usize,
     open: AtomicUsize,
 }
@@ -35,7 +35,7 @@ pub(super) struct Seat {
 impl Connections {
     /// Those of the REST API, in a process that may open so many files. Each may need a second one, to the leader. Where files
     /// are few, half of them are for everything else.
-    pub fn of_api(files: u64) -> Arc<Self> {
+    pub(crate) fn of_api(files: u64) -> Arc<Self> {
         let max = (files - OTHER_FILES_MAX.min(files / 2)) / 2;
         Self::up_to(usize::try_from(max).unwrap_or(usize::MAX).min(CONNECTIONS_MAX))
     }
@@ -50,7 +50,7 @@ impl Connections {
     }
 
     /// How many are open.
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
@@ -79,7 +79,7 @@ impl Drop for Seat {
 }
 
 /// Lets this process open as many files as the system allows it, and says how many.
-pub fn raise_open_files() -> u64 {
+pub(crate) fn raise_open_files() -> u64 {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

@@ -8,17 +8,15 @@ use holdfast_api::ErrorCode;
 use holdfast_api::claims::ContestKind;
 use holdfast_api::elections::{ElectionView, Published};
 use holdfast_api::locks::LockView;
-use holdfast_core::domain::{Command, ElectionValueView, Guard, Proclaim, Success};
+use holdfast_core::domain::{ElectionValueView, Guard, Proclaim};
 use holdfast_core::limits;
-use holdfast_node::auth::{Resource, Verb};
 
 use crate::App;
 use crate::contest::lock_ref;
-use crate::dispatch::{Call, dispatch};
-use crate::error::{self, ApiError};
-use crate::locks::{self, QUEUE_SHOWN_MAX};
+use crate::error::ApiError;
+use crate::locks;
 use crate::request::{self, Context, content_type, invalid_header};
-use crate::{respond, write};
+use crate::respond;
 
 /// `GET …/elections/{name}`.
 pub(crate) async fn get(
@@ -27,13 +25,13 @@ pub(crate) async fn get(
     request: Request,
 ) -> Result<Response, ApiError> {
     let election = lock_ref(ContestKind::Election, namespace, name)?;
-    locks::show(&app, request, election, |store, election| {
+    locks::show(&app, request, election, |mut info| {
+        let published = info.published.take().map(published);
         let LockView { namespace, name, holders, queue, last_token, delay_remaining_ms, .. } =
-            locks::view(&app, store, election, QUEUE_SHOWN_MAX)?;
+            locks::view(info);
         // At most one claim holds an election.
         let leader = holders.into_iter().next();
-        let published = store.election_value(election)?.map(published);
-        Ok(ElectionView { namespace, name, leader, published, queue, last_token, delay_remaining_ms })
+        ElectionView { namespace, name, leader, published, queue, last_token, delay_remaining_ms }
     })
     .await
 }
@@ -44,7 +42,6 @@ fn published(value: ElectionValueView) -> Published {
 }
 
 /// `PUT …/elections/{name}/value`: the leader publishes what others are to know of it.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn proclaim(
     State(app): State<Arc<App>>,
     Path((namespace, name)): Path<(String, String)>,
@@ -52,7 +49,6 @@ pub(crate) async fn proclaim(
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
     let election = lock_ref(ContestKind::Election, namespace, name)?;
-    app.authorize(&context, Verb::Write, &[Resource::Lock(election.clone())])?;
     let token = match context.guard()? {
         Some(Guard { lock, token }) if lock == election.lock => token,
         Some(_) => {
@@ -69,14 +65,5 @@ pub(crate) async fn proclaim(
     let content_type = content_type(&context)?;
     let proclaim = Proclaim { election, token, value: value.clone(), content_type };
     let replay = context.replay_key(proclaim.election.namespace.as_str(), &value)?;
-    let replays = replay.is_some();
-    let same_body = |_| value.clone();
-    dispatch(&app, Call::same(&context, &same_body, replays), || async {
-        let (success, revision) = write::propose(&app, Command::Proclaim(proclaim.clone()), replay).await?;
-        match success {
-            Success::Proclaimed { .. } => Ok(respond::no_content(revision)),
-            other => Err(error::unexpected_outcome(&other)),
-        }
-    })
-    .await
+    Ok(respond::no_content(app.service.proclaim(&context.caller, proclaim, replay).await?))
 }

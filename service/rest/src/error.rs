@@ -5,12 +5,10 @@ use holdfast_api::claims::EndReason as ApiEndReason;
 use holdfast_api::error::StuckView;
 use holdfast_api::locks::HolderView;
 use holdfast_api::{ErrorCode, Problem, header};
-use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, SessionState, StuckWait, Success};
+use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, StuckWait};
 use holdfast_core::{InvalidName, Revision};
 use holdfast_node::auth::Denial;
-use holdfast_node::leases::KeepaliveError;
-use holdfast_raft::{ProposeError, ReadError};
-use holdfast_runtime::drain::Drain;
+use holdfast_node::service::{ClusterRefusal, ServiceError};
 use http::{HeaderValue, StatusCode};
 
 use crate::contest::{contest_name, kind_and_name, share};
@@ -71,8 +69,91 @@ const CHALLENGE: &str = "Bearer realm=\"holdfast\"";
 /// How long a client should wait before it tries again, in milliseconds: about one election.
 const RETRY_AFTER_MS: u64 = 500;
 
-/// The problem of who wants to administer without a valid token.
-pub(crate) fn unauthenticated(denial: Denial) -> ApiError {
+impl From<ServiceError> for ApiError {
+    fn from(error: ServiceError) -> Self {
+        match error {
+            ServiceError::Rejected(rejection) => from_rejection(*rejection),
+            ServiceError::RejectedUnderKey(rejection) => stored_under_key(from_rejection(*rejection)),
+            ServiceError::Denied(denial) => unauthenticated(denial),
+            ServiceError::NoLeader(detail) => no_leader(detail),
+            ServiceError::ShuttingDown(detail) => retry_later(ErrorCode::ShuttingDown, detail),
+            ServiceError::NotBootstrapped => not_bootstrapped(),
+            ServiceError::Overloaded(detail) => overloaded(detail),
+            ServiceError::DiskReserve => Self::new(
+                ErrorCode::DiskReserve,
+                "disk reserve reached on the leader, or too few voters have free space to form a quorum; \
+                 nothing was changed; reads, releases and deletes still work",
+            ),
+            ServiceError::TooLarge(detail) => Self::new(ErrorCode::TooLarge, detail),
+            ServiceError::OutcomeUnknown { detail, replayable } => outcome_unknown(detail, replayable),
+            ServiceError::RevisionNotReached { wanted, revision } => {
+                let detail =
+                    format!("timed out waiting for revision {wanted}; this node is at revision {revision}");
+                retry_later(ErrorCode::RevisionNotReached, detail)
+                    .map(|problem| problem.with_revision(revision))
+            }
+            ServiceError::KeyNotFound(detail) => Self::new(ErrorCode::KeyNotFound, detail),
+            ServiceError::WaitTimeout => Self::new(
+                ErrorCode::WaitTimeout,
+                "the lock was not acquired within wait_ms; the claim has ended and its id cannot be reused",
+            ),
+            ServiceError::HistoryChanged => Self::new(
+                ErrorCode::HistoryChanged,
+                "the store was restored from a backup after this event; restart the watch with initial=state",
+            ),
+            ServiceError::WatchCompacted(oldest) => watch_compacted(oldest),
+            ServiceError::Cluster(refusal, detail) => from_cluster(refusal, detail),
+            ServiceError::Unsupported => {
+                no_leader("the leader runs an older version that lacks this operation; nothing was changed")
+            }
+            // The relay has the response that replaces this one.
+            ServiceError::Relayed => {
+                outcome_unknown("internal error: the leader's response was dropped", false)
+            }
+        }
+    }
+}
+
+/// The state machine stores every rejection under the key, so the identical request cannot succeed later.
+fn stored_under_key(rejection: ApiError) -> ApiError {
+    if rejection.code() != ErrorCode::Overloaded {
+        return rejection;
+    }
+    rejection.map(|mut problem| {
+        problem.retryable = false;
+        problem.retry_after_ms = None;
+        problem
+            .detail
+            .push_str("; this response is stored under the Idempotency-Key, so retry with a new key");
+        problem
+    })
+}
+
+fn from_cluster(refusal: ClusterRefusal, detail: String) -> ApiError {
+    let (code, pointer) = match refusal {
+        ClusterRefusal::MembershipChanged(Some(actual)) => {
+            return Problem::new(ErrorCode::MembershipChanged, detail).with_membership_log_id(actual).into();
+        }
+        ClusterRefusal::MembershipChanged(None) => (ErrorCode::MembershipChanged, None),
+        ClusterRefusal::AlreadyBootstrapped => (ErrorCode::AlreadyBootstrapped, None),
+        ClusterRefusal::WrongNode => (ErrorCode::InvalidField, Some("/node_id")),
+        ClusterRefusal::InvalidClusterId => (ErrorCode::InvalidField, Some("/cluster_id")),
+        ClusterRefusal::UnverifiedAddress => (ErrorCode::InvalidField, Some("/peer")),
+        ClusterRefusal::NodeLacksLevel => (ErrorCode::InvalidField, Some("/id")),
+        ClusterRefusal::ChangeInFlight => (ErrorCode::ChangeInFlight, None),
+        ClusterRefusal::MemberNotFound => (ErrorCode::MemberNotFound, None),
+        // A retry can never succeed for this node.
+        ClusterRefusal::Observer => (ErrorCode::InvalidName, None),
+        ClusterRefusal::NotCaughtUp | ClusterRefusal::MembersLackLevel => (ErrorCode::NotCaughtUp, None),
+        ClusterRefusal::WouldLoseQuorum => (ErrorCode::WouldLoseQuorum, None),
+        ClusterRefusal::LastVoter => (ErrorCode::LastVoter, None),
+    };
+    let mut problem = Problem::new(code, detail);
+    problem.pointer = pointer.map(str::to_owned);
+    problem.into()
+}
+
+fn unauthenticated(denial: Denial) -> ApiError {
     let detail = match denial {
         Denial::NoToken => {
             "this operation requires an admin token: send `Authorization: Bearer <token>`; nothing was \
@@ -83,122 +164,38 @@ pub(crate) fn unauthenticated(denial: Denial) -> ApiError {
     ApiError::new(ErrorCode::Unauthenticated, detail)
 }
 
-/// The problem of a 503: certainly not applied.
+fn retry_later(code: ErrorCode, detail: impl Into<String>) -> ApiError {
+    ApiError::new(code, detail).map(|problem| problem.with_retry_after_ms(RETRY_AFTER_MS))
+}
+
+/// Returns a 503: the request was certainly not applied.
 pub(crate) fn no_leader(detail: impl Into<String>) -> ApiError {
-    ApiError::new(ErrorCode::NoLeader, detail).map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
+    retry_later(ErrorCode::NoLeader, detail)
 }
 
-/// What a node says for ever once it was removed.
-pub(crate) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
-                                  nothing was changed; use another node";
-/// What a node says while its state is known to be wrong.
-const WITHDRAWN: &str = "this node is out of service because its state differs from the quorum's; \
-                         nothing was changed; use another node";
-
-/// The problem of a node that takes no requests. For whoever asks, one that is out of service is as gone as one that stops.
-pub(crate) fn closed(drain: &Drain) -> ApiError {
-    let why = match (drain.is_removed(), drain.is_withdrawn()) {
-        (true, _) => REMOVED,
-        (false, true) => WITHDRAWN,
-        (false, false) => return shutting_down(),
-    };
-    ApiError::new(ErrorCode::ShuttingDown, why).map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
+fn not_bootstrapped() -> ApiError {
+    let detail =
+        "this node does not belong to a cluster yet; bootstrap it or add it to one; nothing was changed";
+    retry_later(ErrorCode::NotBootstrapped, detail)
 }
 
-/// The problem of a node that is going down.
-pub(crate) fn shutting_down() -> ApiError {
-    ApiError::new(
-        ErrorCode::ShuttingDown,
-        "this node is shutting down; nothing was changed; retry on another node",
-    )
-    .map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
-}
-
-/// The problem of a node without a cluster.
-pub(crate) fn not_bootstrapped() -> ApiError {
-    ApiError::new(
-        ErrorCode::NotBootstrapped,
-        "this node does not belong to a cluster yet; bootstrap it or add it to one; nothing was changed",
-    )
-    .map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
-}
-
-/// The problem of a node that has too much to do.
+/// Returns a 429.
 pub(crate) fn overloaded(detail: impl Into<String>) -> ApiError {
-    ApiError::new(ErrorCode::Overloaded, detail).map(|p| p.with_retry_after_ms(RETRY_AFTER_MS))
+    retry_later(ErrorCode::Overloaded, detail)
 }
 
-/// The problem of a 504.
+/// Returns a 504: the request may have been applied.
 pub(crate) fn outcome_unknown(detail: impl Into<String>, replayable: bool) -> ApiError {
-    ApiError::new(ErrorCode::OutcomeUnknown, detail).map(|p| p.with_replayable(replayable))
+    ApiError::new(ErrorCode::OutcomeUnknown, detail).map(|problem| problem.with_replayable(replayable))
 }
 
-/// The problem of an outcome that a command never has: a bug, told as one.
-pub(crate) fn unexpected_outcome(outcome: &Success) -> ApiError {
-    tracing::error!(?outcome, "internal error: command returned an unexpected result type");
-    outcome_unknown("internal error: the command returned an unexpected result type", false)
-}
-
-/// The problem of a proposal that has no outcome.
-pub(crate) fn from_propose(error: ProposeError, replayable: bool) -> ApiError {
-    match error {
-        ProposeError::NotLeading => no_leader("this node is not the leader; nothing was changed"),
-        ProposeError::NoQuorum => no_leader("the leader cannot reach a quorum; nothing was changed"),
-        ProposeError::Overloaded => {
-            overloaded("too many writes are in flight or in the Raft log on the leader; nothing was changed")
-        }
-        ProposeError::DiskReserve => ApiError::new(
-            ErrorCode::DiskReserve,
-            "disk reserve reached on the leader, or too few voters have free space to form a quorum; \
-             nothing was changed; reads, releases and deletes still work",
-        ),
-        ProposeError::LevelUnsupported(why) => {
-            ApiError::new(ErrorCode::NotCaughtUp, format!("{why}; nothing was changed"))
-        }
-        ProposeError::TooLarge { bytes, bytes_max } => ApiError::new(
-            ErrorCode::TooLarge,
-            format!("the request needs a Raft log entry of {bytes} bytes; the limit is {bytes_max}"),
-        ),
-        ProposeError::Unknown { reason } => {
-            let next = if replayable {
-                "retry the identical request to get the result"
-            } else {
-                "read the current state before retrying"
-            };
-            outcome_unknown(format!("{reason}; the write may or may not be applied: {next}"), replayable)
-        }
-    }
-}
-
-/// The problem of a read that could not be made.
-pub(crate) fn from_read(error: ReadError) -> ApiError {
-    match error {
-        ReadError::NotLeading => {
-            no_leader("this node is not the leader and cannot serve a linearizable read")
-        }
-        ReadError::NoQuorum => no_leader("the leader cannot reach a quorum: timed out confirming leadership"),
-        ReadError::NotReached { wanted, revision } => ApiError::new(
-            ErrorCode::RevisionNotReached,
-            format!("timed out waiting for revision {wanted}; this node is at revision {revision}"),
-        )
-        .map(|p| p.with_revision(revision).with_retry_after_ms(RETRY_AFTER_MS)),
-        ReadError::Failed { reason } => {
-            outcome_unknown(format!("failed to read the node's state: {reason}"), true)
-        }
-    }
-}
-
-/// The problem of a keepalive that is not acknowledged.
-pub(crate) fn from_keepalive(failure: KeepaliveError) -> ApiError {
-    match failure {
-        KeepaliveError::Gone(Some(SessionState::Ended { reason, .. })) => {
-            from_rejection(Rejection::SessionExpired { reason })
-        }
-        KeepaliveError::Gone(Some(SessionState::Live(_)) | None) => {
-            from_rejection(Rejection::SessionNotFound)
-        }
-        KeepaliveError::Read(failure) => from_read(failure),
-    }
+/// Returns the error of a watch position that is compacted.
+pub(crate) fn watch_compacted(oldest: Revision) -> ApiError {
+    let detail = format!(
+        "events before revision {oldest} have been compacted; watch from that revision, or restart the \
+         watch with initial=state"
+    );
+    ApiError::new(ErrorCode::RevisionCompacted, detail).map(|p| p.with_revision(oldest.as_u64()))
 }
 
 /// The API's name of a reason.
@@ -354,14 +351,14 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
 }
 
 /// The problem of a revision at which config is not complete any more.
-pub(crate) fn revision_compacted(oldest: Revision) -> ApiError {
+fn revision_compacted(oldest: Revision) -> ApiError {
     let detail =
         format!("the requested revision has been compacted; the oldest readable revision is {oldest}");
     ApiError::new(ErrorCode::RevisionCompacted, detail).map(|p| p.with_revision(oldest.as_u64()))
 }
 
 /// The problem of a revision that the store has not reached.
-pub(crate) fn future_revision(newest: Revision) -> ApiError {
+fn future_revision(newest: Revision) -> ApiError {
     let detail = format!("the requested revision does not exist yet; the current revision is {newest}");
     ApiError::new(ErrorCode::FutureRevision, detail).map(|p| p.with_revision(newest.as_u64()))
 }

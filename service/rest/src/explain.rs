@@ -21,7 +21,7 @@ use crate::request::target;
 
 /// It is outside the router and no layer of it, because the router writes `Allow` last.
 #[derive(Clone)]
-pub struct Explaining(Router);
+pub(crate) struct Explaining(Router);
 
 impl Explaining {
     /// The service of these routes.

@@ -4,30 +4,18 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use bytes::Bytes;
-use holdfast_api::ErrorCode;
 use holdfast_api::config::{ConfigHistory, ConfigVersion, DeletedVersion, RollbackRequest, WrittenVersion};
 use holdfast_api::query::{DiffQuery, HistoryQuery};
-use holdfast_core::domain::{
-    Command, ConfigAt, ConfigVersionView, Fault, Meta, RollbackConfig, Success, Tables, View,
-};
-use holdfast_core::{ConfigKey, NamespaceName, Revision};
-use holdfast_node::auth::{Resource, Verb};
+use holdfast_core::Revision;
+use holdfast_core::domain::{ConfigVersionView, RollbackConfig};
+use holdfast_node::service::{ConfigVersions, GetHistory, KeyWrite, Revised};
 use http::StatusCode;
 
-use crate::App;
-use crate::config::{etag, place, refuse_place};
-use crate::dispatch::{Call, dispatch};
+use crate::config::{etag, parse_path};
 use crate::error::{self, ApiError};
-use crate::read::{self, ReadMode};
-use crate::request::conditions::WriteCondition;
-use crate::request::{self, Context};
+use crate::request::{self, Context, conditions};
 use crate::text_diff::{self, Side};
-use crate::{item, respond, write};
-
-fn key_not_found(key: &ConfigKey) -> ApiError {
-    ApiError::new(ErrorCode::KeyNotFound, format!("the key {key} has no versions in the retained history"))
-}
+use crate::{App, item, read, respond};
 
 /// `GET …/history/{key…}`: the versions that are kept, the newest first.
 pub(crate) async fn list(
@@ -36,32 +24,20 @@ pub(crate) async fn list(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let (namespace, key) = place(path)?;
-    app.authorize(&context, Verb::Read, &[Resource::Key(namespace.clone(), key.clone())])?;
+    let (namespace, key) = parse_path(path)?;
     let HistoryQuery { limit, cursor, consistency, min_revision } = read::query(&context)?;
-    let mode = ReadMode::from_parameters(consistency, min_revision)?;
+    let mode = read::mode_of(consistency, min_revision)?;
     let limit = read::row_limit(limit)?;
-    // The cursor names the version before which the next page begins, and pins nothing: what is compacted meanwhile is gone.
     let before = cursor.map(|text| read::revision_cursor(&text)).transpose()?;
-    read::read(&app, &context, mode, |store| {
-        let revision = store.meta()?.revision;
-        if let Some(refusal) = refuse_place(store, &namespace, None, revision)? {
-            return Ok(Err(refusal));
-        }
-        let found = store.config_history(&namespace, &key, before, limit)?;
-        let found = super::ages::history(&app, store, found)?;
-        if found.versions.is_empty() && before.is_none() {
-            return Ok(Err(key_not_found(&key)));
-        }
-        let answer = ConfigHistory {
-            key: key.as_str().to_owned(),
-            versions: found.versions.into_iter().map(version).collect(),
-            revision: revision.as_u64(),
-            next_cursor: found.next.map(|before| before.to_string()),
-        };
-        Ok(Ok(respond::json(StatusCode::OK, &answer, revision)))
-    })
-    .await
+    let query = GetHistory { namespace, key: key.clone(), before, limit };
+    let Revised { value, revision } = app.service.read(&context.caller, mode, query).await?;
+    let history = ConfigHistory {
+        key: key.into(),
+        versions: value.versions.into_iter().map(version).collect(),
+        revision: revision.as_u64(),
+        next_cursor: value.next.map(|before| before.to_string()),
+    };
+    Ok(respond::json(StatusCode::OK, &history, revision))
 }
 
 fn version(version: ConfigVersionView) -> ConfigVersion {
@@ -75,13 +51,6 @@ fn version(version: ConfigVersionView) -> ConfigVersion {
     }
 }
 
-/// Two values to compare, and where the store stood.
-struct Sides {
-    from: Side,
-    to: Side,
-    revision: Revision,
-}
-
 /// `GET …/diff/{key…}`: what differs between two revisions.
 pub(crate) async fn diff(
     State(app): State<Arc<App>>,
@@ -89,92 +58,42 @@ pub(crate) async fn diff(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let (namespace, key) = place(path)?;
-    app.authorize(&context, Verb::Read, &[Resource::Key(namespace.clone(), key.clone())])?;
+    let (namespace, key) = parse_path(path)?;
     let DiffQuery { from, to, consistency, min_revision } = read::query(&context)?;
     let (from, to) = (Revision::new(from), to.map(Revision::new));
-    let mode = ReadMode::from_parameters(consistency, min_revision)?;
-    let look = |store: &View<'_, holdfast_raft::StateReader<'_>>| {
-        let meta = store.meta()?;
-        let to = to.unwrap_or(meta.revision);
-        if let Some(refusal) = refuse_place(store, &namespace, Some(from.max(to)), meta.revision)? {
-            return Ok(Err(refusal));
-        }
-        let side = |at| side(store, &namespace, &key, at, &meta);
-        let (from, to) = match (side(from)?, side(to)?) {
-            (Ok(from), Ok(to)) => (from, to),
-            (Err(refusal), _) | (_, Err(refusal)) => return Ok(Err(refusal)),
-        };
-        if from.value.is_none() && to.value.is_none() {
-            let detail = format!("the key {key} did not exist at either revision");
-            return Ok(Err(ApiError::new(ErrorCode::KeyNotFound, detail)));
-        }
-        Ok(Ok(Sides { from, to, revision: meta.revision }))
-    };
-    read::read_then(&app, &context, mode, look, |sides| compare(&key, sides)).await
-}
-
-fn side(
-    store: &View<'_, impl Tables>,
-    namespace: &NamespaceName,
-    key: &ConfigKey,
-    at: Revision,
-    meta: &Meta,
-) -> Result<Result<Side, ApiError>, Fault> {
-    Ok(match store.config_at(namespace, key, at, meta.compacted_revision)? {
-        ConfigAt::Item(item) => Ok(Side { at, value: Some(item.value) }),
-        ConfigAt::Absent => Ok(Side { at, value: None }),
-        ConfigAt::Compacted => Err(error::revision_compacted(meta.compacted_revision)),
-    })
-}
-
-/// Compares on a thread of its own: large texts take a while.
-async fn compare(key: &ConfigKey, sides: Sides) -> Result<Response, ApiError> {
-    let Sides { from, to, revision } = sides;
-    let name = key.as_str().to_owned();
-    let compared = tokio::task::spawn_blocking(move || text_diff::compare(name, &from, &to)).await;
-    let broke_off = |_| {
-        error::outcome_unknown("failed to compute the diff; the request is read-only and safe to retry", true)
-    };
-    Ok(respond::json(StatusCode::OK, &compared.map_err(broke_off)?, revision))
+    let mode = read::mode_of(consistency, min_revision)?;
+    let query = ConfigVersions { namespace, key: key.clone(), from, to };
+    let Revised { value: [old, new], revision } = app.service.read(&context.caller, mode, query).await?;
+    let (from, to) = (Side { at: from, value: old }, Side { at: to.unwrap_or(revision), value: new });
+    // Large texts take a while.
+    let diff = tokio::task::spawn_blocking(move || text_diff::compare(key.into(), &from, &to))
+        .await
+        .map_err(|_| {
+            error::outcome_unknown(
+                "failed to compute the diff; the request is read-only and safe to retry",
+                true,
+            )
+        })?;
+    Ok(respond::json(StatusCode::OK, &diff, revision))
 }
 
 /// `POST …/rollback/{key…}`: writes again what the key had at a revision.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn rollback(
     State(app): State<Arc<App>>,
     path: Path<(String, String)>,
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let (namespace, key) = place(path)?;
-    app.authorize(&context, Verb::Write, &[Resource::Key(namespace.clone(), key.clone())])?;
+    let (namespace, key) = parse_path(path)?;
     let (RollbackRequest { to_revision }, sent) = request::json(&context, body).await?;
     let managed_by = context.managed_by()?;
-    let (condition, guard) = (WriteCondition::of(&context)?, context.guard()?);
-    let replay = context.replay_key(namespace.as_str(), &sent)?;
-    let replays = replay.is_some();
-    let same_body = |_| -> Bytes { sent.clone() };
-    dispatch(&app, Call::same(&context, &same_body, replays), || async {
-        let precondition = condition.precondition(&app, &namespace, &key).await?;
-        let rollback = RollbackConfig {
-            namespace: namespace.clone(),
-            key: key.clone(),
-            to: Revision::new(to_revision),
-            managed_by: managed_by.clone(),
-            precondition,
-            guard: guard.clone(),
-        };
-        let (success, revision) = write::propose(&app, Command::RollbackConfig(rollback), replay).await?;
-        match success {
-            Success::ConfigPut { create_revision, mod_revision, version } => {
-                let answer = item::of_write(&key, create_revision, mod_revision, version);
-                let mut response = respond::json(StatusCode::OK, &answer, revision);
-                response.headers_mut().insert(http::header::ETAG, etag(mod_revision));
-                Ok(response)
-            }
-            other => Err(error::unexpected_outcome(&other)),
-        }
-    })
-    .await
+    let (precondition, guard, options) = conditions::of_write(&context, &namespace, &sent)?;
+    let to = Revision::new(to_revision);
+    let rollback = RollbackConfig { namespace, key: key.clone(), to, managed_by, precondition, guard };
+    let Revised { value, revision } = app.service.rollback_config(&context.caller, rollback, options).await?;
+    let KeyWrite { create_revision, mod_revision, version } = value;
+    let written = item::of_write(&key, create_revision, mod_revision, version);
+    let mut response = respond::json(StatusCode::OK, &written, revision);
+    response.headers_mut().insert(http::header::ETAG, etag(mod_revision));
+    Ok(response)
 }

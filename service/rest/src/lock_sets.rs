@@ -6,22 +6,19 @@ use std::sync::Arc;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::claims::EndedClaim;
-use holdfast_api::lock_sets::{HeldSet, LockSetRequest, LockSetView, QueuedSet, SetLock};
-use holdfast_api::path;
-use holdfast_core::domain::{AcquireSet, ClaimRef, LockMode, LockSetState, Rejection};
-use holdfast_core::{ClaimId, FencingToken, LockName, NamespaceName, SessionId, limits};
-use holdfast_node::auth::{Resource, Verb};
+use holdfast_api::lock_sets::{LockSetRequest, LockSetView, SetLock};
+use holdfast_core::domain::{AcquireSet, ClaimRef, LockMode, LockSetState};
+use holdfast_core::{ClaimId, LockName, NamespaceName, SessionId, limits};
+use holdfast_node::service::{Acquisition, GetLockSet, Revised};
 use http::StatusCode;
 
-use crate::App;
-use crate::acquire::{self, Ask, Wanted, held_locks, queued_locks};
-use crate::claims::{if_held, lock_mode, release, reserved};
+use crate::acquire::{self, LiveClaim};
+use crate::claims::{if_held, lock_mode, reserved};
 use crate::error::{self, ApiError};
-use crate::read::{self, ReadMode};
 use crate::request::{self, Context, in_range, invalid_field, short_text};
-use crate::respond;
+use crate::{App, read, respond};
 
-fn place((namespace, claim): (String, String)) -> Result<(NamespaceName, ClaimId), ApiError> {
+fn parse_path((namespace, claim): (String, String)) -> Result<(NamespaceName, ClaimId), ApiError> {
     Ok((request::namespace(namespace)?, ClaimId::new(claim)?))
 }
 
@@ -50,7 +47,7 @@ pub(crate) async fn put(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let (namespace, claim) = place(path)?;
+    let (namespace, claim) = parse_path(path)?;
     if claim.is_reserved() {
         return Err(reserved("claim"));
     }
@@ -64,16 +61,7 @@ pub(crate) async fn put(
         if_held: if_held(wait_ms, keep_waiting)?,
         label: short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?,
     };
-    let set = ClaimRef::lock_set(acquire.namespace.clone(), acquire.claim.clone());
-    let touched: Vec<_> = acquire.locks.keys().map(|lock| Resource::Claim(set.of_lock(lock))).collect();
-    app.authorize(&context, Verb::Write, &touched)?;
-    let target = path::lock_set(acquire.namespace.as_str(), acquire.claim.as_str());
-    let again = move |wait_ms| {
-        let request = LockSetRequest { wait_ms, ..sent.clone() };
-        serde_json::to_vec(&request).expect("a request for a set holds only plain data").into()
-    };
-    let ask = Ask::new(Wanted::Set(acquire), wait_ms, keep_waiting, Box::new(again));
-    acquire::acquire(&app, &context, target, &ask).await
+    acquire::acquire(&app, &context, Acquisition::Set(acquire), &sent).await
 }
 
 /// `GET …/lock-sets/{claim}`: the truth after a lost answer.
@@ -83,43 +71,25 @@ pub(crate) async fn get(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let (namespace, claim) = place(path)?;
-    let set = ClaimRef::lock_set(namespace.clone(), claim.clone());
-    app.authorize(&context, Verb::Read, &[Resource::Claim(set)])?;
-    let mode = ReadMode::of(&context)?;
-    read::read(&app, &context, mode, |view| {
-        if view.namespace(&namespace)?.is_none() {
-            return Ok(Err(error::from_rejection(Rejection::NamespaceNotFound)));
+    let (namespace, claim) = parse_path(path)?;
+    let Revised { value: (state, remaining_ms), revision } = app
+        .service
+        .read(&context.caller, read::mode(&context)?, GetLockSet(namespace, claim.clone()))
+        .await?;
+    let view = match state {
+        LockSetState::Held { session, label, tokens, .. } => {
+            LiveClaim { claim, session, label }.held_set(tokens, remaining_ms)
         }
-        let Some(state) = view.lock_set(&namespace, &claim)? else {
-            return Ok(Err(error::from_rejection(Rejection::ClaimNotFound)));
-        };
-        let claim = claim.as_str().to_owned();
-        let labelled = |label: String| Some(label).filter(|label| !label.is_empty());
-        let answer = match state {
-            LockSetState::Held { session, label, tokens, .. } => LockSetView::Held(HeldSet {
-                claim,
-                locks: held_locks(&tokens),
-                revision: tokens.values().max().copied().map_or(0, FencingToken::as_u64),
-                remaining_ms: app.leases.remaining_ms(&session),
-                session: session.as_str().to_owned(),
-                label: labelled(label),
-            }),
-            LockSetState::Queued { session, label, positions, .. } => LockSetView::Queued(QueuedSet {
-                claim,
-                session: session.as_str().to_owned(),
-                locks: queued_locks(&positions),
-                label: labelled(label),
-            }),
-            LockSetState::Ended { reason } => LockSetView::ended(EndedClaim {
-                claim,
-                reason: error::end_reason(reason),
-                fencing_token: None,
-            }),
-        };
-        Ok(Ok(respond::json(StatusCode::OK, &answer, view.meta()?.revision)))
-    })
-    .await
+        LockSetState::Queued { session, label, positions, .. } => {
+            LiveClaim { claim, session, label }.queued_set(positions)
+        }
+        LockSetState::Ended { reason } => LockSetView::ended(EndedClaim {
+            claim: claim.into(),
+            reason: error::end_reason(reason),
+            fencing_token: None,
+        }),
+    };
+    Ok(respond::json(StatusCode::OK, &view, revision))
 }
 
 /// `DELETE …/lock-sets/{claim}`: release all locks, or leave all queues.
@@ -129,8 +99,6 @@ pub(crate) async fn delete(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
-    let (namespace, claim) = place(path)?;
-    let set = ClaimRef::lock_set(namespace, claim);
-    app.authorize(&context, Verb::Write, &[Resource::Claim(set.clone())])?;
-    release(&app, &context, &set).await
+    let (namespace, claim) = parse_path(path)?;
+    Ok(respond::no_content(app.service.release(&context.caller, ClaimRef::lock_set(namespace, claim)).await?))
 }

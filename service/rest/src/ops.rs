@@ -35,7 +35,7 @@ pub struct OpsPort {
 
 /// What the port knows.
 #[derive(Clone)]
-struct Told {
+struct OpsState {
     /// The node, once it runs.
     app: Arc<OnceLock<Arc<App>>>,
     /// The threads that the node runs on.
@@ -52,10 +52,10 @@ impl OpsPort {
     pub fn open(listener: TcpListener, hosts: Hosts, stop: CancellationToken) -> io::Result<Self> {
         let listener = listener.into_std()?;
         let app = Arc::<OnceLock<Arc<App>>>::default();
-        let told = Told { app: Arc::clone(&app), threads: Handle::current(), hosts };
+        let state = OpsState { app: Arc::clone(&app), threads: Handle::current(), hosts };
         let (serving, ended) = oneshot::channel::<()>();
         std::thread::Builder::new().name("ops".to_owned()).spawn(move || {
-            if let Err(error) = serve_here(listener, told, stop) {
+            if let Err(error) = serve_here(listener, state, stop) {
                 tracing::error!(%error, "failed to serve the ops port");
             }
             // The thread has nothing of the node any more, whose databases can be closed.
@@ -65,42 +65,42 @@ impl OpsPort {
     }
 
     /// The node runs: from now on the port tells of it. Returns what completes when the port is closed.
-    pub fn tell_of(self, app: &Arc<App>) -> impl Future<Output = ()> + Send + use<> {
-        let Self { app: told, ended } = self;
-        told.get_or_init(|| Arc::clone(app));
+    pub fn attach(self, app: &Arc<App>) -> impl Future<Output = ()> + Send + use<> {
+        let Self { app: state, ended } = self;
+        state.get_or_init(|| Arc::clone(app));
         // The other end is only ever dropped.
         async { drop(ended.await) }
     }
 }
 
 /// Serves the port on this thread.
-fn serve_here(listener: std::net::TcpListener, told: Told, stop: CancellationToken) -> io::Result<()> {
+fn serve_here(listener: std::net::TcpListener, state: OpsState, stop: CancellationToken) -> io::Result<()> {
     // One thread for what reads the disk: more of them would wait for the same one.
     let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(1).build()?;
     let listener = {
         let _context = runtime.enter();
         TcpListener::from_std(listener)?
     };
-    runtime.block_on(serve(listener, router(told), Connections::of_ops(), stop));
+    runtime.block_on(serve(listener, router(state), Connections::of_ops(), stop));
     Ok(())
 }
 
-fn router(told: Told) -> Router {
+fn router(state: OpsState) -> Router {
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .layer(axum::middleware::from_fn_with_state(told.hosts, browser::guard))
-        .with_state(told)
+        .layer(axum::middleware::from_fn_with_state(state.hosts, browser::guard))
+        .with_state(state)
 }
 
 /// Whether the process works. Never about the quorum: killing nodes in an outage makes it worse.
-async fn livez(State(told): State<Told>) -> Response {
-    let Some(app) = told.app.get() else { return (StatusCode::OK, "ok\n").into_response() };
-    if let Some(fatal) = &app.raft.status().fatal {
+async fn livez(State(state): State<OpsState>) -> Response {
+    let Some(app) = state.app.get() else { return (StatusCode::OK, "ok\n").into_response() };
+    if let Some(fatal) = app.service.fatal_error() {
         return (StatusCode::INTERNAL_SERVER_ERROR, format!("{fatal}\n")).into_response();
     }
-    let question = told.threads.spawn(std::future::ready(()));
+    let question = state.threads.spawn(std::future::ready(()));
     match tokio::time::timeout(STUCK_AFTER, question).await {
         Ok(_) => (StatusCode::OK, "ok\n").into_response(),
         Err(_) => {
@@ -110,10 +110,9 @@ async fn livez(State(told): State<Told>) -> Response {
 }
 
 /// Whether this node should get requests.
-async fn readyz(State(told): State<Told>) -> Response {
-    let Some(app) = told.app.get() else { return starting() };
-    let status = app.raft.status();
-    let unready = app.readiness(&status).unready(&app.drain);
+async fn readyz(State(state): State<OpsState>) -> Response {
+    let Some(app) = state.app.get() else { return starting() };
+    let unready = app.service.unready_reasons();
     if unready.is_empty() {
         return (StatusCode::OK, "ok\n").into_response();
     }
@@ -121,20 +120,10 @@ async fn readyz(State(told): State<Told>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, lines).into_response()
 }
 
-async fn metrics(State(told): State<Told>) -> Response {
-    let Some(app) = told.app.get().cloned() else { return starting() };
+async fn metrics(State(state): State<OpsState>) -> Response {
+    let Some(app) = state.app.get().cloned() else { return starting() };
     // Some of it is read from the state. Whoever asks meanwhile whether the node lives must not wait for its disk.
-    let observed = tokio::task::spawn_blocking(move || {
-        let load = holdfast_node::metrics::Load {
-            connections: app.connections.open(),
-            waiting: app.admission.waiting(),
-            request_bytes: app.admission.body_bytes(),
-            response_bytes: app.admission.answer_bytes(),
-            refused: crate::Scarce::ALL.map(|scarce| (scarce.name(), app.admission.refused(scarce))),
-        };
-        app.metrics.observe(&app.service, &load);
-        app.metrics.encode()
-    });
+    let observed = tokio::task::spawn_blocking(move || app.service.encode_metrics(app.connections.open()));
     match observed.await {
         Ok(text) => {
             let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -1,64 +1,40 @@
-//! Reads: linearizable by default, local when asked for.
+//! The query parameters of reads: consistency, pages and cursors.
 
-use axum::response::Response;
-use bytes::Bytes;
+use holdfast_api::ErrorCode;
 use holdfast_api::query::{Consistency, ListQuery, ReadQuery};
-use holdfast_api::{ErrorCode, Problem, header, path};
-use holdfast_core::domain::{Fault, View};
-use holdfast_core::{NamespaceName, Revision};
-use holdfast_raft::StateReader;
-use http::{Method, StatusCode};
-use http_body_util::{BodyExt as _, Collected};
+use holdfast_core::{InvalidName, Revision};
+use holdfast_node::service::{PageRequest, ReadMode};
 use serde::de::DeserializeOwned;
 
-use crate::App;
-use crate::dispatch::{Call, dispatch, without_conditions};
-use crate::error::{self, ApiError};
+use crate::error::ApiError;
 use crate::request::Context;
-use crate::respond;
 
-/// How a read is made.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReadMode {
-    /// On the leader, after a round that confirms it.
-    Linearizable,
-    /// Here, once this node has applied a revision. Reads one's own writes on any node.
-    AtLeast(u64),
-    /// Here, as it is. May go back after a restart.
-    Stale,
+/// The mode of a request that takes only the common read parameters.
+pub(crate) fn mode(context: &Context) -> Result<ReadMode, ApiError> {
+    let query: ReadQuery = query(context)?;
+    if query.at_revision.is_some() {
+        return Err(ApiError::new(ErrorCode::InvalidField, "at_revision is supported only for config reads"));
+    }
+    mode_of(query.consistency, query.min_revision)
 }
 
-impl ReadMode {
-    /// The mode of a request that takes only the common read parameters.
-    pub(crate) fn of(context: &Context) -> Result<Self, ApiError> {
-        let query: ReadQuery = query(context)?;
-        if query.at_revision.is_some() {
-            return Err(ApiError::new(
-                ErrorCode::InvalidField,
-                "at_revision is supported only for config reads",
-            ));
-        }
-        Self::from_parameters(query.consistency, query.min_revision)
+/// The mode that the parameters ask for: an explicit consistency wins, `min_revision` alone asks for a local read.
+///
+/// # Errors
+/// `invalid-field` for a revision that no store ever reaches, whether or not it would be waited for.
+pub(crate) fn mode_of(
+    consistency: Option<Consistency>,
+    min_revision: Option<u64>,
+) -> Result<ReadMode, ApiError> {
+    if min_revision.is_some_and(|revision| Revision::MAX.as_u64() < revision) {
+        let why = format!("min_revision must be at most {}", Revision::MAX);
+        return Err(ApiError::new(ErrorCode::InvalidField, why));
     }
-
-    /// The mode that the parameters ask for: an explicit consistency wins, `min_revision` alone asks for a local read.
-    ///
-    /// # Errors
-    /// `invalid-field` for a revision that no store ever reaches, whether or not it would be waited for.
-    pub(crate) fn from_parameters(
-        consistency: Option<Consistency>,
-        min_revision: Option<u64>,
-    ) -> Result<Self, ApiError> {
-        if min_revision.is_some_and(|revision| Revision::MAX.as_u64() < revision) {
-            let why = format!("min_revision must be at most {}", Revision::MAX);
-            return Err(ApiError::new(ErrorCode::InvalidField, why));
-        }
-        Ok(match (consistency, min_revision) {
-            (Some(Consistency::Linearizable), _) | (None, None) => Self::Linearizable,
-            (Some(Consistency::Stale) | None, Some(revision)) => Self::AtLeast(revision),
-            (Some(Consistency::Stale), None) => Self::Stale,
-        })
-    }
+    Ok(match (consistency, min_revision) {
+        (Some(Consistency::Linearizable), _) | (None, None) => ReadMode::Linearizable,
+        (Some(Consistency::Stale) | None, Some(revision)) => ReadMode::AtLeast(revision),
+        (Some(Consistency::Stale), None) => ReadMode::Stale,
+    })
 }
 
 /// The query of a request, unknown parameters refused.
@@ -68,54 +44,14 @@ pub(crate) fn query<T: DeserializeOwned>(context: &Context) -> Result<T, ApiErro
     })
 }
 
-/// The leader's revision, after a round that confirms that it leads.
-pub(crate) async fn confirm(app: &App, context: &Context) -> Result<Revision, ApiError> {
-    let no_body = |_| Bytes::new();
-    let target = path::namespace(NamespaceName::default_namespace().as_str());
-    let context = without_conditions(context);
-    let call = Call { method: Method::GET, target, ..Call::same(&context, &no_body, true) };
-    let answer = dispatch(app, call, || async {
-        app.raft.confirm_leadership().await.map_err(error::from_read)?;
-        Ok(respond::no_content(app.raft.applied().revision))
-    })
-    .await?;
-    if !answer.status().is_success() {
-        // A refusal has a revision, too, but nobody confirmed it: perhaps another node leads by now.
-        let status = answer.status();
-        let body = answer.into_body().collect().await.map(Collected::to_bytes).unwrap_or_default();
-        return Err(unconfirmed(status, &body));
-    }
-    let revision = answer.headers().get(header::REVISION).and_then(|value| value.to_str().ok());
-    let revision = revision.and_then(|text| text.parse().ok()).map(Revision::new);
-    revision.ok_or_else(|| {
-        error::no_leader("cannot get the current revision: the leader's response did not include it")
-    })
-}
-
-/// Returns the error for a response by which the leader did not confirm its revision.
-fn unconfirmed(status: StatusCode, body: &[u8]) -> ApiError {
-    let detail = |cause: &str| format!("cannot get the current revision from the leader: {cause}");
-    match serde_json::from_slice::<Problem>(body) {
-        Ok(problem) if problem.code() == ErrorCode::Overloaded => error::overloaded(detail(&problem.detail)),
-        // Any other code would describe a request that the client did not send.
-        Ok(problem) => error::no_leader(detail(&problem.detail)),
-        Err(_) => error::no_leader(detail(&format!("it responded with status {status}"))),
-    }
-}
-
-/// Waits until this node has a revision.
-pub(crate) async fn reach(app: &App, revision: Revision) -> Result<(), ApiError> {
-    app.raft.wait_revision(revision.as_u64()).await.map_err(error::from_read)
-}
-
 /// A page of a list.
 pub(crate) struct Page {
     /// What the names begin with.
     pub prefix: String,
     /// Rows at most.
-    pub(crate) limit: usize,
+    limit: usize,
     /// Where the page before ended.
-    pub after: Option<Cursor>,
+    after: Option<Cursor>,
     /// Whether values are wanted.
     pub(crate) values: bool,
     /// The revision that the cursor or the request pins.
@@ -126,7 +62,7 @@ pub(crate) struct Page {
 
 /// Where a list goes on: the revision that pins it, and the last name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Cursor {
+struct Cursor {
     /// The revision of the first page.
     pub revision: Revision,
     /// The last name of the page before.
@@ -135,7 +71,7 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     /// The text that clients send back.
-    pub(crate) fn to_text(&self) -> String {
+    fn to_text(&self) -> String {
         format!("{}.{}", self.revision, self.after)
     }
 
@@ -148,6 +84,15 @@ impl Cursor {
 }
 
 impl Page {
+    /// Returns the selection of rows, with the cursor's name as a `K`.
+    pub(crate) fn request<K>(
+        &self,
+        name: impl Fn(String) -> Result<K, InvalidName>,
+    ) -> Result<PageRequest<K>, ApiError> {
+        let after = self.after.as_ref().map(|cursor| name(cursor.after.clone())).transpose()?;
+        Ok(PageRequest { prefix: self.prefix.clone(), after, limit: self.limit })
+    }
+
     /// The page that a request asks for.
     pub(crate) fn of(context: &Context) -> Result<Self, ApiError> {
         let query: ListQuery = query(context)?;
@@ -177,9 +122,14 @@ impl Page {
         }
         let after = cursor.map(|text| Cursor::parse(&text).ok_or_else(foreign_cursor)).transpose()?;
         let at = after.as_ref().map(|cursor| cursor.revision).or_else(|| at_revision.map(Revision::new));
-        let mode = ReadMode::from_parameters(consistency, min_revision)?;
+        let mode = mode_of(consistency, min_revision)?;
         Ok(Self { prefix, limit, after, values, at, mode })
     }
+}
+
+/// Returns the cursor of the page after `last`, if there is one.
+pub(crate) fn next_cursor(last: Option<impl Into<String>>, revision: Revision) -> Option<String> {
+    last.map(|last| Cursor { revision, after: last.into() }.to_text())
 }
 
 /// The rows that one page has at most.
@@ -204,91 +154,12 @@ fn foreign_cursor() -> ApiError {
     ApiError::new(ErrorCode::InvalidField, "invalid cursor; use next_cursor from the previous page unchanged")
 }
 
-/// Makes a read and answers it.
-///
-/// `answer` looks at the state at one moment; it may be called once per attempt.
-pub(crate) async fn read<F>(
-    app: &App,
-    context: &Context,
-    mode: ReadMode,
-    answer: F,
-) -> Result<Response, ApiError>
-where
-    F: Fn(&View<'_, StateReader<'_>>) -> Result<Result<Response, ApiError>, Fault>,
-{
-    read_then(app, context, mode, answer, |response| std::future::ready(Ok(response))).await
-}
-
-/// Makes a read, and then an answer that takes a while.
-///
-/// `look` looks at the state at one moment; both may be called once per attempt.
-pub(crate) async fn read_then<T, L, A, Fut>(
-    app: &App,
-    context: &Context,
-    mode: ReadMode,
-    look: L,
-    answer: A,
-) -> Result<Response, ApiError>
-where
-    L: Fn(&View<'_, StateReader<'_>>) -> Result<Result<T, ApiError>, Fault>,
-    A: Fn(T) -> Fut,
-    Fut: Future<Output = Result<Response, ApiError>>,
-{
-    match mode {
-        ReadMode::Linearizable => {
-            let no_body = |_| Bytes::new();
-            dispatch(app, Call::same(context, &no_body, true), || async {
-                app.raft.confirm_leadership().await.map_err(error::from_read)?;
-                look_and_answer(app, context, &look, &answer).await
-            })
-            .await
-        }
-        ReadMode::AtLeast(revision) => {
-            if app.raft.applied().revision.as_u64() < revision {
-                let reached = context.pass.outside(app.raft.wait_revision(revision)).await?;
-                reached.map_err(error::from_read)?;
-            }
-            look_and_answer(app, context, &look, &answer).await
-        }
-        ReadMode::Stale => look_and_answer(app, context, &look, &answer).await,
-    }
-}
-
-/// Looks at the state and answers. A read that takes long waits for its turn.
-async fn look_and_answer<T, L, A, Fut>(
-    app: &App,
-    context: &Context,
-    look: &L,
-    answer: &A,
-) -> Result<Response, ApiError>
-where
-    L: Fn(&View<'_, StateReader<'_>>) -> Result<Result<T, ApiError>, Fault>,
-    A: Fn(T) -> Fut,
-    Fut: Future<Output = Result<Response, ApiError>>,
-{
-    let _turn = context.pass.turn().await?;
-    answer(app.raft.read(look).map_err(error::from_read)??).await
-}
-
 #[cfg(test)]
 mod tests {
     use holdfast_api::query::Consistency;
     use holdfast_core::Revision;
 
-    use super::{Cursor, ErrorCode, Problem, ReadMode, StatusCode, unconfirmed};
-
-    #[test]
-    fn only_an_overloaded_leader_is_reported_as_overloaded() {
-        let body = |code| serde_json::to_vec(&Problem::new(code, "the cause")).unwrap();
-        for (status, body, code, cause) in [
-            (429, body(ErrorCode::Overloaded), ErrorCode::Overloaded, "the cause"),
-            (404, body(ErrorCode::NamespaceNotFound), ErrorCode::NoLeader, "the cause"),
-            (502, b"<html>".to_vec(), ErrorCode::NoLeader, "502"),
-        ] {
-            let error = unconfirmed(StatusCode::from_u16(status).unwrap(), &body);
-            assert!(error.code() == code && error.0.detail.contains(cause), "{error:?}");
-        }
-    }
+    use super::{Cursor, ReadMode, mode_of};
 
     #[test]
     fn a_cursor_reads_back_and_nothing_else_does() {
@@ -301,7 +172,7 @@ mod tests {
 
     #[test]
     fn an_explicit_consistency_wins_over_a_minimum_revision() {
-        let mode = |consistency, revision| ReadMode::from_parameters(consistency, revision).unwrap();
+        let mode = |consistency, revision| mode_of(consistency, revision).unwrap();
         assert_eq!(mode(None, None), ReadMode::Linearizable);
         assert_eq!(mode(Some(Consistency::Linearizable), Some(7)), ReadMode::Linearizable);
         assert_eq!(mode(None, Some(7)), ReadMode::AtLeast(7));
@@ -313,8 +184,8 @@ mod tests {
     fn a_minimum_revision_is_one_that_a_store_can_reach() {
         let last = Revision::MAX.as_u64();
         for consistency in [None, Some(Consistency::Stale), Some(Consistency::Linearizable)] {
-            assert!(ReadMode::from_parameters(consistency, Some(last)).is_ok());
-            assert!(ReadMode::from_parameters(consistency, Some(last + 1)).is_err());
+            assert!(mode_of(consistency, Some(last)).is_ok());
+            assert!(mode_of(consistency, Some(last + 1)).is_err());
         }
     }
 }

@@ -15,6 +15,7 @@ use holdfast_api::{ErrorCode, Problem, header};
 use holdfast_core::domain::{Guard, ReplayKey};
 use holdfast_core::{FencingToken, NamespaceName, Revision, limits};
 use holdfast_node::auth::Identity;
+use holdfast_node::service::{Caller, Permit};
 use http::header::{AUTHORIZATION, CONTENT_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Uri};
 pub(crate) use json::{json, json_up_to};
@@ -22,9 +23,9 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use crate::admission::Pass;
 use crate::contest;
 use crate::error::{self, ApiError};
+use crate::relay::HttpRelay;
 
 /// What a value without a media type is, and what `curl -d` calls everything.
 pub(crate) const OCTETS: &str = "application/octet-stream";
@@ -32,6 +33,9 @@ const FORM: &str = "application/x-www-form-urlencoded";
 
 /// The largest JSON body, but for that of a transaction: no request comes near it.
 const JSON_BYTES_MAX: usize = 64 << 10;
+/// The largest body of a transaction: an entry of the largest size in base64, with the names around it.
+pub(crate) const TXN_BODY_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 3 * 4 + (256 << 10);
+const _: () = assert!(limits::VALUE_BYTES_MAX.div_ceil(3) * 4 < TXN_BODY_BYTES_MAX);
 /// The largest body of a request that takes none: some clients always send one.
 const PLACEHOLDER_BYTES_MAX: usize = 256;
 /// How long a client may take to send a body.
@@ -41,34 +45,42 @@ const BODY_QUICK: Duration = Duration::from_millis(250);
 /// The largest idempotency key: a UUID with a prefix is far shorter.
 pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 
-/// What every handler knows of its request, besides path and body.
-#[derive(Debug, Clone)]
+/// The request extension of an admitted request.
+#[derive(Clone)]
+pub(crate) struct Admitted {
+    pub(crate) caller: Arc<Caller>,
+    pub(crate) relay: Arc<HttpRelay>,
+}
+
+impl Admitted {
+    pub(crate) fn new(request: &mut Request, permit: Arc<Permit>) -> Self {
+        let identity = identity(request.headers_mut());
+        let relay = Arc::new(HttpRelay::of(request, Arc::clone(&permit)));
+        let is_relayed = request.headers().contains_key(header::FORWARDED);
+        Self {
+            caller: Arc::new(Caller::new(identity, permit).with_relay(Arc::clone(&relay) as _, is_relayed)),
+            relay,
+        }
+    }
+}
+
+/// The parts of a request besides its path parameters and body.
 pub(crate) struct Context {
-    /// Who asks.
-    pub identity: Identity,
-    /// The method.
+    pub(crate) caller: Arc<Caller>,
+    pub(crate) relay: Arc<HttpRelay>,
     pub(crate) method: Method,
-    /// Path and query, as sent.
+    /// The path and query, as sent.
     pub(crate) uri: Uri,
-    /// The headers.
     pub(crate) headers: HeaderMap,
-    /// Whether another node sent it on: then it is not sent on again.
-    pub(crate) forwarded: bool,
-    /// Its room on this node.
-    pub(crate) pass: Arc<Pass>,
 }
 
 impl Context {
-    /// The context of a request, and its body.
+    /// Returns the context of a request, and its body.
     pub(crate) fn split(request: Request) -> (Self, Body) {
         let (mut parts, body) = request.into_parts();
-        let identity = identity(&mut parts.headers);
-        let pass =
-            parts.extensions.remove::<Arc<Pass>>().expect("every request is admitted before it is handled");
-        let forwarded = parts.headers.contains_key(header::FORWARDED);
-        let context =
-            Self { identity, method: parts.method, uri: parts.uri, headers: parts.headers, forwarded, pass };
-        (context, body)
+        let Admitted { caller, relay } =
+            parts.extensions.remove().expect("every request is admitted before it is handled");
+        (Self { caller, relay, method: parts.method, uri: parts.uri, headers: parts.headers }, body)
     }
 
     /// The context of a request that takes no query parameters, and its body.
@@ -130,7 +142,7 @@ impl Context {
     pub(crate) fn replay_key(&self, namespace: &str, body: &[u8]) -> Result<Option<ReplayKey>, ApiError> {
         let Some(key) = self.idempotency_key()? else { return Ok(None) };
         let scope = digest(&[
-            self.identity.scope().as_bytes(),
+            self.caller.identity().scope().as_bytes(),
             namespace.as_bytes(),
             self.method.as_str().as_bytes(),
             self.uri.path().as_bytes(),
@@ -168,7 +180,7 @@ impl Context {
     pub(crate) fn chosen_id(&self) -> Result<String, ApiError> {
         let bytes: [u8; 32] = match self.idempotency_key()? {
             Some(key) => digest(&[
-                self.identity.scope().as_bytes(),
+                self.caller.identity().scope().as_bytes(),
                 self.method.as_str().as_bytes(),
                 self.uri.path().as_bytes(),
                 key.as_bytes(),
@@ -216,6 +228,7 @@ pub(crate) fn invalid_header(name: &str, why: &str) -> ApiError {
 /// The body, which must not be compressed: the encoding would be lost when it is stored.
 pub(crate) async fn body(context: &Context, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let bytes = receive(context, body, bytes_max).await?;
+    context.relay.set_body(bytes.clone());
     let is_identity =
         |coding: &HeaderValue| coding.is_empty() || coding.as_bytes().eq_ignore_ascii_case(b"identity");
     if bytes.is_empty() || context.headers.get_all(CONTENT_ENCODING).iter().all(is_identity) {
@@ -255,7 +268,8 @@ async fn receive(context: &Context, body: Body, bytes_max: usize) -> Result<Byte
     let collected = match tokio::time::timeout(BODY_QUICK, &mut collecting).await {
         Ok(collected) => collected,
         Err(_) => {
-            let rest = context.pass.outside(tokio::time::timeout_at(until, collecting)).await?;
+            let rest =
+                context.caller.permit().while_waiting(tokio::time::timeout_at(until, collecting)).await?;
             let late = |_| error::overloaded("timed out reading the request body; nothing was changed");
             rest.map_err(late)?
         }

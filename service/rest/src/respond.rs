@@ -3,13 +3,14 @@
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use holdfast_api::{ErrorCode, Problem, header};
-use holdfast_core::Revision;
 use holdfast_core::domain::Rejection;
+use holdfast_core::{NodeId, Revision};
 use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Collected};
 use serde::Serialize;
 
 use crate::error::{self, ApiError};
+use crate::request::Context;
 
 /// A JSON answer that reflects a revision.
 pub(crate) fn json(status: StatusCode, value: &impl Serialize, revision: Revision) -> Response {
@@ -31,23 +32,17 @@ pub(crate) fn empty(status: StatusCode, revision: Revision) -> Response {
     with_revision(response, revision)
 }
 
-/// The answer to a POST whose id this node chose: where the thing is, when it is.
+/// Returns the response to a `POST` whose id this node chose, with the `Location` of what it created.
 ///
-/// `reused` is the code by which an id that came from an idempotency key shows that the key belongs to another request;
-/// the refusal may come from this node or from the leader.
+/// `reused` is the error code by which an id from an idempotency key shows that the key belongs to another request.
 pub(crate) async fn created_at(
-    answer: Result<Response, ApiError>,
+    context: &Context,
+    result: Result<Response, ApiError>,
     location: &str,
     reused: Option<ErrorCode>,
 ) -> Result<Response, ApiError> {
-    let told = |code: ErrorCode| reused == Some(code);
-    let key_reused = || error::from_rejection(Rejection::ReplayKeyReused);
-    let response = match answer {
-        Ok(response) => response,
-        Err(failure) if told(failure.code()) => return Err(key_reused()),
-        Err(failure) => return Err(failure),
-    };
-    let (mut parts, body) = response.into_parts();
+    let (mut parts, body) =
+        context.relay.take_response().unwrap_or_else(|| result.into_response()).into_parts();
     if parts.status.is_success() {
         let location = HeaderValue::from_str(location).expect("an encoded path is ASCII");
         parts.headers.insert(http::header::LOCATION, location);
@@ -55,9 +50,21 @@ pub(crate) async fn created_at(
     }
     let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
     match serde_json::from_slice::<Problem>(&body) {
-        Ok(problem) if told(problem.code()) => Err(key_reused()),
+        Ok(problem) if reused == Some(problem.code()) => {
+            Err(error::from_rejection(Rejection::ReplayKeyReused))
+        }
         Ok(_) | Err(_) => Ok(Response::from_parts(parts, Body::from(body))),
     }
+}
+
+/// Returns a node id as a header value.
+pub(crate) fn node_header(node: NodeId) -> HeaderValue {
+    HeaderValue::from_str(&node.to_string()).expect("hex digits are ASCII")
+}
+
+/// Returns a text for an optional field, in which empty means absent.
+pub(crate) fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
 }
 
 /// Says which revision the answer reflects.

@@ -29,7 +29,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What answers the requests of a port.
-pub trait Served:
+pub(crate) trait Served:
     Service<http::Request<Incoming>, Response = Response, Error = Infallible, Future: Send>
     + Clone
     + Send
@@ -46,7 +46,7 @@ impl<S> Served for S where
 }
 
 /// Serves requests until `stop` fires, then lets the requests in flight end.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: TcpListener,
     service: impl Served,
     seats: Arc<Connections>,

@@ -6,28 +6,21 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use bytes::Bytes;
 use holdfast_api::sessions::{
     ClaimRef as ClaimRefView, KeepaliveView, LiveState, SessionList, SessionRequest, SessionView,
 };
 use holdfast_api::{ErrorCode, path};
-use holdfast_core::domain::{
-    self, ClaimView, Command, Fault, Rejection, SessionSpec, SessionState, Success, Tables, View,
-};
-use holdfast_core::{FencingToken, RESERVED_ID_PREFIX, Revision, SessionId, limits};
-use holdfast_node::auth::{Resource, Verb};
-use http::{Method, StatusCode};
+use holdfast_core::domain::{ClaimView, SessionSpec};
+use holdfast_core::{FencingToken, SessionId, limits};
+use holdfast_node::service::{GetSession, ListSessions, Renewed, Revised, SessionInfo};
+use http::StatusCode;
 
-use crate::App;
+use crate::claims::reserved;
 use crate::contest::contest_name;
-use crate::dispatch::{Call, dispatch};
-use crate::error::{self, ApiError};
-use crate::read::{self, Cursor, Page, ReadMode};
+use crate::error::ApiError;
+use crate::read::{self, Page};
 use crate::request::{self, Context, in_range, invalid_field, short_text};
-use crate::respond;
-
-/// Claims and keys of the sessions on one page, except that one session is always there in full.
-const LISTED_OWNED_MAX: u64 = 10_000;
+use crate::{App, respond};
 
 fn spec(request: SessionRequest) -> Result<SessionSpec, ApiError> {
     let SessionRequest { ttl_ms, name, labels, lock_delay_ms } = request;
@@ -70,10 +63,7 @@ pub(crate) async fn put(
     let (context, body) = Context::without_query(request)?;
     let id = SessionId::new(id)?;
     if id.is_reserved() {
-        return Err(ApiError::new(
-            ErrorCode::InvalidName,
-            format!("session ids that start with {RESERVED_ID_PREFIX} are reserved for the server"),
-        ));
+        return Err(reserved("session"));
     }
     create(&app, &context, id, body).await
 }
@@ -84,90 +74,37 @@ pub(crate) async fn post(State(app): State<Arc<App>>, request: Request) -> Resul
     let id = SessionId::new(context.chosen_id()?)?;
     let location = path::session(id.as_str());
     let keyed = context.idempotency_key()?.is_some();
-    let mut answer = create(&app, &context, id, body).await;
-    if let Ok(response) = &mut answer
-        && response.status() == StatusCode::OK
-    {
-        // A replayed POST answers what the first one answered.
+    context.relay.put_at(&location);
+    let created = create(&app, &context, id, body).await;
+    let mut response =
+        respond::created_at(&context, created, &location, keyed.then_some(ErrorCode::SessionExists)).await?;
+    if response.status() == StatusCode::OK {
+        // A repeated POST gets the response of the first one.
         *response.status_mut() = StatusCode::CREATED;
     }
-    let reused = keyed.then_some(ErrorCode::SessionExists);
-    respond::created_at(answer, &location, reused).await
+    Ok(response)
 }
 
 async fn create(app: &App, context: &Context, id: SessionId, body: Body) -> Result<Response, ApiError> {
-    app.authorize(context, Verb::Write, &[Resource::Session(Some(id.clone()))])?;
-    let (request, sent) = request::json::<SessionRequest>(context, body).await?;
-    let spec = spec(request)?;
-    let same_body = |_| sent.clone();
-    let call = Call {
-        method: Method::PUT,
-        target: path::session(id.as_str()),
-        ..Call::same(context, &same_body, true)
-    };
-    dispatch(app, call, || async {
-        let received_at_ms = app.leases.now_ms();
-        let command = Command::CreateSession { id: id.clone(), spec: spec.clone() };
-        let applied =
-            app.raft.propose(command, None).await.map_err(|failure| error::from_propose(failure, true))?;
-        let outcome = applied.outcome.map_err(error::from_rejection)?;
-        let Success::Session { create_revision, spec, created } = &outcome else {
-            return Err(error::unexpected_outcome(&outcome));
-        };
-        let (create_revision, spec, created) = (*create_revision, spec.clone(), *created);
-        if !created {
-            // A client counts its lease from when it sent its PUT, a repeated one too: so it renews.
-            app.renew(&id, received_at_ms).await?;
-        }
-        let status = if created { StatusCode::CREATED } else { StatusCode::OK };
-        let owned = if created { Owned::default() } else { owned_by(app, &id)? };
-        Ok(respond::json(status, &view(app, &id, spec, create_revision, &owned), applied.revision))
-    })
-    .await
+    let (request, _) = request::json::<SessionRequest>(context, body).await?;
+    let Revised { value: (session, created), revision } =
+        app.service.create_session(&context.caller, id, spec(request)?).await?;
+    Ok(respond::json(if created { StatusCode::CREATED } else { StatusCode::OK }, &view(session), revision))
 }
 
-/// What a session owns.
-#[derive(Default)]
-pub(crate) struct Owned {
-    claims: Vec<ClaimView>,
-    keys: u64,
-}
-
-impl Owned {
-    /// What a live session owns, of which `owned` counts all.
-    pub(crate) fn look(store: &View<'_, impl Tables>, id: &SessionId, owned: u64) -> Result<Self, Fault> {
-        let claims = store.session_claims(id)?;
-        let keys = owned.saturating_sub(claims.len() as u64);
-        Ok(Self { claims, keys })
-    }
-}
-
-fn owned_by(app: &App, id: &SessionId) -> Result<Owned, ApiError> {
-    let owned = app.raft.read(|store| match store.session(id)? {
-        Some(SessionState::Live(session)) => Owned::look(store, id, session.owned),
-        Some(SessionState::Ended { .. }) | None => Ok(Owned::default()),
-    });
-    owned.map_err(error::from_read)
-}
-
-pub(crate) fn view(
-    app: &App,
-    id: &SessionId,
-    spec: SessionSpec,
-    create_revision: Revision,
-    owned: &Owned,
-) -> SessionView {
+pub(crate) fn view(session: SessionInfo) -> SessionView {
+    let SessionInfo { id, spec, create_revision, remaining_ms, claims, keys } = session;
     let SessionSpec { ttl_ms, name, labels, lock_delay_ms } = spec;
     SessionView {
-        id: id.as_str().to_owned(),
+        id: id.into(),
         ttl_ms,
-        remaining_ms: app.leases.remaining_ms(id),
-        name: Some(name).filter(|name| !name.is_empty()),
+        remaining_ms,
+        name: respond::non_empty(name),
         labels,
         lock_delay_ms,
         create_revision: create_revision.as_u64(),
-        claims: owned.claims.iter().map(claim_ref).collect(),
-        keys: owned.keys,
+        claims: claims.iter().map(claim_ref).collect(),
+        keys,
     }
 }
 
@@ -189,24 +126,13 @@ pub(crate) async fn keepalive(
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
     let id = SessionId::new(id)?;
-    app.authorize(&context, Verb::Write, &[Resource::Session(Some(id.clone()))])?;
     if request::has_parameters(&context, body).await? {
         return Err(ApiError::new(ErrorCode::TooLarge, "a keepalive request must not have a body"));
     }
-    let no_body = |_| Bytes::new();
-    dispatch(&app, Call::same(&context, &no_body, true), || async {
-        // From its receipt at this leader: what lay in a queue before counts against the session, never for it.
-        let received_at_ms = app.leases.now_ms();
-        let kept =
-            app.leases.keepalive(&app.raft, &id, received_at_ms).await.map_err(error::from_keepalive)?;
-        let answer = KeepaliveView {
-            ttl_ms: kept.ttl_ms,
-            remaining_ms: kept.remaining_ms,
-            claims: kept.claims.iter().map(claim_ref).collect(),
-        };
-        Ok(respond::json(StatusCode::OK, &answer, kept.revision))
-    })
-    .await
+    let Renewed { ttl_ms, remaining_ms, claims, revision } =
+        app.service.keepalive(&context.caller, id).await?;
+    let view = KeepaliveView { ttl_ms, remaining_ms, claims: claims.iter().map(claim_ref).collect() };
+    Ok(respond::json(StatusCode::OK, &view, revision))
 }
 
 /// `GET /v1/sessions/{id}`.
@@ -217,51 +143,23 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
     let id = SessionId::new(id)?;
-    app.authorize(&context, Verb::Read, &[Resource::Session(Some(id.clone()))])?;
-    read::read(&app, &context, ReadMode::of(&context)?, |store| {
-        Ok(match store.session(&id)? {
-            None => Err(error::from_rejection(Rejection::SessionNotFound)),
-            Some(SessionState::Ended { reason, .. }) => {
-                Err(error::from_rejection(Rejection::SessionExpired { reason }))
-            }
-            Some(SessionState::Live(domain::SessionView { spec, create_revision, owned, .. })) => {
-                let answer = view(&app, &id, spec, create_revision, &Owned::look(store, &id, owned)?);
-                Ok(respond::json(StatusCode::OK, &answer, store.meta()?.revision))
-            }
-        })
-    })
-    .await
+    let read = app.service.read(&context.caller, read::mode(&context)?, GetSession(id)).await?;
+    Ok(respond::json(StatusCode::OK, &view(read.value), read.revision))
 }
 
 /// `GET /v1/sessions`: live sessions with their claims, by id.
 pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    app.authorize(&context, Verb::Read, &[Resource::Session(None)])?;
     let page = Page::of(&context)?;
-    let after = page.after.as_ref().map(|cursor| SessionId::new(cursor.after.clone())).transpose()?;
-    read::read(&app, &context, page.mode, |store| {
-        let revision = store.meta()?.revision;
-        let found = store.sessions(after.as_ref(), page.limit)?;
-        let (mut items, mut next, mut owned) = (Vec::new(), found.next, 0);
-        let mut last: Option<SessionId> = None;
-        for session in found.items {
-            owned += session.owned;
-            if LISTED_OWNED_MAX < owned && last.is_some() {
-                // The page ends early; the rest is on the next one.
-                next = last;
-                break;
-            }
-            last = Some(session.id.clone());
-            if session.id.as_str().starts_with(&page.prefix) {
-                let owned = Owned::look(store, &session.id, session.owned)?;
-                items.push(view(&app, &session.id, session.spec, session.create_revision, &owned));
-            }
-        }
-        let next = next.map(|last| Cursor { revision, after: last.as_str().to_owned() }.to_text());
-        let answer = SessionList { items, revision: revision.as_u64(), next_cursor: next };
-        Ok(Ok(respond::json(StatusCode::OK, &answer, revision)))
-    })
-    .await
+    let query = ListSessions(page.request(SessionId::new)?);
+    let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
+    let (items, next_cursor) =
+        (value.items.into_iter().map(view).collect(), read::next_cursor(value.next, revision));
+    Ok(respond::json(
+        StatusCode::OK,
+        &SessionList { items, revision: revision.as_u64(), next_cursor },
+        revision,
+    ))
 }
 
 /// `DELETE /v1/sessions/{id}`: end it and release everything.
@@ -272,14 +170,5 @@ pub(crate) async fn delete(
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
     let id = SessionId::new(id)?;
-    app.authorize(&context, Verb::Write, &[Resource::Session(Some(id.clone()))])?;
-    let no_body = |_| Bytes::new();
-    dispatch(&app, Call::same(&context, &no_body, true), || async {
-        let command = Command::EndSession { id: id.clone() };
-        let applied =
-            app.raft.propose(command, None).await.map_err(|failure| error::from_propose(failure, true))?;
-        let _: Success = applied.outcome.map_err(error::from_rejection)?;
-        Ok(respond::no_content(applied.revision))
-    })
-    .await
+    Ok(respond::no_content(app.service.end_session(&context.caller, id).await?))
 }

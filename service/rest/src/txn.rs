@@ -5,32 +5,25 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use bytes::Bytes;
 use holdfast_api::config::{
     CompareOp, RevisionTarget, TxnAnswer, TxnCompare, TxnDeleted, TxnKey, TxnOp, TxnPut, TxnRead, TxnRequest,
     TxnResult,
 };
 use holdfast_api::{ErrorCode, Problem};
-use holdfast_core::domain::{self, Command, Compare, Comparison, KeyTest, LockRef, Success, Txn};
+use holdfast_core::domain::{self, Compare, Comparison, KeyTest, Txn};
 use holdfast_core::{
     ClaimId, ConfigKey, FencingToken, InvalidName, LockName, NamespaceName, Revision, SessionId, limits,
 };
-use holdfast_node::auth::{Resource, Verb};
+use holdfast_node::service::Revised;
 use http::{HeaderValue, StatusCode};
 
 use crate::App;
-use crate::dispatch::{Call, dispatch};
-use crate::error::{self, ApiError};
+use crate::error::ApiError;
 use crate::request::OCTETS;
 use crate::request::{self, Context, invalid_field, short_text};
-use crate::{item, respond, write};
-
-/// The largest body: an entry of the largest size in base64, with the names around it.
-pub(super) const BODY_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 3 * 4 + (256 << 10);
-const _: () = assert!(limits::VALUE_BYTES_MAX.div_ceil(3) * 4 < BODY_BYTES_MAX);
+use crate::{item, respond};
 
 /// `POST …/txn`.
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other outcome is a bug and reported as one")]
 pub(crate) async fn post(
     State(app): State<Arc<App>>,
     Path(namespace): Path<String>,
@@ -38,55 +31,17 @@ pub(crate) async fn post(
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
     let namespace = request::namespace(namespace)?;
-    let (sent, bytes) = request::json_up_to::<TxnRequest>(&context, body, BODY_BYTES_MAX).await?;
+    let (sent, bytes) =
+        request::json_up_to::<TxnRequest>(&context, body, request::TXN_BODY_BYTES_MAX).await?;
     let txn = validate(namespace, sent, &context)?;
-    authorize(&app, &context, &txn)?;
     let replay = context.replay_key(txn.namespace.as_str(), &bytes)?;
-    let replays = replay.is_some();
-    let same_body = |_| -> Bytes { bytes.clone() };
-    dispatch(&app, Call::same(&context, &same_body, replays), || async {
-        let (success, store_revision) = write::propose(&app, Command::Txn(txn.clone()), replay).await?;
-        match success {
-            Success::Txn { succeeded, revision, results } => {
-                let answer = TxnAnswer {
-                    succeeded,
-                    revision: revision.unwrap_or(store_revision).as_u64(),
-                    results: results.into_iter().map(result).collect(),
-                };
-                Ok(respond::json(StatusCode::OK, &answer, store_revision))
-            }
-            other => Err(error::unexpected_outcome(&other)),
-        }
-    })
-    .await
-}
-
-/// Everything that either list could touch, whichever is done.
-fn authorize(app: &App, context: &Context, txn: &Txn) -> Result<(), ApiError> {
-    let Txn { namespace, guard: _, compare, success, failure } = txn;
-    let key = |key: &ConfigKey| Resource::Key(namespace.clone(), key.clone());
-    let mut read: Vec<Resource> = compare
-        .iter()
-        .map(|compare| match compare {
-            Compare::Key { key: of, test: _ } => key(of),
-            Compare::Lock { lock, claim: _, token: _ } => {
-                Resource::Lock(LockRef { namespace: namespace.clone(), lock: lock.clone() })
-            }
-        })
-        .collect();
-    let mut written = Vec::new();
-    for op in success.iter().chain(failure) {
-        match op {
-            domain::TxnOp::Get { key: of } => read.push(key(of)),
-            domain::TxnOp::Delete { key: of } => written.push(key(of)),
-            domain::TxnOp::Put { key: of, session, .. } => {
-                written.push(key(of));
-                written.extend(session.clone().map(|session| Resource::Session(Some(session))));
-            }
-        }
-    }
-    app.authorize(context, Verb::Read, &read)?;
-    app.authorize(context, Verb::Write, &written)
+    let Revised { value, revision } = app.service.txn(&context.caller, txn, replay).await?;
+    let view = TxnAnswer {
+        succeeded: value.succeeded,
+        revision: value.written_at.unwrap_or(revision).as_u64(),
+        results: value.results.into_iter().map(result).collect(),
+    };
+    Ok(respond::json(StatusCode::OK, &view, revision))
 }
 
 fn validate(namespace: NamespaceName, sent: TxnRequest, context: &Context) -> Result<Txn, ApiError> {

@@ -1,10 +1,7 @@
 //! Streams of events (`text/event-stream`): config keys, locks, elections and sessions.
 //!
-//! A stream is served by the node that was asked, from its own state. Only where it begins is asked of the leader, and only
-//! when this node cannot tell: a stream that goes on after a revision that this node has needs no leader to start.
 //! An isolated node ends its streams, because their progress events would hide that they miss changes.
 
-mod opening;
 mod sse;
 
 use std::convert::Infallible;
@@ -15,23 +12,21 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use axum::routing::{MethodRouter, get};
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use holdfast_api::ErrorCode;
 use holdfast_api::claims::ContestKind;
-use holdfast_api::query::{EventsQuery, WatchQuery};
-use holdfast_core::{SessionId, limits};
-use holdfast_node::auth::{Resource, Verb};
-use holdfast_node::watch::{Prefixes, Stream, Subject};
+use holdfast_api::query::{Consistency, EventsQuery, Initial, WatchQuery};
+use holdfast_api::watch::EventId;
+use holdfast_core::{Revision, SessionId, limits};
+use holdfast_node::service::{InitialState, OpenWatch, WatchFrom};
+use holdfast_node::watch::{Prefixes, Subject};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use http::{HeaderValue, StatusCode, header};
 
-use crate::App;
 use crate::contest::lock_ref;
 use crate::error::ApiError;
-use crate::read;
-use crate::request::{self, Context};
-use crate::respond;
-use crate::watch::opening::{Opened, open};
+use crate::request::{self, Context, invalid_header};
+use crate::{App, locks, read, respond, sessions};
 
 /// Prefixes of one watch: enough for a program's own keys and those that it shares; each costs a comparison a change.
 pub(super) const PREFIXES_MAX: usize = 128;
@@ -53,12 +48,9 @@ pub(crate) async fn config(
         return Err(ApiError::new(ErrorCode::InvalidField, "prefix is longer than the maximum key length"));
     }
     let prefixes = Prefixes::new(prefix);
-    let touched = prefixes.as_slice().iter().cloned();
-    let touched: Vec<_> = touched.map(|prefix| Resource::Keys(namespace.clone(), prefix)).collect();
-    app.authorize(&context, Verb::Read, &touched)?;
     let subject = Subject::Config { namespace, prefixes };
     let query = EventsQuery { from_revision, initial, consistency };
-    Ok(respond_with(&app, &context, open(&app, &context, subject, &query).await?))
+    open(&app, &context, subject, &query).await
 }
 
 /// `GET …/locks/{name}/events` and `GET …/elections/{name}/events`: who waits, who is granted, who ends.
@@ -68,9 +60,7 @@ pub(crate) fn contest(kind: ContestKind) -> MethodRouter<Arc<App>> {
             let (context, _) = Context::split(request);
             let lock = lock_ref(kind, namespace, name)?;
             let query = read::query(&context)?;
-            app.authorize(&context, Verb::Read, &[Resource::Lock(lock.clone())])?;
-            let opened = open(&app, &context, Subject::Lock(lock), &query).await?;
-            Ok::<_, ApiError>(respond_with(&app, &context, opened))
+            open(&app, &context, Subject::Lock(lock), &query).await
         },
     )
 }
@@ -84,18 +74,57 @@ pub(crate) async fn session(
     let (context, _) = Context::split(request);
     let id = SessionId::new(id)?;
     let query = read::query(&context)?;
-    app.authorize(&context, Verb::Read, &[Resource::Session(Some(id.clone()))])?;
-    Ok(respond_with(&app, &context, open(&app, &context, Subject::Session(id), &query).await?))
+    open(&app, &context, Subject::Session(id), &query).await
 }
 
-fn respond_with(app: &App, context: &Context, opened: Opened) -> Response {
-    let Opened { place, start, preamble } = opened;
-    let (history, form, revision) = (start.origin.history, start.origin.subject.form(), start.after);
-    let stream = Stream::new(&app.feed, place, app.raft.clone(), app.drain.clone(), start);
+/// Returns the position at which the client wants to begin.
+fn position(context: &Context, query: &EventsQuery) -> Result<WatchFrom, ApiError> {
+    let EventsQuery { from_revision, initial, consistency: _ } = query;
+    let last_seen = context.header("last-event-id")?;
+    if from_revision.is_some() && initial.is_some() {
+        let why = "from_revision and initial cannot be used together";
+        return Err(ApiError::new(ErrorCode::InvalidField, why));
+    }
+    if let Some(text) = last_seen {
+        let EventId { history_id, revision } =
+            text.parse().map_err(|invalid: holdfast_api::watch::InvalidEventId| {
+                invalid_header("Last-Event-ID", &invalid.to_string())
+            })?;
+        let revision = if seeded_bugs::active(SeededBug::WatchResumeInclusive) {
+            revision.saturating_sub(1)
+        } else {
+            revision
+        };
+        return Ok(WatchFrom::After { revision: Revision::new(revision), history: Some(history_id) });
+    }
+    Ok(match (from_revision, initial) {
+        (Some(from), _) => {
+            WatchFrom::After { revision: Revision::new(from.saturating_sub(1)), history: None }
+        }
+        (None, Some(Initial::State)) => WatchFrom::State,
+        (None, None) => WatchFrom::Now,
+    })
+}
+
+async fn open(
+    app: &App,
+    context: &Context,
+    subject: Subject,
+    query: &EventsQuery,
+) -> Result<Response, ApiError> {
+    let (form, stale) = (subject.form(), query.consistency == Some(Consistency::Stale));
+    let OpenWatch { history, after, initial, stream } =
+        app.service.watch(&context.caller, subject, position(context, query)?, stale).await?;
+    let mut preamble = sse::RETRY.to_vec();
+    preamble.extend(match initial {
+        Some(InitialState::Lock(lock)) => sse::lock_state(locks::view(lock), history, after),
+        Some(InitialState::Session(session)) => sse::session_state(sessions::view(session), history, after),
+        None => Bytes::new(),
+    });
     let request_id = context.header(holdfast_api::header::REQUEST_ID).ok().flatten().map(str::to_owned);
     let frames = stream::unfold(stream, |mut stream| async move { Some((stream.next().await?, stream)) })
         .map(move |frame| sse::frame(&frame, history, form, request_id.as_deref()));
-    let preamble = stream::once(std::future::ready(preamble));
+    let preamble = stream::once(std::future::ready(Bytes::from(preamble)));
     let body = Body::from_stream(preamble.chain(frames).map(Ok::<Bytes, Infallible>));
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::OK;
@@ -104,5 +133,5 @@ fn respond_with(app: &App, context: &Context, opened: Opened) -> Response {
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // Proxies that collect answers would hold the events back.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
-    respond::with_revision(response, revision)
+    Ok(respond::with_revision(response, after))
 }

@@ -13,10 +13,11 @@ use holdfast_cli::output;
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::Hosts;
 use holdfast_node::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
+use holdfast_node::{ListenError, Node};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::cli::banner::{self, Data, Place};
-use crate::node::{ListenError, Listeners, Node};
+use crate::server::{self, Listeners};
 use crate::telemetry;
 
 /// From the ports of one node to those of the next.
@@ -188,7 +189,7 @@ async fn start_all(configs: &[NodeConfig]) -> Result<Vec<Node>, Fatal> {
     }
     let mut nodes = Vec::with_capacity(configs.len());
     for (config, listeners) in configs.iter().zip(listeners) {
-        match Node::start_on(listeners, config.clone()).await {
+        match server::start(listeners, config.clone()).await {
             Ok(node) => nodes.push(node),
             Err(fatal) => {
                 for node in nodes.iter_mut().rev() {

@@ -192,7 +192,7 @@ pub fn run() -> ExitCode {
         Command::Completions(args) => finish(manual::completions(&args, Cli::command())),
         Command::Man(args) => finish(manual::man(&args, self::command())),
         Command::GossipSim(args) => finish(gossip_sim::run(&args)),
-        Command::Openapi => finish(output::bytes(holdfast_rest::description().as_bytes())),
+        Command::Openapi => finish(output::bytes(holdfast_rest::openapi_document().as_bytes())),
         Command::Lock(args) => ask(globals, async |target| lock::run(args, &target).await),
         Command::Config(args) => ask(globals, async |target| config::run(args, &target).await),
         Command::Elect(args) => ask(globals, async |target| elect::run(args, &target).await),

@@ -5,11 +5,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_cli::output;
+use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::{Repair, RepairError};
 use holdfast_storage::wal_check::{Tail, WalError};
-
-use crate::node::data_refused;
 
 const LOG_RISK: &str = "\
 risk      If the node had acknowledged these entries or votes, it forgets them. The cluster can then

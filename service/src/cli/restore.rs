@@ -9,10 +9,9 @@ use holdfast_cli::progress::BytesPassed;
 use holdfast_core::Revision;
 use holdfast_node::backup::{Request, Restoration, RestoreError, Stage, restore};
 use holdfast_node::config::check_name;
+use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::Occupant;
-
-use crate::node::data_refused;
 
 /// The highest `--min-revision`: low enough that the new cluster can in turn be backed up and restored.
 const MIN_REVISION_MAX: u64 = 8_000_000_000_000_000;
@@ -91,6 +90,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
 /// Why a backup is of no use.
 pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
     let ending = match error {
+        _ if error.is_newer() => ExitReason::DataNewer,
         RestoreError::Read(error) if error.kind() == ErrorKind::NotFound => ExitReason::NotFound,
         RestoreError::Read(_)
         | RestoreError::Backup(_)

@@ -4,7 +4,7 @@ use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::{NodeConfig, ServeArgs};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::node::Node;
+use crate::server::{self, Listeners};
 use crate::telemetry;
 
 /// The example in the help.
@@ -43,14 +43,14 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     telemetry::start(&config.log_level, config.log_format);
     let (name, api) = (config.name.clone(), config.api_advertised.clone());
     let mut stop = StopSignal::catch()?;
-    let mut node = Node::start(config).await?;
-    let identity = node.app().data.identity();
-    tracing::warn!("{}", exposure(&node.app().config));
+    let mut node = server::start(Listeners::bind(&config)?, config).await?;
+    let service = node.service();
+    tracing::warn!("{}", exposure(service.config()));
     tracing::info!(
-        node = %identity.node_id,
+        node = %service.node_id(),
         name,
         api,
-        cluster_id = identity.cluster_id.as_deref().unwrap_or("none"),
+        cluster_id = service.cluster_id().as_deref().unwrap_or("none"),
         version = env!("CARGO_PKG_VERSION"),
         "node started"
     );

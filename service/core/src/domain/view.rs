@@ -7,6 +7,12 @@ mod history;
 mod lock;
 mod watch;
 
+pub use config::{ConfigAt, ConfigEntry, ConfigItem, ConfigQuery};
+pub use history::{ConfigHistory, ConfigVersionView};
+pub use lock::{ClaimState, ElectionValueView, LockSetState, LockSummary, LockView, Waiter};
+use serde::{Deserialize, Serialize};
+pub use watch::EventPage;
+
 use crate::domain::batch::RemovedNode;
 use crate::domain::claim::{self, Claim, Standing, Takes};
 use crate::domain::key::{KeyRange, KeyReader};
@@ -19,11 +25,6 @@ use crate::domain::{
 };
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{FencingToken, LockName, LogTime, NamespaceName, NodeId, Revision, SessionId};
-
-pub use config::{ConfigAt, ConfigEntry, ConfigItem, ConfigQuery};
-pub use history::{ConfigHistory, ConfigVersionView};
-pub use lock::{ClaimState, ElectionValueView, LockSetState, LockSummary, LockView, Waiter};
-pub use watch::EventPage;
 
 /// Reads over tables at one moment.
 #[derive(Debug)]
@@ -39,7 +40,7 @@ impl<T: Tables> Clone for View<'_, T> {
 impl<T: Tables> Copy for View<'_, T> {}
 
 /// A part of a list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<I, K> {
     /// The items. There may be fewer than asked for, and even none, while `next` is set.
     pub items: Vec<I>,
@@ -48,7 +49,7 @@ pub struct Page<I, K> {
 }
 
 /// A namespace.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceView {
     /// Its name.
     pub name: NamespaceName,
@@ -94,7 +95,7 @@ pub struct SessionView {
 }
 
 /// A live claim, as its session's list shows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimView {
     /// The claim.
     pub claim: ClaimRef,

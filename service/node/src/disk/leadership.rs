@@ -124,7 +124,7 @@ async fn poll_voters(
 
 /// Evaluates this node's disk and, while the node leads, transfers leadership if the disk is full
 /// or slow. An fsync is slow if it takes longer than `slow`. Runs for the life of the node.
-pub async fn transfer_on_bad_disk(handle: Handle, peers: PeerPool, slow: Duration) {
+pub(crate) async fn transfer_on_bad_disk(handle: Handle, peers: PeerPool, slow: Duration) {
     let (syncs, mut window) = (handle.syncs(), LatencyWindow::default());
     let mut received = BTreeMap::new();
     // The current leadership and the start of its cooldown.

@@ -17,14 +17,14 @@ use std::time::Duration;
 use holdfast_raft::Handle;
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::SnapshotStore;
-pub use leadership::transfer_on_bad_disk;
-pub use space::SpaceMonitor;
+pub(crate) use leadership::transfer_on_bad_disk;
+pub(crate) use space::SpaceMonitor;
 
 /// Pause between two attempts to reclaim space, because each takes a snapshot.
 const RECLAIM_PAUSE: Duration = Duration::from_secs(30);
 
 /// Reclaims disk space whenever free space is low. Runs for the life of the node.
-pub async fn reclaim_space(handle: Handle, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) {
+pub(crate) async fn reclaim_space(handle: Handle, data: Arc<DataDir>, snapshots: Arc<SnapshotStore>) {
     let mut space = data.watch_space();
     while space.wait_for(|space| space.is_low).await.is_ok() {
         handle.reclaim_space(&snapshots).await;

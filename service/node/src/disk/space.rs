@@ -134,7 +134,7 @@ fn default_reserve(disk_bytes: u64) -> u64 {
 
 /// Monitors free space and maintains the reserve.
 #[derive(Debug)]
-pub struct SpaceMonitor {
+pub(crate) struct SpaceMonitor {
     data: Arc<DataDir>,
     /// `None` if the file cannot be created. Only the free space counts then.
     reserve: Option<ReserveFile>,
@@ -148,7 +148,7 @@ impl SpaceMonitor {
     /// # Errors
     /// [`Fatal`] if there is not enough space to open the databases. Nothing was changed in that
     /// case.
-    pub async fn open(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
+    pub(crate) async fn open(data: Arc<DataDir>, reserve_bytes: Option<u64>) -> Result<Self, Fatal> {
         let opened = tokio::task::spawn_blocking(move || Self::open_blocking(data, reserve_bytes)).await;
         opened.unwrap_or_else(|error| Err(Fatal::new(ExitReason::DataUnwritable, error.to_string())))
     }
@@ -198,7 +198,7 @@ impl SpaceMonitor {
     }
 
     /// Checks the disk periodically for the life of the node.
-    pub async fn run(mut self, handle: Handle) {
+    pub(crate) async fn run(mut self, handle: Handle) {
         loop {
             let (log, state) = handle.databases();
             let checked = tokio::task::spawn_blocking(move || {

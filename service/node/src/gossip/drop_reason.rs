@@ -4,7 +4,7 @@ use holdfast_core::gossip::DecodeError;
 
 /// The reason for dropping a message. Dropping is harmless, because gossip repeats its information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DropReason {
+pub(crate) enum DropReason {
     /// None of this node's keys decrypts it, or only one of the two nodes has keys.
     WrongKey,
     /// It was already received.
@@ -23,7 +23,7 @@ pub enum DropReason {
 
 impl DropReason {
     /// All reasons.
-    pub const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::WrongKey,
         Self::Replay,
         Self::TooOld,
@@ -34,7 +34,7 @@ impl DropReason {
     ];
 
     /// Returns the metric label.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::WrongKey => "wrong-key",
             Self::Replay => "replay",

@@ -7,7 +7,7 @@ use holdfast_core::gossip::{Gossip, NodeHealth, Record, Role, Status};
 
 /// The gossip view at one moment. It is only a hint: the membership and the log are authoritative.
 #[derive(Debug, Clone, PartialEq)]
-pub struct GossipSnapshot {
+pub(crate) struct GossipSnapshot {
     /// The health of all nodes, as the REST API returns it.
     pub view: GossipView,
     /// The leader according to gossip.

@@ -23,7 +23,7 @@ use crate::gossip::transport::{GossipTransport, ReceivedMessage};
 use crate::metrics::Metrics;
 
 /// The dependencies of the gossip task.
-pub struct Parts {
+pub(crate) struct Parts {
     /// The gossip port, or `None` if gossip is disabled.
     pub sockets: Option<Sockets>,
     /// The keys that encrypt and authenticate messages.
@@ -41,7 +41,7 @@ pub struct Parts {
 }
 
 /// The gossip task of a node.
-pub struct Gossiper {
+pub(crate) struct Gossiper {
     gossip: Gossip,
     transport: Option<GossipTransport>,
     own: OwnRecord,
@@ -55,7 +55,7 @@ pub struct Gossiper {
 
 impl Gossiper {
     /// Creates the task and a receiver of its view. Without sockets the view has only this node.
-    pub fn new(config: &NodeConfig, parts: Parts) -> (Self, watch::Receiver<Arc<GossipSnapshot>>) {
+    pub(crate) fn new(config: &NodeConfig, parts: Parts) -> (Self, watch::Receiver<Arc<GossipSnapshot>>) {
         let Parts { sockets, keys, raft, data, drain, metrics, address_book } = parts;
         let node = data.identity().node_id;
         // The generation must exceed that of every earlier process of this node. If the clock went
@@ -82,7 +82,7 @@ impl Gossiper {
     }
 
     /// Runs for the life of the node.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut rounds = tokio::time::interval(Duration::from_millis(ROUND_MS));
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -27,7 +27,7 @@ mod transport;
 #[cfg(test)]
 mod transport_test;
 
-pub use drop_reason::DropReason;
-pub use gossip_snapshot::GossipSnapshot;
-pub use gossiper::{Gossiper, Parts};
-pub use sockets::{Sockets, listens_at};
+pub(crate) use drop_reason::DropReason;
+pub(crate) use gossip_snapshot::GossipSnapshot;
+pub(crate) use gossiper::{Gossiper, Parts};
+pub(crate) use sockets::{Sockets, listens_at};

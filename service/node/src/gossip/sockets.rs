@@ -21,14 +21,14 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the gossip listen address. Without keys, gossip runs only on a loopback address.
-pub fn listens_at(config: &NodeConfig) -> Option<SocketAddr> {
+pub(crate) fn listens_at(config: &NodeConfig) -> Option<SocketAddr> {
     let is_safe = config.gossip_key_file.is_some() || config.gossip_addr.ip().is_loopback();
     is_safe.then_some(config.gossip_addr)
 }
 
 /// The bound gossip sockets, before they are served.
 #[derive(Debug)]
-pub struct Sockets {
+pub(crate) struct Sockets {
     pub(super) datagrams: UdpSocket,
     pub(super) streams: TcpListener,
     /// Whether the sockets can reach IPv6 addresses.
@@ -40,7 +40,7 @@ impl Sockets {
     ///
     /// # Errors
     /// The port is in use, or the address is not local.
-    pub fn bind(address: SocketAddr) -> io::Result<Self> {
+    pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
         let streams = socket::listen(address)?;
         // No SO_REUSEADDR: two processes that share a UDP port would each miss the other's packets.
         let datagrams = std::net::UdpSocket::bind(streams.local_addr()?)?;

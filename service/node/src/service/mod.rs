@@ -1,55 +1,169 @@
-//! The parts of a running node that front ends work with.
+//! The service layer: every operation that a client can ask of a node, independent of the protocol.
+//!
+//! A front end admits a request, parses it, calls one method of [`Service`] and renders the result. The method authorizes
+//! the [`Caller`], routes the operation to the leader if it needs one, retries it where that is safe, and waits. Raft is
+//! private to this crate, so no front end can skip one of these steps.
+
+mod acquire;
+mod admission;
+mod ages;
+mod backup;
+mod caller;
+mod cluster;
+mod error;
+mod forward;
+mod kv;
+mod locks;
+mod namespaces;
+mod read;
+mod route;
+#[cfg(test)]
+mod service_test;
+mod sessions;
+mod status;
+mod watch;
+mod write;
 
 use std::sync::Arc;
 
-use holdfast_core::NodeId;
-use holdfast_peer::address_book::AddressBook;
-use holdfast_raft::Handle;
+use holdfast_core::{NodeId, Revision};
+use holdfast_peer::PeerPool;
+use holdfast_raft::{Handle, Status};
 use holdfast_runtime::drain::Drain;
 use holdfast_storage::data_dir::DataDir;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch::Receiver;
 
-use crate::auth::Policy;
+pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
+pub use self::admission::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX};
+pub use self::backup::Backup;
+pub use self::caller::{Caller, Relay, RelayTarget};
+pub use self::cluster::{ClusterAdmin, MemberChange};
+pub use self::error::{ClusterRefusal, ServiceError};
+pub(crate) use self::forward::Forwarder;
+pub use self::kv::{ConfigVersions, GetConfig, GetHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions};
+pub use self::locks::{ForceReleased, GetClaim, GetLock, GetLockSet, ListLocks, LockAdmin, LockInfo};
+pub use self::namespaces::{GetNamespace, ListNamespaces};
+pub use self::read::{PageRequest, Query, ReadMode};
+pub use self::sessions::{GetSession, ListSessions, SessionInfo};
+pub use self::watch::{InitialState, OpenWatch, WatchFrom};
+use crate::auth::{Identity, Policy, Resource, Verb};
 use crate::config::NodeConfig;
 use crate::gossip::GossipSnapshot;
 use crate::leases::Leases;
+pub use crate::leases::Renewed;
 use crate::metrics::Metrics;
+use crate::ready::Readiness;
 use crate::waits::Waits;
 use crate::watch::Feed;
 
-/// One node.
+type Result<T> = std::result::Result<T, ServiceError>;
+
+/// A result, and the revision of the store that it reflects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revised<T> {
+    /// The result.
+    pub value: T,
+    /// The store's revision.
+    pub revision: Revision,
+}
+
+/// The operations of one node.
 pub struct Service {
-    /// This node.
-    pub node_id: NodeId,
-    /// Its settings.
-    pub config: NodeConfig,
-    /// Its data directory, for the identities in it.
-    pub data: Arc<DataDir>,
-    /// The consensus.
-    pub raft: Handle,
-    /// The leader's deadlines.
-    pub leases: Leases,
-    /// Who waits for claims here.
-    pub waits: Waits,
-    /// What streams of events are fed from.
-    pub feed: Feed,
-    /// The way out.
-    pub drain: Drain,
-    /// Who may do what.
-    pub policy: Policy,
-    /// What is counted.
-    pub metrics: Arc<Metrics>,
-    /// What gossip knows of all nodes.
-    pub gossip_snapshot: Receiver<Arc<GossipSnapshot>>,
-    /// Where gossip last heard them.
-    pub address_book: Receiver<AddressBook>,
-    /// How peers reach this node's cluster.
-    pub peers: holdfast_peer::PeerPool,
+    pub(crate) node_id: NodeId,
+    pub(crate) config: NodeConfig,
+    pub(crate) data: Arc<DataDir>,
+    pub(crate) raft: Handle,
+    pub(crate) peers: PeerPool,
+    pub(crate) leases: Leases,
+    pub(crate) waits: Waits,
+    pub(crate) feed: Feed,
+    pub(crate) drain: Drain,
+    pub(crate) policy: Policy,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,
 }
 
 impl Service {
-    /// What gossip knows at this moment.
-    pub fn gossip_snapshot(&self) -> Arc<GossipSnapshot> {
-        Arc::clone(&self.gossip_snapshot.borrow())
+    /// Returns the id of this node.
+    pub const fn node_id(&self) -> NodeId {
+        self.node_id
+    }
+
+    /// Returns the id of the cluster, once this node belongs to one. It never changes after that.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.data.cluster_id()
+    }
+
+    /// Returns the settings of this node.
+    pub const fn config(&self) -> &NodeConfig {
+        &self.config
+    }
+
+    /// Returns the revision that this node has applied.
+    pub fn revision(&self) -> Revision {
+        self.raft.applied().revision
+    }
+
+    /// Returns the limits on concurrent requests, which all front ends share.
+    pub const fn admission(&self) -> &Arc<Admission> {
+        &self.admission
+    }
+
+    /// Returns the metrics, in which a front end counts its requests.
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// Returns all metrics as OpenMetrics text. Blocks, because it reads the state.
+    pub fn encode_metrics(&self, open_connections: usize) -> String {
+        self.metrics.observe(self, open_connections);
+        self.metrics.encode()
+    }
+
+    /// Returns the error that stopped Raft, if there is one.
+    pub fn fatal_error(&self) -> Option<String> {
+        self.raft.status().fatal.clone()
+    }
+
+    /// Returns the reasons why this node should get no requests. There are none when it is ready.
+    pub fn unready_reasons(&self) -> Vec<String> {
+        self.readiness(&self.raft.status()).unready(&self.drain)
+    }
+
+    /// Checks that this node accepts new requests. Cluster administration does not need that.
+    ///
+    /// # Errors
+    /// [`ServiceError::ShuttingDown`] if the node is stopping, was removed, or has a state that differs from the quorum's.
+    pub fn check_open(&self) -> Result<()> {
+        if self.drain.is_closed() { Err(ServiceError::closed(&self.drain)) } else { Ok(()) }
+    }
+
+    /// Returns whether clients should use another node.
+    pub fn is_out_of_service(&self) -> bool {
+        self.drain.is_closed() || self.drain.is_isolated()
+    }
+
+    pub(crate) fn gossip_snapshot(&self) -> Arc<GossipSnapshot> {
+        Arc::clone(&self.gossip.borrow())
+    }
+
+    fn readiness<'a>(&self, status: &'a Status) -> Readiness<'a> {
+        Readiness::new(&self.raft, status, self.config.raft.election_ms_max)
+    }
+
+    /// The only access check.
+    fn authorize(&self, identity: &Identity, verb: Verb, resources: &[Resource]) -> Result<()> {
+        self.policy.authorize(identity, verb, resources).map_err(|denial| {
+            self.metrics.denied(denial);
+            ServiceError::Denied(denial)
+        })
+    }
+
+    /// Attaches this node's revision to a result.
+    fn revised<T>(&self, value: T) -> Revised<T> {
+        Revised { value, revision: self.revision() }
     }
 }

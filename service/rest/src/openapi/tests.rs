@@ -73,7 +73,7 @@ fn every_reference_leads_somewhere_and_nothing_is_there_for_nobody() {
 fn the_description_has_the_paths_of_the_router_and_no_other() {
     let document = document();
     let described: BTreeSet<String> = document["paths"].as_object().unwrap().keys().cloned().collect();
-    let routed = crate::routes().into_iter().map(|(path, _)| path.replace("{*", "{"));
+    let routed = crate::router::routes().into_iter().map(|(path, _)| path.replace("{*", "{"));
     assert_eq!(described, routed.collect());
 }
 

@@ -7,12 +7,12 @@ use axum::response::Response;
 use headers::{HeaderMapExt as _, IfNoneMatch};
 use holdfast_api::ErrorCode;
 use holdfast_api::config::ETag;
-use holdfast_core::domain::{Precondition, Rejection};
-use holdfast_core::{ConfigKey, NamespaceName, Revision};
+use holdfast_core::domain::{Guard, Precondition, Rejection};
+use holdfast_core::{NamespaceName, Revision};
+use holdfast_node::service::WriteOptions;
 use http::{HeaderName, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
 
-use crate::App;
 use crate::error::{self, ApiError};
 use crate::request::{Context, has_parameters, invalid_header};
 
@@ -107,56 +107,35 @@ impl IfMatch {
     }
 }
 
-/// `If-Match` or `If-None-Match` of a write.
-#[derive(Debug)]
-pub(crate) enum WriteCondition {
-    /// A condition that the state machine evaluates.
-    Single(Precondition),
-    /// Several entity tags, of which a log entry can carry only one.
-    OneOf(Vec<Revision>),
-}
-
-impl WriteCondition {
-    /// Parses the headers of a write.
-    pub(crate) fn of(context: &Context) -> Result<Self, ApiError> {
-        Ok(Self::Single(match (IfMatch::of(context)?, context.header("if-none-match")?) {
-            (None, None) => Precondition::None,
-            (Some(IfMatch::Any), None) => Precondition::Exists,
-            (Some(IfMatch::OneOf(revisions)), None) => match revisions[..] {
-                [revision] => Precondition::ModRevision(revision),
-                _ => return Ok(Self::OneOf(revisions)),
-            },
-            (None, Some("*")) => Precondition::Absent,
-            (None, Some(_)) => {
-                let why = "a write supports only `*` (the key must not exist)";
-                return Err(invalid_header("If-None-Match", why));
+/// Parses the precondition, the guard and the idempotency key of a write of one key.
+pub(crate) fn of_write(
+    context: &Context,
+    namespace: &NamespaceName,
+    body: &[u8],
+) -> Result<(Precondition, Option<Guard>, WriteOptions), ApiError> {
+    let mut one_of = Vec::new();
+    let precondition = match (IfMatch::of(context)?, context.header("if-none-match")?) {
+        (None, None) => Precondition::None,
+        (Some(IfMatch::Any), None) => Precondition::Exists,
+        (Some(IfMatch::OneOf(revisions)), None) => {
+            // There is at least one.
+            let first = Precondition::ModRevision(revisions.first().copied().unwrap_or(Revision::ZERO));
+            if 1 < revisions.len() {
+                one_of = revisions;
             }
-            (Some(_), Some(_)) => {
-                return Err(invalid_header("If-None-Match", "cannot be combined with If-Match on a write"));
-            }
-        }))
-    }
-
-    /// Returns the precondition for the log entry. Runs on the leader.
-    ///
-    /// Of several tags it selects the key's current one, or else the newest. The state machine checks the selected tag, so a
-    /// concurrent write can make the request fail, but never succeed wrongly.
-    pub(crate) async fn precondition(
-        &self,
-        app: &App,
-        namespace: &NamespaceName,
-        key: &ConfigKey,
-    ) -> Result<Precondition, ApiError> {
-        let revisions = match self {
-            Self::Single(precondition) => return Ok(*precondition),
-            Self::OneOf(revisions) => revisions,
-        };
-        app.raft.confirm_leadership().await.map_err(error::from_read)?;
-        let item = app.raft.read(|store| store.config_get(namespace, key)).map_err(error::from_read)?;
-        let current = item.map(|item| item.mod_revision).filter(|current| revisions.contains(current));
-        let selected = current.or_else(|| revisions.iter().copied().max());
-        Ok(Precondition::ModRevision(selected.unwrap_or(Revision::ZERO)))
-    }
+            first
+        }
+        (None, Some("*")) => Precondition::Absent,
+        (None, Some(_)) => {
+            let why = "a write supports only `*` (the key must not exist)";
+            return Err(invalid_header("If-None-Match", why));
+        }
+        (Some(_), Some(_)) => {
+            return Err(invalid_header("If-None-Match", "cannot be combined with If-Match on a write"));
+        }
+    };
+    let guard = context.guard()?;
+    Ok((precondition, guard, WriteOptions { replay: context.replay_key(namespace.as_str(), body)?, one_of }))
 }
 
 /// `If-Match` and `If-None-Match` of a read.

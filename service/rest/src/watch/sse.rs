@@ -14,6 +14,7 @@ use holdfast_api::watch::{
 use holdfast_api::{ErrorCode, Problem};
 use holdfast_core::domain::{Change, ClaimRef, Rejection};
 use holdfast_core::{FencingToken, Revision};
+use holdfast_node::service::ServiceError;
 use holdfast_node::watch::{Delivery, ExitReason, Form, Frame, Happened};
 use serde::Serialize;
 
@@ -218,15 +219,6 @@ fn names(claim: &ClaimRef) -> (String, ContestName, String) {
     (lock.namespace.as_str().to_owned(), contest_name(&lock.lock), claim.as_str().to_owned())
 }
 
-/// The problem of changes that are not kept any more.
-pub(super) fn compacted(oldest: Revision) -> ApiError {
-    let detail = format!(
-        "events before revision {oldest} have been compacted; watch from that revision, or restart the \
-         watch with initial=state"
-    );
-    ApiError::new(ErrorCode::RevisionCompacted, detail).map(|p| p.with_revision(oldest.as_u64()))
-}
-
 /// The problem that ends a stream.
 fn problem(ending: &ExitReason) -> Problem {
     let problem = match ending {
@@ -234,12 +226,12 @@ fn problem(ending: &ExitReason) -> Problem {
             "slow reader: the event buffer of this watch is full; no events are lost, resume from the \
              last event received",
         ),
-        ExitReason::ShuttingDown => error::shutting_down(),
+        ExitReason::ShuttingDown => ServiceError::shutting_down().into(),
         ExitReason::Isolated => error::no_leader(
             "this node has lost contact with the quorum; no events are lost, resume on another node",
         ),
         ExitReason::NamespaceGone => error::from_rejection(Rejection::NamespaceNotFound),
-        ExitReason::Compacted { oldest } => compacted(*oldest),
+        ExitReason::Compacted { oldest } => error::watch_compacted(*oldest),
         ExitReason::HistoryChanged => ApiError::new(
             ErrorCode::HistoryChanged,
             "the store was restored from a backup; restart the watch with initial=state",

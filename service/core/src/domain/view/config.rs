@@ -43,7 +43,7 @@ pub enum ConfigAt {
 }
 
 /// A key in a list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigEntry {
     /// Its key.
     pub key: ConfigKey,

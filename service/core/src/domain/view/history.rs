@@ -1,5 +1,7 @@
 //! The versions of one config key, and what of all versions may go.
 
+use serde::{Deserialize, Serialize};
+
 use super::View;
 use super::config::{ConfigItem, item_of};
 use crate::domain::compaction::Superseded;
@@ -10,7 +12,7 @@ use crate::limits::{COMPACT_ROWS_MAX, PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision};
 
 /// A version of a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigVersionView {
     /// A write.
     Put {
@@ -31,7 +33,7 @@ pub enum ConfigVersionView {
 }
 
 /// A part of the versions of a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigHistory {
     /// The versions, the newest first.
     pub versions: Vec<ConfigVersionView>,

@@ -1,7 +1,9 @@
 //! Reads of locks and claims.
 
-use bytes::Bytes;
 use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::{Page, View};
 use crate::domain::claim::{self, Claim, KnownClaim, Standing, Takes};
@@ -17,7 +19,7 @@ use crate::limits::{HOLDERS_SHOWN_MAX, PAGE_ROWS_MAX};
 use crate::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId};
 
 /// What is known of a claim.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimState {
     /// It holds its lock.
     Held {
@@ -67,7 +69,7 @@ pub enum ClaimState {
 }
 
 /// What is known of a lock set.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockSetState {
     /// It holds all its locks.
     Held {
@@ -101,7 +103,7 @@ pub enum LockSetState {
 }
 
 /// What the leader of an election published.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectionValueView {
     /// The leader's token.
     pub token: FencingToken,
@@ -114,7 +116,7 @@ pub struct ElectionValueView {
 }
 
 /// A lock with those who use it. A lock that was never used is free, with nobody in it and a token of 0.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockView {
     /// How it is held, with the permits of all holders together; none while nobody holds it.
     pub mode: Option<LockMode>,
@@ -131,7 +133,7 @@ pub struct LockView {
 }
 
 /// A claim in a queue.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiter {
     /// The claim.
     pub claim: ClaimId,

@@ -1,4 +1,4 @@
-//! What a node counts of the room that it has for requests.
+//! The metrics of the admission limits.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
@@ -6,9 +6,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use crate::metrics::CopiedCounter;
+use crate::service::{Admission, Limit};
 
 #[derive(Default)]
-pub(super) struct RoomGauges {
+pub(super) struct AdmissionGauges {
     connections: Gauge,
     waiting: Gauge,
     request_bytes: Gauge,
@@ -16,13 +17,13 @@ pub(super) struct RoomGauges {
     refused: Family<RefusedLabels, CopiedCounter>,
 }
 
-/// What there was no room for.
+/// The limit that rejected a request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RefusedLabels {
     scarce: &'static str,
 }
 
-impl RoomGauges {
+impl AdmissionGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("http");
         registry.register("connections", "Number of open REST API connections", self.connections.clone());
@@ -50,23 +51,16 @@ impl RoomGauges {
         );
     }
 
-    pub(super) fn observe(&self, load: &Load) {
+    pub(super) fn observe(&self, admission: &Admission, connections: usize) {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        self.connections.set(number(load.connections));
-        self.waiting.set(number(load.waiting));
-        self.request_bytes.set(number(load.request_bytes));
-        self.answer_bytes.set(number(load.response_bytes));
-        for (scarce, refused) in load.refused {
-            self.refused.get_or_create(&RefusedLabels { scarce }).set(refused);
+        self.connections.set(number(connections));
+        self.waiting.set(number(admission.waiting()));
+        self.request_bytes.set(number(admission.body_bytes()));
+        self.answer_bytes.set(number(admission.response_bytes()));
+        for limit in Limit::ALL {
+            self.refused
+                .get_or_create(&RefusedLabels { scarce: limit.label() })
+                .set(admission.rejected(limit));
         }
     }
-}
-
-/// The load that a front end has admitted.
-pub struct Load {
-    pub connections: usize,
-    pub waiting: usize,
-    pub request_bytes: usize,
-    pub response_bytes: usize,
-    pub refused: [(&'static str, u64); 6],
 }

@@ -1,8 +1,8 @@
-//! One node: opens its disk, connects the parts, and takes them apart in order.
+//! One node: opens its data directory, connects its parts, and stops them in order.
 //!
 //! ```text
-//!   data directory ─► consensus ─► Notice ─► leases, waits, feed
-//!        peers ◄────────┘  └─► Handle ─► REST API, ops port, gossip
+//!   data directory ─► Raft ─► Notice ─► leases, waits, watch feed
+//!        peers ◄───────┘ └──► Handle ─► Service, gossip
 //! ```
 
 use std::net::SocketAddr;
@@ -10,20 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::domain::Command;
-use holdfast_node::auth::Policy;
-use holdfast_node::compaction;
-use holdfast_node::config::NodeConfig;
-use holdfast_node::disk::{self, SpaceMonitor};
-use holdfast_node::gossip::{self, Gossiper};
-use holdfast_node::leases::Leases;
-use holdfast_node::metrics::Metrics;
-use holdfast_node::ready::silence_max;
-use holdfast_node::service::Service;
-use holdfast_node::waits::Waits;
-use holdfast_node::watch::Feed;
 use holdfast_peer::{self as peer, PeerIdentity, PeerMetrics, PeerPool};
 use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, Started};
-use holdfast_rest::{self as http, App, Connections, OpsPort, Signature};
 use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
@@ -35,56 +23,55 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// How long the node stays unready before it takes no new requests: load balancers need that to look elsewhere.
-const ENDPOINTS_PATIENCE: Duration = Duration::from_secs(2);
-/// How long the consensus may take to stop.
-const CONSENSUS_STOP_PATIENCE: Duration = Duration::from_secs(5);
+use crate::auth::Policy;
+use crate::compaction;
+use crate::config::NodeConfig;
+use crate::disk::{self, SpaceMonitor};
+use crate::gossip::{self, Gossiper};
+use crate::leases::Leases;
+use crate::metrics::Metrics;
+use crate::ready::silence_max;
+use crate::service::{Forwarder, Service};
+use crate::waits::Waits;
+use crate::watch::Feed;
 
-/// How often the node looks whether its disk can still be used.
-const STORAGE_LOOK_PERIOD: Duration = Duration::from_millis(500);
+/// How long a stopping node is unready before it rejects new requests, so that load balancers can notice.
+const UNREADY_PERIOD: Duration = Duration::from_secs(2);
+/// How long the requests in flight may take at a graceful stop, before Raft and the peer connections end under them.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long Raft may take to stop.
+const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the node checks that its disk is still usable.
+const STORAGE_CHECK_PERIOD: Duration = Duration::from_millis(500);
 
-/// What to do with a node whose disk is of no more use.
+/// The remedy for a node whose data is lost.
 const REPLACE_ADVICE: &str = "if the cluster has a quorum without this node, remove it from the cluster and \
                               start a new node with an empty data directory";
 
 /// A running node.
-pub(crate) struct Node {
-    app: Arc<App>,
+pub struct Node {
+    service: Arc<Service>,
     control: DrainControl,
-    /// The HTTP servers: they end when they are told to.
-    servers: JoinSet<()>,
-    /// What runs for the life of the node.
+    /// The tasks that run for the life of the node.
     loops: JoinSet<()>,
-    stop_http: CancellationToken,
+    /// The tasks of the front ends, which end after `stop_front_ends`.
+    front_ends: JoinSet<()>,
+    stop_front_ends: CancellationToken,
     stop_peers: CancellationToken,
     peer_server: tokio::task::JoinHandle<()>,
 }
 
 impl Node {
-    /// Starts a node.
+    /// Starts a node. It cancels `stop_front_ends` when it accepts no more requests.
     ///
     /// # Errors
-    /// [`Fatal`] says what was refused; nothing was changed then.
-    pub(crate) async fn start(config: NodeConfig) -> Result<Self, Fatal> {
-        let listeners = Listeners::bind(&config).map_err(|error| not_listening(&error))?;
-        Self::start_on(listeners, config).await
-    }
-
-    /// Starts a node on addresses that were taken before.
-    ///
-    /// # Errors
-    /// [`Fatal`] says what was refused; nothing was changed then.
-    pub(crate) async fn start_on(listeners: Listeners, config: NodeConfig) -> Result<Self, Fatal> {
-        let Listeners { api, ops, peers, gossip } = listeners;
-        let stop_http = CancellationToken::new();
-        // A start that fails closes the port.
-        let starting = stop_http.clone().drop_guard();
-        let ops = OpsPort::open(ops, config.hosts, stop_http.clone()).map_err(|error| {
-            Fatal::new(
-                ExitReason::ConsensusStopped,
-                format!("cannot start the thread for the ops port: {error}"),
-            )
-        })?;
+    /// [`Fatal`] names the cause. Nothing was changed.
+    pub async fn start(
+        config: NodeConfig,
+        listeners: PeerListeners,
+        stop_front_ends: CancellationToken,
+    ) -> Result<Self, Fatal> {
+        let PeerListeners { peers, gossip } = listeners;
         let mut loops = JoinSet::new();
         let peer_keys = keys::follow("peer-key-file", config.peer_key_file.as_deref(), &mut loops).await?;
         let admin_tokens =
@@ -102,8 +89,7 @@ impl Node {
         };
         let pool = PeerPool::new(own, Arc::clone(&peer_metrics));
         pool.limit_transfer_rate(config.snapshot_bytes_per_second);
-        let heard_at = watch::Sender::clone(pool.address_book());
-        let address_book = heard_at.subscribe();
+        let address_book = watch::Sender::clone(pool.address_book());
         if let Some(cluster) = &identity.cluster_id {
             pool.join_cluster(cluster).map_err(|other| Fatal::new(ExitReason::DataForeign, other))?;
         }
@@ -116,20 +102,14 @@ impl Node {
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
         let (isolation, isolated) = watch::channel(false);
         let drain = drain.with_isolation(isolated);
-        loops.spawn(holdfast_node::ready::detect_isolation(
-            handle.clone(),
-            config.raft.election_ms_max,
-            isolation,
-        ));
+        loops.spawn(crate::ready::detect_isolation(handle.clone(), config.raft.election_ms_max, isolation));
         let (leases, waits) = (Leases::default(), Waits::default());
-        // What is applied by now is not told again; whoever asks for it is answered from the state.
+        // The feed begins after the applied revision. Watches read earlier changes from the state.
         let feed = Feed::new(handle.applied().revision);
         let stop_peers = CancellationToken::new();
         let kept = Arc::clone(&snapshots);
-        let service = Arc::new(RaftPeers::new(handle.clone(), pool.clone(), Arc::clone(&data), snapshots));
-        let peer_server =
-            peer::serve(peers, service, Arc::clone(&peer_metrics), peer_keys, stop_peers.clone());
-        let metrics = Arc::new(Metrics::new(&identity.node_id.to_string(), counters, peer_metrics));
+        let metrics =
+            Arc::new(Metrics::new(&identity.node_id.to_string(), counters, Arc::clone(&peer_metrics)));
         let parts = gossip::Parts {
             sockets: gossip,
             keys: gossip_keys,
@@ -137,56 +117,60 @@ impl Node {
             data: Arc::clone(&data),
             drain: drain.clone(),
             metrics: Arc::clone(&metrics),
-            address_book: heard_at,
+            address_book,
         };
         let (gossiper, gossip_snapshot) = Gossiper::new(&config, parts);
         loops.spawn(gossiper.run());
         let service = Arc::new(Service {
             node_id: identity.node_id,
             config,
-            data,
+            data: Arc::clone(&data),
             raft: handle.clone(),
+            peers: pool.clone(),
             leases: leases.clone(),
             waits: waits.clone(),
             feed: feed.clone(),
             drain,
             policy: admin_tokens.map_or(Policy::Open, Policy::Administered),
-            metrics,
-            gossip_snapshot,
-            address_book,
-            peers: pool,
-        });
-        let app = Arc::new(App {
-            service,
             admission: Arc::default(),
-            connections: Connections::of_api(http::raise_open_files()),
-            forward: http::LeaderClient::default(),
-            signature: Signature::of(identity.node_id),
+            forwarder: Forwarder::default(),
+            metrics,
+            gossip: gossip_snapshot,
         });
+        let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
+        let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
+        let peer_server = peer::serve(peers, calls, peer_metrics, peer_keys, stop_peers.clone());
         loops.spawn(leases.follow(handle.clone(), waits, feed, notices));
         loops.spawn(space.run(handle.clone()));
-        loops.spawn(disk::reclaim_space(handle, Arc::clone(&app.data), kept));
+        loops.spawn(disk::reclaim_space(handle, data, kept));
         loops.spawn(async { drop(watcher.await) });
         loops.spawn(async { drop(rounds.await) });
-        look_after(&app, &mut loops);
-        let connections = Arc::clone(&app.connections);
-        let mut servers = JoinSet::new();
-        // First, so that whoever has an answer of the API finds the metrics, too.
-        servers.spawn(ops.tell_of(&app));
-        servers.spawn(http::serve(api, http::router(Arc::clone(&app)), connections, stop_http.clone()));
-        starting.disarm();
-        Ok(Self { app, control, servers, loops, stop_http, stop_peers, peer_server })
+        start_background_tasks(&service, &mut loops);
+        Ok(Self {
+            service,
+            control,
+            loops,
+            front_ends: JoinSet::new(),
+            stop_front_ends,
+            stop_peers,
+            peer_server,
+        })
     }
 
-    /// What its handlers work with.
-    pub(crate) fn app(&self) -> &Arc<App> {
-        &self.app
+    /// Returns the node's operations.
+    pub const fn service(&self) -> &Arc<Service> {
+        &self.service
     }
 
-    /// Waits until the node cannot go on.
-    pub(crate) async fn failed(&self) -> Fatal {
-        let mut status = self.app.raft.watch_status();
-        let mut look = tokio::time::interval(STORAGE_LOOK_PERIOD);
+    /// Runs the server of a front end. It must end within a bounded time after `stop_front_ends` is cancelled.
+    pub fn spawn_front_end(&mut self, server: impl Future<Output = ()> + Send + 'static) {
+        self.front_ends.spawn(server);
+    }
+
+    /// Waits for a fatal error.
+    pub async fn failed(&self) -> Fatal {
+        let mut status = self.service.raft.watch_status();
+        let mut check = tokio::time::interval(STORAGE_CHECK_PERIOD);
         let stopped = loop {
             tokio::select! {
                 changed = status.changed() => {
@@ -198,24 +182,24 @@ impl Node {
                     }
                 }
                 fatal = holdfast_runtime::exit::panicked() => return fatal,
-                _ = look.tick() => {
-                    if self.app.raft.storage_failure().is_some() {
+                _ = check.tick() => {
+                    if self.service.raft.storage_failure().is_some() {
                         break String::new();
                     }
-                    if self.app.data.space().fullness == Fullness::Exhausted {
-                        return disk_is_full(&self.app.config);
+                    if self.service.data.space().fullness == Fullness::Exhausted {
+                        return disk_is_full(&self.service.config);
                     }
                 }
             }
         };
-        if let Some(log_regression) = self.app.raft.log_regression() {
+        if let Some(log_regression) = self.service.raft.log_regression() {
             return Fatal::new(
                 ExitReason::DataDamaged,
                 format!("node stopped on a fatal error: {log_regression}; {REPLACE_ADVICE}"),
             );
         }
-        // The consensus stops when its storage fails, and the storage knows better why.
-        let (ending, reason) = match self.app.raft.storage_failure() {
+        // Raft stops when its storage fails, and the storage has the better reason.
+        let (exit, reason) = match self.service.raft.storage_failure() {
             Some(reason) => match Finding::of_text(&reason) {
                 Finding::Damaged => (ExitReason::DataDamaged, reason),
                 Finding::Newer => (ExitReason::DataNewer, reason),
@@ -223,27 +207,38 @@ impl Node {
             },
             None => (ExitReason::ConsensusStopped, stopped),
         };
-        Fatal::new(ending, format!("node stopped on a fatal error: {reason}; no acknowledged write is lost"))
+        Fatal::new(exit, format!("node stopped on a fatal error: {reason}; no acknowledged write is lost"))
     }
 
-    /// Stops in order: unready and leadership handed over, then no new requests, then what waits ends, then the disk.
-    pub(crate) async fn stop(mut self) {
+    /// Stops gracefully: becomes unready, transfers the leadership, rejects new requests, and lets those in flight finish.
+    pub async fn stop(mut self) {
         self.control.advance(DrainStage::HandingOver);
-        if 1 < self.app.raft.status().membership.members.len() {
-            self.hand_over().await;
-            tokio::time::sleep(ENDPOINTS_PATIENCE).await;
-            // Another node that stops may have handed over to this one meanwhile.
-            self.hand_over().await;
+        if 1 < self.service.raft.status().membership.members.len() {
+            self.transfer_leadership().await;
+            tokio::time::sleep(UNREADY_PERIOD).await;
+            // Another node that stops may have transferred the leadership to this one meanwhile.
+            self.transfer_leadership().await;
         }
+        self.close_front_ends();
+        // A forwarded request needs its peer connection until the response.
+        let _ = tokio::time::timeout(IN_FLIGHT_TIMEOUT, self.join_front_ends()).await;
         self.end().await;
     }
 
-    /// Gives up the leadership, if the node has it.
-    async fn hand_over(&self) {
-        if self.app.raft.status().leading.is_none() {
+    fn close_front_ends(&self) {
+        self.control.advance(DrainStage::Closing);
+        self.stop_front_ends.cancel();
+    }
+
+    async fn join_front_ends(&mut self) {
+        while self.front_ends.join_next().await.is_some() {}
+    }
+
+    async fn transfer_leadership(&self) {
+        if self.service.raft.status().leading.is_none() {
             return;
         }
-        match self.app.raft.transfer(None).await {
+        match self.service.raft.transfer(None).await {
             Ok(status) => {
                 tracing::info!(leader = status.leader.map(tracing::field::display), "transferred leadership")
             }
@@ -251,62 +246,57 @@ impl Node {
         }
     }
 
-    /// Stops at once, in order.
-    pub(crate) async fn end(&mut self) {
-        self.control.advance(DrainStage::Closing);
-        self.stop_http.cancel();
+    /// Stops without a leadership transfer or a grace period.
+    pub async fn end(&mut self) {
+        self.close_front_ends();
         self.stop_peers.cancel();
-        self.app.peers.close().await;
-        if tokio::time::timeout(CONSENSUS_STOP_PATIENCE, self.app.raft.shutdown()).await.is_err() {
+        self.service.peers.close().await;
+        if tokio::time::timeout(RAFT_STOP_TIMEOUT, self.service.raft.shutdown()).await.is_err() {
             tracing::warn!("timed out waiting for Raft to shut down");
         }
-        // Each server bounds what it waits for.
-        while self.servers.join_next().await.is_some() {}
+        self.join_front_ends().await;
         self.loops.shutdown().await;
         if (&mut self.peer_server).await.is_err() {
             tracing::debug!("peer server had already stopped");
         }
-        self.app.raft.flush().await;
+        self.service.raft.flush().await;
     }
 }
 
-/// The addresses that a node listens on, taken and not served yet.
-pub(crate) struct Listeners {
-    api: TcpListener,
-    ops: TcpListener,
+/// The bound sockets on which a node talks to other nodes.
+pub struct PeerListeners {
     peers: TcpListener,
-    /// None when the node is not to gossip.
+    /// `None` if gossip is disabled.
     gossip: Option<gossip::Sockets>,
 }
 
-impl Listeners {
-    /// Takes the addresses of a node; writes nothing.
+impl PeerListeners {
+    /// Binds the sockets, without writing anything to disk.
     ///
     /// # Errors
-    /// [`ListenError`] names the address that cannot be taken.
-    pub(crate) fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
-        Ok(Self {
-            api: listen("api-addr", config.api_addr)?,
-            ops: listen("ops-addr", config.ops_addr)?,
-            peers: listen("peer-addr", config.peer_addr)?,
-            gossip: listen_for_gossip(config)?,
-        })
+    /// [`ListenError`] names the address that cannot be bound.
+    pub fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
+        Ok(Self { peers: listen("peer-addr", config.peer_addr)?, gossip: listen_for_gossip(config)? })
     }
 }
 
 /// An address cannot be listened on.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {address}: {source}")]
-pub(crate) struct ListenError {
+pub struct ListenError {
     /// The flag that sets it.
-    pub(crate) field: &'static str,
+    pub field: &'static str,
     /// The address.
-    pub(crate) address: SocketAddr,
-    /// What the system said.
-    pub(crate) source: std::io::Error,
+    pub address: SocketAddr,
+    /// The error of the operating system.
+    pub source: std::io::Error,
 }
 
-fn listen(field: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
+/// Binds a TCP listener to the address of a flag.
+///
+/// # Errors
+/// [`ListenError`] names both.
+pub fn listen(field: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
     holdfast_runtime::socket::listen(address).map_err(|source| ListenError { field, address, source })
 }
 
@@ -316,15 +306,17 @@ fn listen_for_gossip(config: &NodeConfig) -> Result<Option<gossip::Sockets>, Lis
     sockets.map(Some).map_err(|source| ListenError { field: "gossip-addr", address, source })
 }
 
-fn not_listening(error: &ListenError) -> Fatal {
-    let ListenError { field, address, source } = error;
-    Fatal::new(
-        ExitReason::AddressInUse,
-        format!(
-            "cannot listen on {address} (--{field}): {source}; stop the process that uses this address, or \
+impl From<ListenError> for Fatal {
+    fn from(error: ListenError) -> Self {
+        let ListenError { field, address, source } = error;
+        Self::new(
+            ExitReason::AddressInUse,
+            format!(
+                "cannot listen on {address} (--{field}): {source}; stop the process that uses this address, or \
              choose another one"
-        ),
-    )
+            ),
+        )
+    }
 }
 
 fn disk_is_full(config: &NodeConfig) -> Fatal {
@@ -349,7 +341,7 @@ async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
     }
 }
 
-/// Lets the node of a restored backup begin its cluster.
+/// Makes the node of a restored backup the first member of its cluster.
 async fn settle_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(), Fatal> {
     let (data, member) = (Arc::clone(data), config.member());
     match tokio::task::spawn_blocking(move || raft::settle_restored(&data, member)).await {
@@ -358,9 +350,9 @@ async fn settle_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(),
     }
 }
 
-/// Why a data directory cannot be used, as the process ends with it.
-pub(crate) fn data_refused(error: &OpenError) -> Fatal {
-    let ending = match error {
+/// Returns the exit reason for a data directory that cannot be used.
+pub fn data_refused(error: &OpenError) -> Fatal {
+    let exit = match error {
         OpenError::InUse { .. } => ExitReason::DataInUse,
         OpenError::Unwritable { .. } | OpenError::Io { .. } | OpenError::Create(_) => {
             ExitReason::DataUnwritable
@@ -372,14 +364,14 @@ pub(crate) fn data_refused(error: &OpenError) -> Fatal {
         OpenError::Older { .. } => ExitReason::DataOlder,
         OpenError::Damaged { .. } | OpenError::Missing { .. } => ExitReason::DataDamaged,
     };
-    Fatal::new(ending, format!("{error}; the data directory was not changed"))
+    Fatal::new(exit, format!("{error}; the data directory was not changed"))
 }
 
 fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
     if let StartError::Data(error) = error {
         return data_refused(error);
     }
-    let (ending, advice) = match error.finding() {
+    let (exit, advice) = match error.finding() {
         Finding::Damaged => (ExitReason::DataDamaged, REPLACE_ADVICE),
         Finding::Newer => (ExitReason::DataNewer, "run the version that wrote the data, or a later one"),
         Finding::Nothing => (
@@ -389,25 +381,30 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
     };
     let dir = config.data_dir.display();
     Fatal::new(
-        ending,
+        exit,
         format!("cannot start with data directory {dir}: {error}; nothing was changed; {advice}"),
     )
 }
 
-/// Begins what a node does by itself for as long as it lives.
-fn look_after(app: &Arc<App>, loops: &mut JoinSet<()>) {
-    let (handle, peers, settings) = (&app.raft, &app.peers, &app.config.raft);
-    loops.spawn(app.feed.clone().wake());
-    loops.spawn(app.leases.clone().expire(handle.clone()));
-    loops.spawn(compaction::run(handle.clone(), Arc::clone(&app.metrics), app.config.compaction_period));
-    loops.spawn(found(handle.clone(), Arc::clone(app)));
+/// Starts the tasks that run for the life of the node.
+fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
+    let (handle, peers, settings) = (&service.raft, &service.peers, &service.config.raft);
+    loops.spawn(service.feed.clone().wake());
+    loops.spawn(service.waits.clone().close_expired());
+    loops.spawn(service.leases.clone().expire(handle.clone()));
+    loops.spawn(compaction::run(
+        handle.clone(),
+        Arc::clone(&service.metrics),
+        service.config.compaction_period,
+    ));
+    loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
 
     let silence_max = silence_max(settings.election_ms_max);
     loops.spawn(handle.clone().watch_quorum(silence_max));
     loops.spawn(handle.clone().finish_joint_changes());
     loops.spawn(handle.clone().learn_removal(peers.clone(), silence_max));
     loops.spawn(forget_removed(handle.clone(), peers.clone()));
-    loops.spawn(handle.clone().follow_addresses(app.config.member()));
+    loops.spawn(handle.clone().follow_addresses(service.config.member()));
 
     loops.spawn(handle.clone().bound_log(*settings));
     loops.spawn(handle.clone().scan_state());
@@ -433,21 +430,21 @@ async fn forget_removed(handle: Handle, peers: PeerPool) {
     }
 }
 
-/// Gives a new store its identity: whoever leads a store without one proposes it. Ends once it is there.
-async fn found(handle: Handle, app: Arc<App>) {
+/// Proposes the identity of a new store when this node becomes its leader. Ends once the store has one.
+async fn initialize_store(handle: Handle, service: Arc<Service>) {
     let mut status = handle.watch_status();
     loop {
         if status.wait_for(|status| status.leading.is_some()).await.is_err() {
             return;
         }
-        let founded = handle.read(|view| Ok(view.meta()?.is_founded()));
-        if !matches!(founded, Ok(false)) {
+        let is_initialized = handle.read(|view| Ok(view.meta()?.is_founded()));
+        if !matches!(is_initialized, Ok(false)) {
             return;
         }
-        let Some(cluster_id) = app.data.cluster_id() else { return };
+        let Some(cluster_id) = service.data.cluster_id() else { return };
         // 53 bits, so that a client that reads it as a number reads it exactly.
         let history_id = rand::random::<u64>() >> 11;
-        let command = Command::Found { cluster_id, history_id, settings: app.config.founding.clone() };
+        let command = Command::Found { cluster_id, history_id, settings: service.config.founding.clone() };
         if let Err(error) = handle.propose(command, None).await {
             tracing::debug!(%error, "failed to initialize the store; retrying");
             tokio::time::sleep(Duration::from_millis(100)).await;

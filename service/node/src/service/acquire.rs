@@ -1,0 +1,314 @@
+//! Acquires a lock or a lock set, and waits for the grant.
+//!
+//! The node that received the request holds the wait, and learns of the grant when it applies that entry. Meanwhile it
+//! renews the wait at the leader, which keeps the claim from timing out there and renews the session that the claim created.
+//! The response to a renewal also reports a grant that this node has not applied yet, so a lagging node misses none.
+
+mod leader;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_core::domain::{
+    Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, LockSetState,
+    Rejection, WaitRef,
+};
+use holdfast_core::{FencingToken, LockName, Revision, SessionId};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+pub(super) use self::leader::{DropWait, EndWait, Enqueue, RenewWait};
+use self::leader::{OpenRequest, WaitProgress};
+use crate::auth::{Resource, Verb};
+use crate::service::read::StateAt;
+use crate::service::route::{Effect, Executor};
+use crate::service::{Caller, Result, Revised, Service, ServiceError};
+use crate::waits::{RENEW_PERIOD, Waiter};
+
+/// The locks that a request acquires.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Acquisition {
+    /// One lock, or the leadership of an election.
+    Claim(Acquire),
+    /// Several locks, all or none.
+    Set(AcquireSet),
+}
+
+/// The state of a claim that has not ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Acquired {
+    /// The claim holds its locks.
+    Held {
+        /// The claim's session.
+        session: SessionId,
+        /// The session lasts at least this long.
+        remaining_ms: Option<u64>,
+        /// The fencing tokens.
+        tokens: Tokens,
+        /// Whether the claim was granted during this request.
+        is_new: bool,
+    },
+    /// The claim is queued.
+    Queued {
+        /// The claim's session.
+        session: SessionId,
+        /// The session lasts at least this long.
+        remaining_ms: Option<u64>,
+        /// The revision that queued the claim.
+        enqueued: Revision,
+        /// Its positions in the queues.
+        positions: Positions,
+    },
+}
+
+/// The fencing tokens of a grant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Tokens {
+    /// That of one lock.
+    One(FencingToken),
+    /// Those of a lock set.
+    Each(BTreeMap<LockName, FencingToken>),
+}
+
+/// The positions of a queued claim. The head of a queue is 0.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Positions {
+    /// The position in one queue, and the holders of that lock.
+    One(u64, Vec<Holder>),
+    /// The positions of a lock set.
+    Each(BTreeMap<LockName, u64>),
+}
+
+impl Acquisition {
+    /// Returns the claim; for a lock set, the one that stands for the whole set.
+    pub fn claim(&self) -> ClaimRef {
+        match self {
+            Self::Claim(acquire) => acquire.claim.clone(),
+            Self::Set(acquire) => ClaimRef::lock_set(acquire.namespace.clone(), acquire.claim.clone()),
+        }
+    }
+
+    fn resources(&self) -> Vec<Resource> {
+        let claim = self.claim();
+        match self {
+            Self::Claim(_) => vec![Resource::Claim(claim)],
+            Self::Set(acquire) => {
+                acquire.locks.keys().map(|lock| Resource::Claim(claim.of_lock(lock))).collect()
+            }
+        }
+    }
+
+    fn command(&self) -> Command {
+        match self {
+            Self::Claim(acquire) => Command::Acquire(acquire.clone()),
+            Self::Set(acquire) => Command::AcquireSet(acquire.clone()),
+        }
+    }
+
+    /// Returns how long the request waits, and whether the claim stays queued after that.
+    const fn wait(&self) -> (Duration, bool) {
+        let (Self::Claim(Acquire { if_held, .. }) | Self::Set(AcquireSet { if_held, .. })) = self;
+        match if_held {
+            IfHeld::Refuse => (Duration::ZERO, false),
+            IfHeld::Queue { wait_ms, keep_waiting } => (Duration::from_millis(*wait_ms), *keep_waiting),
+        }
+    }
+
+    /// Returns the TTL of the session that the claim creates, if it creates one.
+    const fn own_ttl_ms(&self) -> Option<u64> {
+        match self {
+            Self::Claim(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. }) => Some(*ttl_ms),
+            Self::Claim(_) | Self::Set(_) => None,
+        }
+    }
+}
+
+impl StateAt<'_> {
+    /// Reads a claim or lock set that was queued.
+    fn acquired(&self, claim: &ClaimRef) -> Result<Acquired> {
+        let held = |session, tokens| {
+            Ok(Acquired::Held { remaining_ms: self.remaining_ms(&session), session, tokens, is_new: true })
+        };
+        let queued = |session, enqueued, positions| {
+            Ok(Acquired::Queued { remaining_ms: self.remaining_ms(&session), session, enqueued, positions })
+        };
+        // A claim that is not there lost its tombstone together with its session.
+        let gone = || Err(ended(EndReason::Expired, None));
+        if claim.lock.lock == LockName::lock_sets() {
+            return match self.view.lock_set(&claim.lock.namespace, &claim.claim)? {
+                Some(LockSetState::Held { session, tokens, .. }) => held(session, Tokens::Each(tokens)),
+                Some(LockSetState::Queued { session, enqueued, positions, .. }) => {
+                    queued(session, enqueued, Positions::Each(positions))
+                }
+                Some(LockSetState::Ended { reason }) => Err(ended(reason, None)),
+                None => gone(),
+            };
+        }
+        match self.claim(claim)? {
+            Some(ClaimState::Held { token, session, .. }) => held(session, Tokens::One(token)),
+            Some(ClaimState::Queued { session, enqueued, position, holders, .. }) => {
+                queued(session, enqueued, Positions::One(position, holders))
+            }
+            Some(ClaimState::Ended { reason, token, .. }) => Err(ended(reason, token)),
+            None => gone(),
+        }
+    }
+}
+
+/// Returns the error of a wait that ended without a grant.
+fn ended(reason: EndReason, token: Option<FencingToken>) -> ServiceError {
+    if reason == EndReason::TimedOut {
+        ServiceError::WaitTimeout
+    } else {
+        Rejection::ClaimEnded { reason, token }.into()
+    }
+}
+
+impl Service {
+    /// Acquires locks, or returns what became of an earlier request with the same claim id. Waits as long as the acquisition
+    /// asks for. The result is [`Acquired::Queued`] only if it also asks to keep waiting.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn acquire(&self, caller: &Caller, acquisition: Acquisition) -> Result<Revised<Acquired>> {
+        self.authorize(&caller.identity, Verb::Write, &acquisition.resources())?;
+        let (wait, _) = acquisition.wait();
+        if wait.is_zero() {
+            return self.on_leader(caller, Enqueue { acquisition, request: None }).await;
+        }
+        // Once its claim is queued, the request cannot be rejected.
+        caller.permit.reserve_wait()?;
+        let (until, acquisition) = (Instant::now() + wait, &acquisition);
+        let attempt = |executor| self.acquire_and_wait(caller, executor, acquisition, until);
+        Box::pin(self.route(caller, Effect::WaitsUntil(until), attempt)).await
+    }
+
+    async fn acquire_and_wait(
+        &self,
+        caller: &Caller,
+        executor: Executor,
+        acquisition: &Acquisition,
+        until: Instant,
+    ) -> Result<Revised<Acquired>> {
+        let (claim, id, asked_at) = (acquisition.claim(), rand::random(), Instant::now());
+        let waiter = self.waits.register(claim.clone());
+        let first = self
+            .call(caller, executor, &Enqueue { acquisition: acquisition.clone(), request: Some(id) })
+            .await?;
+        let Acquired::Queued { session, enqueued, remaining_ms, .. } = first.value else { return Ok(first) };
+        caller.permit.begin_wait();
+        let is_own_session = acquisition.own_ttl_ms().is_some();
+        let request = OpenRequest { id, wait: WaitRef { claim, enqueued }, session, is_own_session };
+        let mut wait = LockWait { service: self, caller, executor, waiter, request, is_settled: false };
+        let leadership = if let Executor::Local(leader) = executor { Some(leader) } else { None };
+        let mut status = self.raft.watch_status();
+        let detail = tokio::select! {
+            biased;
+            result = wait.run(acquisition, until, (asked_at, remaining_ms)) => return result,
+            // The block drops the borrowed status, which must not live across an await.
+            () = async { drop(status.wait_for(|now| now.leading != leadership).await) } => {
+                "the leader changed; the claim stays queued"
+            }
+            () = self.drain.closing() => "node is shutting down; the claim stays queued",
+        };
+        Err(ServiceError::unknown(detail, true))
+    }
+}
+
+/// A request that waits for its queued claim. When it is dropped, the leader stops counting it.
+struct LockWait<'a> {
+    service: &'a Service,
+    caller: &'a Caller,
+    executor: Executor,
+    waiter: Waiter,
+    request: OpenRequest,
+    /// Whether the claim has left its queue, which the leader knows without a message.
+    is_settled: bool,
+}
+
+impl LockWait<'_> {
+    /// Waits until the claim is granted or ends, or the time is over. `lease` is the session's remaining time as the leader
+    /// last reported it, and when this node asked for that.
+    async fn run(
+        &mut self,
+        acquisition: &Acquisition,
+        until: Instant,
+        mut lease: (Instant, Option<u64>),
+    ) -> Result<Revised<Acquired>> {
+        let Self { service, caller, executor, .. } = *self;
+        let own_ttl = acquisition.own_ttl_ms().map(Duration::from_millis);
+        let period = own_ttl.map_or(RENEW_PERIOD, |ttl| RENEW_PERIOD.min(ttl / 3));
+        loop {
+            tokio::select! {
+                biased;
+                () = self.waiter.changed() => {
+                    if let Some(result) = self.applied_result(lease) {
+                        self.is_settled = true;
+                        return result;
+                    }
+                }
+                () = tokio::time::sleep_until(until.min(lease.0 + period)) => {}
+            }
+            let asked_at = Instant::now();
+            if until <= asked_at {
+                let end = EndWait { wait: self.request.wait.clone(), cancel: !acquisition.wait().1 };
+                return service.call(caller, executor, &end).await.map_err(interrupted);
+            }
+            let renew = RenewWait(self.request.clone());
+            match service.call(caller, executor, &renew).await.map_err(interrupted)? {
+                WaitProgress::Queued { remaining_ms } => lease = (asked_at, remaining_ms),
+                WaitProgress::Granted(held) => {
+                    self.is_settled = true;
+                    return Ok(held);
+                }
+            }
+        }
+    }
+
+    /// Returns the result of the wait, if this node's own state has it.
+    fn applied_result(
+        &self,
+        (asked_at, reported_ms): (Instant, Option<u64>),
+    ) -> Option<Result<Revised<Acquired>>> {
+        let WaitRef { claim, enqueued } = &self.request.wait;
+        // Until then, the claim is missing because this node lags.
+        if self.service.revision() < *enqueued {
+            return None;
+        }
+        let mut result = self.service.read_state(None, |state| state.acquired(claim));
+        match result.as_mut().map(|acquired| &mut acquired.value) {
+            Ok(Acquired::Queued { .. }) => return None,
+            Ok(Acquired::Held { remaining_ms: unknown @ None, .. }) => {
+                // Renewals only extend a session, so this is a lower bound. If it is used up, the leader must be asked.
+                let elapsed_ms = u64::try_from(asked_at.elapsed().as_millis()).ok()?;
+                *unknown = Some(reported_ms?.checked_sub(elapsed_ms + 1)?);
+            }
+            Ok(Acquired::Held { .. }) | Err(_) => {}
+        }
+        Some(result)
+    }
+}
+
+/// Keeps an error from saying that nothing was changed while the claim is queued.
+fn interrupted(error: ServiceError) -> ServiceError {
+    if matches!(
+        error,
+        ServiceError::Rejected(_) | ServiceError::WaitTimeout | ServiceError::OutcomeUnknown { .. }
+    ) {
+        return error;
+    }
+    ServiceError::unknown("the leader changed or cannot be reached; the claim stays queued", true)
+}
+
+impl Drop for LockWait<'_> {
+    fn drop(&mut self) {
+        let OpenRequest { id, wait, .. } = &self.request;
+        match self.executor {
+            Executor::Local(_) => self.service.waits.close(&wait.claim, *id),
+            Executor::Remote { .. } if self.is_settled => {}
+            Executor::Remote { node, term, .. } => {
+                self.service.notify(node, term, &DropWait { claim: wait.claim.clone(), id: *id });
+            }
+        }
+    }
+}

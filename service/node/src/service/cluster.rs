@@ -1,0 +1,317 @@
+//! Cluster administration: bootstrap, membership changes, leadership transfer and the rebuild of a member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_api::cluster::{BootstrapView, MembershipView, TransferView};
+use holdfast_core::membership::StepRefusal;
+use holdfast_core::{Member, NodeId};
+use holdfast_raft::{MembershipError, RebuildError};
+use holdfast_storage::data_dir::OpenError;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::auth::{Identity, Resource, Verb};
+use crate::service::forward::{Lane, Operation};
+use crate::service::route::Effect;
+use crate::service::status::api_id;
+use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
+
+/// How long a bootstrap may take: one election and one entry.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest cluster id: a UUID or a name.
+const CLUSTER_ID_BYTES_MAX: usize = 64;
+
+/// A change of one member.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum MemberChange {
+    /// Adds a node as a learner or an observer.
+    Add(Member),
+    /// Makes a learner that has caught up a voter.
+    Promote,
+    /// Removes a member permanently.
+    Remove,
+    /// Changes the API, peer and gossip addresses of a member.
+    SetAddresses([String; 3]),
+}
+
+/// The operations of a caller that may administer the cluster.
+#[derive(Clone, Copy)]
+pub struct ClusterAdmin<'a> {
+    pub(super) service: &'a Service,
+    pub(super) caller: &'a Caller,
+}
+
+impl Service {
+    /// Checks that the caller may administer the cluster, so that a front end can do that before it reads a request body.
+    ///
+    /// # Errors
+    /// [`ServiceError::Denied`].
+    pub fn cluster_admin<'a>(&'a self, caller: &'a Caller) -> Result<ClusterAdmin<'a>> {
+        self.authorize_admin(&caller.identity)?;
+        Ok(ClusterAdmin { service: self, caller })
+    }
+
+    /// The leader repeats this check for a forwarded operation, because its admin tokens may differ from the other node's.
+    fn authorize_admin(&self, identity: &Identity) -> Result<()> {
+        self.authorize(identity, Verb::Administer, &[Resource::Cluster])
+    }
+}
+
+impl ClusterAdmin<'_> {
+    /// Makes this node, which must be `node`, the first member of a new cluster. Also returns whether this call did that.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn bootstrap(
+        self,
+        node: NodeId,
+        cluster_id: Option<String>,
+    ) -> Result<Revised<(BootstrapView, bool)>> {
+        let Service { raft, data, node_id, .. } = self.service;
+        if raft.is_removed() {
+            let detail = "this node was permanently removed from its cluster; restart it with an empty data \
+                          directory first; nothing was changed";
+            return Err(ServiceError::Cluster(ClusterRefusal::AlreadyBootstrapped, detail.to_owned()));
+        }
+        if node != *node_id {
+            let detail =
+                format!("node_id does not match this node's id {node_id}; get the id from GET /v1/cluster");
+            return Err(ServiceError::Cluster(ClusterRefusal::WrongNode, detail));
+        }
+        // Without a cluster id, a retry would ask for another cluster.
+        let replayable = cluster_id.is_some();
+        let cluster_id = match (cluster_id, data.cluster_id()) {
+            (Some(id), _) => checked_cluster_id(id)?,
+            (None, Some(known)) => return Err(already_bootstrapped(&known)),
+            (None, None) => format!("{:032x}", rand::random::<u128>()),
+        };
+        let (data, id) = (Arc::clone(data), cluster_id.clone());
+        match tokio::task::spawn_blocking(move || data.bootstrap_cluster(&id)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(OpenError::AnotherCluster { found, .. })) => return Err(already_bootstrapped(&found)),
+            Ok(Err(error)) => return Err(ServiceError::unknown(error.to_string(), replayable)),
+            Err(error) => return Err(ServiceError::unknown(error.to_string(), replayable)),
+        }
+        self.service.peers.join_cluster(&cluster_id).map_err(|found| already_bootstrapped(&found))?;
+        let is_new = raft.status().membership.members.is_empty();
+        raft.initialize(self.service.config.member())
+            .await
+            .map_err(|error| membership_error(error, replayable))?;
+        // The store exists once its first entry is applied.
+        if !matches!(tokio::time::timeout(BOOTSTRAP_TIMEOUT, raft.wait_revision(1)).await, Ok(Ok(()))) {
+            let detail = "bootstrap has started, but the cluster is not serving requests yet";
+            return Err(ServiceError::unknown(detail, replayable));
+        }
+        let membership_log_id = raft.status().membership.log_id.clone().unwrap_or_default();
+        Ok(self
+            .service
+            .revised((BootstrapView { cluster_id, node_id: api_id(node), membership_log_id }, is_new)))
+    }
+
+    /// Changes one member, if the membership still has the log id `expected`. A change therefore happens at most once.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn change_member(
+        self,
+        id: NodeId,
+        change: MemberChange,
+        expected: String,
+    ) -> Result<Revised<MembershipView>> {
+        let operation = ChangeMembers { identity: self.caller.identity.clone(), id, change, expected };
+        let Revised { value: AsJson(value), revision } =
+            self.service.on_leader(self.caller, operation).await?;
+        Ok(Revised { value, revision })
+    }
+
+    /// Changes the peer address at which this node alone dials a member. That needs no leader.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn set_local_address(
+        self,
+        id: NodeId,
+        peer: &str,
+        expected: &str,
+    ) -> Result<Revised<MembershipView>> {
+        let set = self.service.raft.set_local_address(id, peer, expected).await;
+        set.map_err(|error| membership_error(error, false))?;
+        Ok(self.service.membership_view())
+    }
+
+    /// Transfers the leadership to a voter, by default to the best one.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn transfer_leader(self, to: Option<NodeId>) -> Result<Revised<TransferView>> {
+        let operation = TransferLeader { identity: self.caller.identity.clone(), to };
+        let Revised { value: (leader, term), revision } =
+            self.service.on_leader(self.caller, operation).await?;
+        Ok(Revised { value: TransferView { leader: api_id(leader), term }, revision })
+    }
+
+    /// Replaces a member's state by the leader's, or waits for the rebuild in progress. Returns whether it is complete.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn rebuild_member(self, id: NodeId) -> Result<Revised<bool>> {
+        self.service
+            .on_leader(self.caller, RebuildMember { identity: self.caller.identity.clone(), id })
+            .await
+    }
+}
+
+fn already_bootstrapped(cluster: &str) -> ServiceError {
+    let detail = format!("this node already belongs to cluster {cluster}; nothing was changed");
+    ServiceError::Cluster(ClusterRefusal::AlreadyBootstrapped, detail)
+}
+
+fn checked_cluster_id(id: String) -> Result<String> {
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    if id.is_empty() || CLUSTER_ID_BYTES_MAX < id.len() || !id.chars().all(is_valid) {
+        let detail = format!(
+            "a cluster id must be 1 to {CLUSTER_ID_BYTES_MAX} characters: letters, digits, '-', '_' or '.'"
+        );
+        return Err(ServiceError::Cluster(ClusterRefusal::InvalidClusterId, detail));
+    }
+    Ok(id)
+}
+
+fn membership_error(error: MembershipError, replayable: bool) -> ServiceError {
+    let detail = error.to_string();
+    let refusal = match error {
+        MembershipError::NotLeading => return ServiceError::not_leading(),
+        MembershipError::Unknown { reason } => return ServiceError::unknown(reason, replayable),
+        MembershipError::LevelUnsupported(_) => {
+            return ServiceError::Cluster(
+                ClusterRefusal::NodeLacksLevel,
+                format!("{detail}; nothing was changed"),
+            );
+        }
+        MembershipError::Changed { actual, .. } => ClusterRefusal::MembershipChanged(Some(actual)),
+        MembershipError::OtherMember(_) => ClusterRefusal::MembershipChanged(None),
+        MembershipError::PartlyConnected(_) => ClusterRefusal::NotCaughtUp,
+        MembershipError::Unverified(_) => ClusterRefusal::UnverifiedAddress,
+        MembershipError::Refused(refusal) => match refusal {
+            StepRefusal::ChangeInFlight => ClusterRefusal::ChangeInFlight,
+            StepRefusal::NotMember(_) => ClusterRefusal::MemberNotFound,
+            StepRefusal::Removed(_) => ClusterRefusal::MembershipChanged(None),
+            StepRefusal::Observer(_) => ClusterRefusal::Observer,
+            StepRefusal::NotVoter(_) | StepRefusal::NotCaughtUp { .. } => ClusterRefusal::NotCaughtUp,
+            StepRefusal::NoQuorum { .. } | StepRefusal::WouldLoseQuorum { .. } => {
+                ClusterRefusal::WouldLoseQuorum
+            }
+            StepRefusal::LastVoter => ClusterRefusal::LastVoter,
+        },
+    };
+    ServiceError::Cluster(refusal, detail)
+}
+
+/// An API type in a forwarded result. It travels as JSON, because such types omit fields and gain new ones.
+pub(super) struct AsJson<T>(T);
+
+impl<T: Serialize> Serialize for AsJson<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        serde_json::to_string(&self.0).map_err(serde::ser::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for AsJson<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        serde_json::from_str(&String::deserialize(deserializer)?).map(Self).map_err(D::Error::custom)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ChangeMembers {
+    identity: Identity,
+    id: NodeId,
+    change: MemberChange,
+    expected: String,
+}
+
+impl Operation for ChangeMembers {
+    type Output = Revised<AsJson<MembershipView>>;
+
+    fn effect(&self) -> Effect {
+        Effect::Once
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Admin
+    }
+
+    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+        let (Self { identity, id, change, expected }, raft) = (self, &leader.raft);
+        leader.authorize_admin(identity)?;
+        let changed = match change {
+            MemberChange::Add(member) => raft.add_learner(*id, member.clone(), expected).await,
+            MemberChange::Promote => raft.promote(*id, expected).await,
+            MemberChange::Remove => raft.remove(*id, expected).await,
+            MemberChange::SetAddresses(addresses) => {
+                raft.set_address(*id, addresses.each_ref().map(String::as_str), expected).await
+            }
+        };
+        changed.map_err(|error| membership_error(error, false))?;
+        let Revised { value, revision } = leader.membership_view();
+        Ok(Revised { value: AsJson(value), revision })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct TransferLeader {
+    identity: Identity,
+    to: Option<NodeId>,
+}
+
+impl Operation for TransferLeader {
+    /// The new leader and its term.
+    type Output = Revised<(NodeId, u64)>;
+
+    fn effect(&self) -> Effect {
+        Effect::Once
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Admin
+    }
+
+    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+        leader.authorize_admin(&self.identity)?;
+        let status = leader.raft.transfer(self.to).await.map_err(|error| membership_error(error, false))?;
+        Ok(leader.revised((status.leader.unwrap_or(leader.node_id), status.term)))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct RebuildMember {
+    identity: Identity,
+    id: NodeId,
+}
+
+impl Operation for RebuildMember {
+    type Output = Revised<bool>;
+
+    fn effect(&self) -> Effect {
+        Effect::Once
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Admin
+    }
+
+    async fn execute(&self, leader: &Service) -> Result<Revised<bool>> {
+        leader.authorize_admin(&self.identity)?;
+        let rebuilt = leader.raft.rebuild(self.id, &leader.peers).await.map_err(|error| {
+            let detail = error.to_string();
+            match error {
+                RebuildError::NotLeading => ServiceError::not_leading(),
+                RebuildError::NotMember(_) => ServiceError::Cluster(ClusterRefusal::MemberNotFound, detail),
+                RebuildError::Failed { .. } => ServiceError::Cluster(ClusterRefusal::NotCaughtUp, detail),
+                RebuildError::Unknown { .. } => ServiceError::unknown(detail, true),
+            }
+        })?;
+        Ok(leader.revised(rebuilt))
+    }
+}

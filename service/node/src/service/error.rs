@@ -1,0 +1,218 @@
+//! The errors of the service layer. Each front end maps them to its own protocol.
+
+use holdfast_core::Revision;
+use holdfast_core::domain::{Fault, Rejection, SessionState, Success};
+use holdfast_raft::{ProposeError, ReadError};
+use holdfast_runtime::drain::Drain;
+use serde::{Deserialize, Serialize};
+
+use crate::auth::Denial;
+use crate::leases::KeepaliveError;
+
+pub(super) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
+                                  nothing was changed; use another node";
+const WITHDRAWN: &str = "this node is out of service because its state differs from the quorum's; \
+                         nothing was changed; use another node";
+const SHUTTING_DOWN: &str = "this node is shutting down; nothing was changed; retry on another node";
+
+/// The reason why an operation has no result. Only after [`Self::OutcomeUnknown`] may it have been applied.
+///
+/// The leader sends it to the node that forwarded the operation, so add variants only at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServiceError {
+    /// The state does not allow the operation.
+    Rejected(Box<Rejection>),
+    /// The same, and the rejection is stored under the request's idempotency key: a retry gets it again.
+    RejectedUnderKey(Box<Rejection>),
+    /// The caller may not do this.
+    Denied(Denial),
+    /// No leader with a quorum could be reached.
+    NoLeader(String),
+    /// The node is out of service.
+    ShuttingDown(String),
+    /// The node belongs to no cluster.
+    NotBootstrapped,
+    /// An admission limit is reached.
+    Overloaded(String),
+    /// The disks have no space for new data.
+    DiskReserve,
+    /// The operation does not fit in a log entry.
+    TooLarge(String),
+    /// The operation may or may not be applied, now or later.
+    OutcomeUnknown {
+        /// The cause.
+        detail: String,
+        /// Whether the identical request is safe to retry.
+        replayable: bool,
+    },
+    /// This node did not apply a revision in time.
+    RevisionNotReached {
+        /// The revision that the read needs.
+        wanted: u64,
+        /// The revision of this node.
+        revision: u64,
+    },
+    /// The config key does not exist.
+    KeyNotFound(String),
+    /// The lock was not granted in time, and the claim has ended.
+    WaitTimeout,
+    /// The watch position is from before a restore.
+    HistoryChanged,
+    /// The events at the watch position are compacted. This is the oldest revision that is left.
+    WatchCompacted(Revision),
+    /// An administrative operation is not possible.
+    Cluster(ClusterRefusal, String),
+    /// The leader runs a release that lacks this forwarded operation.
+    Unsupported,
+    /// The caller's [`Relay`](crate::service::Relay) has the response.
+    Relayed,
+}
+
+/// The reason why an administrative operation is not possible. Add variants only at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterRefusal {
+    /// The node belongs to a cluster, or did.
+    AlreadyBootstrapped,
+    /// The request names another node than the one that received it.
+    WrongNode,
+    /// The cluster id is not a valid name.
+    InvalidClusterId,
+    /// The membership is not what the request expects. This is its current log id, if that is the difference.
+    MembershipChanged(Option<String>),
+    /// Another membership change is in progress.
+    ChangeInFlight,
+    /// The node is not a member.
+    MemberNotFound,
+    /// The member is an observer, and so can never vote.
+    Observer,
+    /// The member lags, or cannot be reached.
+    NotCaughtUp,
+    /// The change would leave no quorum.
+    WouldLoseQuorum,
+    /// The member is the only voter.
+    LastVoter,
+    /// The member is not at the given peer address.
+    UnverifiedAddress,
+    /// Some members do not support the cluster level that the operation needs.
+    MembersLackLevel,
+    /// The node to add does not support the cluster's level.
+    NodeLacksLevel,
+}
+
+impl ServiceError {
+    /// Returns the error of a node that is stopping.
+    pub fn shutting_down() -> Self {
+        Self::ShuttingDown(SHUTTING_DOWN.to_owned())
+    }
+
+    pub(super) fn no_leader(detail: &str) -> Self {
+        Self::NoLeader(detail.to_owned())
+    }
+
+    pub(super) fn not_leading() -> Self {
+        Self::no_leader("this node is not the leader; nothing was changed")
+    }
+
+    pub(super) fn unknown(detail: impl Into<String>, replayable: bool) -> Self {
+        Self::OutcomeUnknown { detail: detail.into(), replayable }
+    }
+
+    pub(super) fn closed(drain: &Drain) -> Self {
+        let detail = match (drain.is_removed(), drain.is_withdrawn()) {
+            (true, _) => REMOVED,
+            (false, true) => WITHDRAWN,
+            (false, false) => return Self::shutting_down(),
+        };
+        Self::ShuttingDown(detail.to_owned())
+    }
+
+    /// Reports a result that the command cannot have, which is a bug.
+    pub(super) fn unexpected(outcome: &Success) -> Self {
+        tracing::error!(?outcome, "internal error: command returned an unexpected result type");
+        Self::unknown("internal error: the command returned an unexpected result type", false)
+    }
+
+    pub(super) fn of_proposal(error: ProposeError, replayable: bool) -> Self {
+        match error {
+            ProposeError::NotLeading => Self::not_leading(),
+            ProposeError::NoQuorum => {
+                Self::no_leader("the leader cannot reach a quorum; nothing was changed")
+            }
+            ProposeError::Overloaded => Self::Overloaded(
+                "too many writes are in flight or in the Raft log on the leader; nothing was changed"
+                    .to_owned(),
+            ),
+            ProposeError::DiskReserve => Self::DiskReserve,
+            ProposeError::LevelUnsupported(why) => {
+                Self::Cluster(ClusterRefusal::MembersLackLevel, format!("{why}; nothing was changed"))
+            }
+            ProposeError::TooLarge { bytes, bytes_max } => Self::TooLarge(format!(
+                "the request needs a Raft log entry of {bytes} bytes; the limit is {bytes_max}"
+            )),
+            ProposeError::Unknown { reason } => {
+                let next = if replayable {
+                    "retry the identical request to get the result"
+                } else {
+                    "read the current state before retrying"
+                };
+                Self::unknown(format!("{reason}; the write may or may not be applied: {next}"), replayable)
+            }
+        }
+    }
+
+    /// Returns whether the error is a lack of capacity, which says nothing about an earlier attempt.
+    pub(super) fn is_lack_of_capacity(&self) -> bool {
+        let is_limit = |rejection: &Rejection| {
+            matches!(
+                rejection,
+                Rejection::TooManyNamespaces { .. }
+                    | Rejection::TooManySessions { .. }
+                    | Rejection::SessionOwnsTooMuch { .. }
+                    | Rejection::TooManyTombstones { .. }
+            )
+        };
+        matches!(self, Self::Overloaded(_) | Self::DiskReserve)
+            || matches!(self, Self::Rejected(rejection) if is_limit(rejection))
+    }
+}
+
+impl From<Rejection> for ServiceError {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(Box::new(rejection))
+    }
+}
+
+impl From<ReadError> for ServiceError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::NotLeading => {
+                Self::no_leader("this node is not the leader and cannot serve a linearizable read")
+            }
+            ReadError::NoQuorum => {
+                Self::no_leader("the leader cannot reach a quorum: timed out confirming leadership")
+            }
+            ReadError::NotReached { wanted, revision } => Self::RevisionNotReached { wanted, revision },
+            ReadError::Failed { reason } => {
+                Self::unknown(format!("failed to read the node's state: {reason}"), true)
+            }
+        }
+    }
+}
+
+impl From<Fault> for ServiceError {
+    fn from(fault: Fault) -> Self {
+        ReadError::from(fault).into()
+    }
+}
+
+impl From<KeepaliveError> for ServiceError {
+    fn from(error: KeepaliveError) -> Self {
+        match error {
+            KeepaliveError::Gone(Some(SessionState::Ended { reason, .. })) => {
+                Rejection::SessionExpired { reason }.into()
+            }
+            KeepaliveError::Gone(Some(SessionState::Live(_)) | None) => Rejection::SessionNotFound.into(),
+            KeepaliveError::Read(error) => error.into(),
+        }
+    }
+}

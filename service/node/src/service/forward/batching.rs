@@ -1,0 +1,206 @@
+//! The follower's side of forwarding: operations that wait are sent to the leader as one batch.
+//!
+//! A batch has one response, so it takes as long as its slowest operation. Each kind of work therefore has its own lane,
+//! and a keepalive never waits for a write.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_core::{NodeId, Revision};
+use holdfast_raft::{ForwardError, Handle};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::service::forward::{BatchResults, ForwardedCall, ResponseChunk, encode};
+use crate::service::route::ATTEMPT_TIMEOUT;
+
+/// Operations in one batch.
+const BATCH_OPERATIONS_MAX: usize = 256;
+/// A batch takes no further operation once it has this many bytes.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// How often a batch yields to the requests that are ready to join it.
+const GATHER_YIELDS_MAX: usize = 16;
+/// How long a leader without forwarding is not asked again. It may be upgraded and lead again in the same term.
+const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(1);
+
+/// A kind of work with a queue of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::service) enum Lane {
+    /// Read-index rounds. All requests in a batch share one operation.
+    ReadIndex,
+    /// Renewals, which need no disk.
+    Lease,
+    /// Writes that free something, which the leader prefers under overload.
+    Release,
+    /// Other writes.
+    Write,
+    /// Reads on the leader, which can be large. They are not batched.
+    Query,
+    /// Cluster administration, which can be slow. It is not batched.
+    Admin,
+}
+
+impl Lane {
+    const COUNT: usize = Self::Admin as usize + 1;
+
+    /// Returns the limits on batches in flight and on operations per batch. Together the lanes fit the window of one peer
+    /// connection, in calls and in bytes.
+    const fn limits(self) -> (usize, usize) {
+        match self {
+            Self::ReadIndex => (1, usize::MAX),
+            Self::Lease => (8, BATCH_OPERATIONS_MAX),
+            Self::Release | Self::Write => (2, BATCH_OPERATIONS_MAX),
+            Self::Query => (32, 1),
+            Self::Admin => (8, 1),
+        }
+    }
+}
+
+/// The encoded result of one operation, and the leader's revision.
+type Forwarded = Result<(Bytes, Revision), ForwardError>;
+
+/// An encoded operation, and the request that waits for its result.
+type Queued = (Bytes, Option<oneshot::Sender<Forwarded>>);
+
+#[derive(Default)]
+struct LaneQueue {
+    waiting: VecDeque<Queued>,
+    /// The tasks that send this lane's batches, one at a time each.
+    senders: usize,
+    /// Whether one of them is about to take a batch.
+    is_gathering: bool,
+}
+
+/// The queues to one leader.
+pub(super) struct LeaderLink {
+    raft: Handle,
+    pub(super) leader: NodeId,
+    pub(super) term: u64,
+    /// Not bounded here: each operation belongs to an admitted request.
+    lanes: [Mutex<LaneQueue>; Lane::COUNT],
+    unsupported_until: Mutex<Option<Instant>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl LeaderLink {
+    pub(super) fn new(raft: Handle, leader: NodeId, term: u64) -> Self {
+        Self { raft, leader, term, lanes: Default::default(), unsupported_until: Mutex::default() }
+    }
+
+    /// Sends an operation in a batch that starts after this call. If the future is dropped before that, nothing is sent.
+    pub(super) async fn call(self: Arc<Self>, lane: Lane, operation: Bytes) -> Forwarded {
+        if lock(&self.unsupported_until).is_some_and(|until| Instant::now() < until) {
+            return Err(ForwardError::Unsupported);
+        }
+        let (sender, result) = oneshot::channel();
+        self.enqueue(lane, operation, Some(sender));
+        result.await.unwrap_or(Err(ForwardError::NoResponse))
+    }
+
+    pub(super) fn enqueue(
+        self: Arc<Self>,
+        lane: Lane,
+        operation: Bytes,
+        result: Option<oneshot::Sender<Forwarded>>,
+    ) {
+        let mut queue = lock(&self.lanes[lane as usize]);
+        queue.waiting.push_back((operation, result));
+        self.start_sender(lane, &mut queue);
+    }
+
+    /// Starts another sender if operations wait, no sender is about to take them, and the lane may have one more.
+    fn start_sender(self: &Arc<Self>, lane: Lane, queue: &mut LaneQueue) {
+        if !queue.waiting.is_empty() && !queue.is_gathering && queue.senders < lane.limits().0 {
+            queue.senders += 1;
+            queue.is_gathering = true;
+            tokio::spawn(Arc::clone(self).send_batches(lane));
+        }
+    }
+
+    async fn send_batches(self: Arc<Self>, lane: Lane) {
+        loop {
+            self.gather(lane).await;
+            let (mut operations, results): (Vec<_>, Vec<_>) = self.take_batch(lane).into_iter().unzip();
+            let is_shared = lane == Lane::ReadIndex;
+            if is_shared {
+                operations.truncate(1);
+            }
+            if !operations.is_empty() {
+                let response = self.exchange(operations).await;
+                for (at, result) in results.into_iter().enumerate() {
+                    let forwarded = response.as_ref().map_err(|error| *error).and_then(|batch| {
+                        let encoded = batch.results.get(if is_shared { 0 } else { at });
+                        Ok((encoded.ok_or(ForwardError::NoResponse)?.clone(), batch.revision))
+                    });
+                    // The request may be gone.
+                    drop(result.map(|result| result.send(forwarded)));
+                }
+            }
+            let mut queue = lock(&self.lanes[lane as usize]);
+            if queue.waiting.is_empty() || queue.is_gathering {
+                queue.senders -= 1;
+                return;
+            }
+            queue.is_gathering = true;
+        }
+    }
+
+    /// Lets the requests that are ready to be read join the next batch.
+    async fn gather(&self, lane: Lane) {
+        let waiting = || lock(&self.lanes[lane as usize]).waiting.len();
+        for _ in 0..GATHER_YIELDS_MAX {
+            let before = waiting();
+            if lane.limits().1 <= before {
+                return;
+            }
+            tokio::task::yield_now().await;
+            if waiting() == before {
+                return;
+            }
+        }
+    }
+
+    fn take_batch(self: &Arc<Self>, lane: Lane) -> Vec<Queued> {
+        let mut queue = lock(&self.lanes[lane as usize]);
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < lane.limits().1
+            && bytes < BATCH_BYTES_MAX
+            && let Some((operation, result)) = queue.waiting.pop_front()
+        {
+            if !result.as_ref().is_some_and(oneshot::Sender::is_closed) {
+                bytes += operation.len();
+                batch.push((operation, result));
+            }
+        }
+        queue.is_gathering = false;
+        self.start_sender(lane, &mut queue);
+        batch
+    }
+
+    async fn exchange(&self, operations: Vec<Bytes>) -> Result<BatchResults, ForwardError> {
+        let first = self.send(&ForwardedCall::Batch(operations)).await;
+        if matches!(first, Err(ForwardError::Unsupported)) {
+            *lock(&self.unsupported_until) = Some(Instant::now() + UNSUPPORTED_PAUSE);
+        }
+        let ResponseChunk { bytes, mut remainder } = first?;
+        let mut response = Vec::from(bytes);
+        while let Some(id) = remainder {
+            // The batch was executed, whatever happens to this call.
+            let next =
+                self.send(&ForwardedCall::Remainder(id)).await.map_err(|_| ForwardError::NoResponse)?;
+            response.extend_from_slice(&next.bytes);
+            remainder = next.remainder;
+        }
+        postcard::from_bytes(&response).map_err(|_| ForwardError::NoResponse)
+    }
+
+    async fn send(&self, call: &ForwardedCall) -> Result<ResponseChunk, ForwardError> {
+        let response = self.raft.forward(self.leader, encode(call), ATTEMPT_TIMEOUT).await?;
+        postcard::from_bytes(&response).map_err(|_| ForwardError::NoResponse)
+    }
+}

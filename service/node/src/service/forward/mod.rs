@@ -1,0 +1,216 @@
+//! Typed forwarding: the operations that only the leader can execute, and their encoding on the peer port.
+//!
+//! ```text
+//!   follower:  operation ─▶ lane ─▶ batch ──── one peer call ────▶ leader: executes the batch concurrently
+//!              result    ◀─────────────────────────────────────────┘
+//! ```
+//!
+//! An operation is a tag and its postcard encoding, so the types that it contains are frozen: a change needs a new tag. A
+//! leader that lacks a tag responds with [`ServiceError::Unsupported`]. So does, in effect, a leader of the first release,
+//! which lacks the whole peer call.
+//!
+//! The node that received the request has authorized it. The leader trusts its peers, as Raft does.
+
+mod batching;
+mod serve;
+#[cfg(test)]
+mod wire_test;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use holdfast_core::{NodeId, Revision};
+use holdfast_raft::ForwardError;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::batching::Lane;
+use self::batching::LeaderLink;
+use self::serve::Remainders;
+use crate::service::route::{Effect, Executor};
+use crate::service::{Caller, Result, Service, ServiceError};
+use crate::service::{acquire, cluster, kv, locks, namespaces, read, sessions, write};
+
+pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
+
+/// A type that has a tag on the wire. Only this module can assign one.
+pub trait Tagged: Serialize + DeserializeOwned + Send + Sync {
+    /// The first byte of its encoding.
+    const TAG: u8;
+}
+
+/// Work for the leader. It runs the same code for its own clients as for those of other nodes.
+pub(super) trait Operation: Tagged {
+    type Output: Serialize + DeserializeOwned + Send;
+
+    fn effect(&self) -> Effect;
+
+    fn lane(&self) -> Lane;
+
+    fn execute(&self, leader: &Service) -> impl Future<Output = Result<Self::Output>> + Send;
+}
+
+macro_rules! operations {
+    ($($tag:literal => $operation:ty,)*) => {
+        $(impl Tagged for $operation {
+            const TAG: u8 = $tag;
+        })*
+
+        /// Executes an encoded operation, and returns its encoded result.
+        fn dispatch<'a>(leader: &'a Service, request: &'a [u8]) -> BoxFuture<'a, Bytes> {
+            match request.split_first() {
+                $(Some(($tag, body)) => Box::pin(serve::execute::<$operation>(leader, body)),)*
+                _ => Box::pin(async { encode(&Result::<()>::Err(ServiceError::Unsupported)) }),
+            }
+        }
+    };
+}
+
+// Never reuse a tag.
+operations! {
+    1 => Ping,
+    2 => read::ReadIndex,
+    3 => write::Propose,
+    4 => sessions::CreateSession,
+    5 => sessions::Keepalive,
+    6 => acquire::Enqueue,
+    7 => acquire::RenewWait,
+    8 => acquire::EndWait,
+    9 => acquire::DropWait,
+    10 => locks::ForceRelease,
+    11 => cluster::ChangeMembers,
+    12 => cluster::TransferLeader,
+    13 => cluster::RebuildMember,
+    32 => namespaces::GetNamespace,
+    33 => namespaces::ListNamespaces,
+    34 => sessions::GetSession,
+    35 => sessions::ListSessions,
+    36 => locks::GetLock,
+    37 => locks::ListLocks,
+    38 => locks::GetClaim,
+    39 => locks::GetLockSet,
+    40 => kv::GetConfig,
+    41 => kv::ListConfig,
+    42 => kv::GetHistory,
+    43 => kv::ConfigVersions,
+}
+
+/// Succeeds if the node is a leader that serves requests.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Ping;
+
+impl Operation for Ping {
+    type Output = ();
+
+    fn effect(&self) -> Effect {
+        Effect::ReadOnly
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Lease
+    }
+
+    async fn execute(&self, _: &Service) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// The payload of one peer call.
+#[derive(Debug, Serialize, Deserialize)]
+enum ForwardedCall {
+    /// Encoded operations.
+    Batch(Vec<Bytes>),
+    /// Asks for the next chunk of a response.
+    Remainder(u64),
+}
+
+/// The response to one peer call: a part of an encoded [`BatchResults`].
+#[derive(Debug, Serialize, Deserialize)]
+struct ResponseChunk {
+    bytes: Bytes,
+    /// The id under which the leader keeps the remainder, if the response is too large for one frame.
+    remainder: Option<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct BatchResults {
+    /// The leader's revision after the batch.
+    revision: Revision,
+    /// One encoded `Result` for each operation, in order.
+    results: Vec<Bytes>,
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    postcard::to_stdvec(value).expect("operations and results hold only plain data").into()
+}
+
+fn encode_operation<O: Tagged>(operation: &O) -> Bytes {
+    encode(&(O::TAG, operation))
+}
+
+/// The forwarding state of one node.
+#[derive(Default)]
+pub(crate) struct Forwarder {
+    /// The queues to the leader that was used last. Another leader gets new ones, so that a silent leader delays no request
+    /// to its successor.
+    link: Mutex<Option<Arc<LeaderLink>>>,
+    remainders: Remainders,
+}
+
+impl Service {
+    /// Executes an operation once.
+    pub(super) async fn call<O: Operation>(
+        &self,
+        caller: &Caller,
+        executor: Executor,
+        operation: &O,
+    ) -> Result<O::Output> {
+        match executor {
+            Executor::Local(_) => operation.execute(self).await,
+            Executor::Remote { node, term, .. } => {
+                let (result, revision) = self.forward(node, term, operation).await;
+                *caller.server() = revision.map(|revision| (node, revision));
+                result
+            }
+        }
+    }
+
+    /// Sends an operation to another node once. Also returns that node's revision, if it responded.
+    pub(super) async fn forward<O: Operation>(
+        &self,
+        leader: NodeId,
+        term: u64,
+        operation: &O,
+    ) -> (Result<O::Output>, Option<Revision>) {
+        let unknown = |detail| ServiceError::unknown(detail, operation.effect() != Effect::Once);
+        let error = match self.link(leader, term).call(operation.lane(), encode_operation(operation)).await {
+            Ok((result, revision)) => match postcard::from_bytes(&result) {
+                Ok(result) => return (result, Some(revision)),
+                Err(_) => unknown("this node cannot decode the leader's response"),
+            },
+            Err(ForwardError::Unsupported) => ServiceError::Unsupported,
+            Err(ForwardError::NoResponse) => unknown(NO_RESPONSE),
+            Err(ForwardError::NotSent) => {
+                ServiceError::no_leader("cannot connect to the leader; nothing was changed")
+            }
+        };
+        (Err(error), None)
+    }
+
+    /// Sends an operation to another node, and ignores what becomes of it.
+    pub(super) fn notify(&self, leader: NodeId, term: u64, operation: &impl Operation) {
+        self.link(leader, term).enqueue(operation.lane(), encode_operation(operation), None);
+    }
+
+    fn link(&self, leader: NodeId, term: u64) -> Arc<LeaderLink> {
+        let mut current = self.forwarder.link.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*current {
+            Some(link) if (link.leader, link.term) == (leader, term) => Arc::clone(link),
+            Some(link) if term < link.term => Arc::new(LeaderLink::new(self.raft.clone(), leader, term)),
+            Some(_) | None => {
+                Arc::clone(current.insert(Arc::new(LeaderLink::new(self.raft.clone(), leader, term))))
+            }
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The leader's side of forwarding: executes a batch, and sends its results in chunks that fit a frame.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use holdfast_raft::ForwardHandler;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::service::forward::{
+    BatchResults, ForwardedCall, Lane, Operation, ResponseChunk, dispatch, encode,
+};
+use crate::service::route::ATTEMPT_TIMEOUT;
+use crate::service::{Result, Service, ServiceError};
+
+/// The largest part of a response that one peer call carries. Renewals share the connection, and wait for no more than this.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
+
+/// The parts of large responses that their followers have not fetched yet.
+#[derive(Default, Clone)]
+pub(super) struct Remainders(Arc<Mutex<HashMap<u64, Remainder>>>);
+
+/// The bytes, and the task that drops them if they are not fetched.
+type Remainder = (Bytes, AbortOnDropHandle<()>);
+
+impl Remainders {
+    /// Returns the first chunk of a response, and keeps the remainder for a limited time.
+    pub(super) fn first_chunk(&self, mut response: Bytes) -> ResponseChunk {
+        let bytes = response.split_to(response.len().min(CHUNK_BYTES_MAX));
+        let remainder = (!response.is_empty()).then(|| {
+            let (id, remainders) = (rand::random(), self.clone());
+            let expiry = AbortOnDropHandle::new(tokio::spawn(async move {
+                tokio::time::sleep(ATTEMPT_TIMEOUT).await;
+                remainders.take(id);
+            }));
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (response, expiry));
+            id
+        });
+        ResponseChunk { bytes, remainder }
+    }
+
+    pub(super) fn take(&self, id: u64) -> Option<Bytes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&id).map(|(bytes, _)| bytes)
+    }
+}
+
+impl Service {
+    /// Returns the handler for the operations that other nodes forward to this one.
+    pub(crate) fn forward_handler(self: &Arc<Self>) -> ForwardHandler {
+        let service = Arc::clone(self);
+        Arc::new(move |payload| {
+            let service = Arc::clone(&service);
+            // In a task of its own, so that a long read does not delay the other calls on the connection.
+            let task = AbortOnDropHandle::new(tokio::spawn(async move { service.serve(&payload).await }));
+            // The follower cannot decode an empty response, and reports an unknown outcome.
+            Box::pin(async { task.await.ok().flatten().unwrap_or_default() })
+        })
+    }
+
+    async fn serve(&self, payload: &[u8]) -> Option<Bytes> {
+        let remainders = &self.forwarder.remainders;
+        let response = match postcard::from_bytes(payload).ok()? {
+            ForwardedCall::Batch(operations) => {
+                let results = join_all(operations.iter().map(|operation| dispatch(self, operation))).await;
+                encode(&BatchResults { revision: self.revision(), results })
+            }
+            ForwardedCall::Remainder(id) => remainders.take(id)?,
+        };
+        Some(encode(&remainders.first_chunk(response)))
+    }
+}
+
+/// Decodes and executes one operation, and encodes its result. A forwarded operation is never forwarded again.
+pub(super) async fn execute<O: Operation>(leader: &Service, body: &[u8]) -> Bytes {
+    let result: Result<O::Output> = async {
+        let operation: O = postcard::from_bytes(body).map_err(|_| ServiceError::Unsupported)?;
+        if operation.lane() != Lane::Admin {
+            leader.check_open()?;
+        }
+        if let Some(error) = leader.hopeless() {
+            return Err(error);
+        }
+        if leader.raft.status().leading.is_none() {
+            return Err(ServiceError::not_leading());
+        }
+        leader.until_isolated(operation.effect(), operation.execute(leader)).await
+    }
+    .await;
+    encode(&result)
+}

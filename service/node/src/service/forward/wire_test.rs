@@ -1,0 +1,52 @@
+//! The encoding of forwarded operations, which nodes of different versions share.
+
+use bytes::Bytes;
+use holdfast_core::domain::{Command, Rejection, Success};
+use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
+
+use super::serve::Remainders;
+use super::{BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation};
+use crate::service::read::ReadIndex;
+use crate::service::write::Propose;
+use crate::service::{ClusterRefusal, GetConfig, Result, Revised, ServiceError};
+
+#[test]
+fn calls_and_operations_keep_their_encoding() {
+    assert_eq!(encode_operation(&ReadIndex), b"\x02"[..]);
+    let end = Propose::new(Command::EndSession { id: SessionId::new("s").unwrap() }, None);
+    assert_eq!(encode_operation(&end), b"\x03\x05\x01s\x00\x00"[..]);
+    let (namespace, key) = (NamespaceName::new("n").unwrap(), ConfigKey::new("k").unwrap());
+    let get = GetConfig { namespace, key, at: Some(Revision::new(7)) };
+    assert_eq!(encode_operation(&get), b"\x28\x01n\x01k\x01\x07"[..]);
+    assert_eq!(encode(&ForwardedCall::Batch(vec![Bytes::from_static(b"\x02")])), b"\x00\x01\x01\x02"[..]);
+    assert_eq!(encode(&ForwardedCall::Remainder(9)), b"\x01\x09"[..]);
+}
+
+#[test]
+fn results_keep_their_encoding() {
+    let result = |result: Result<Revised<Success>>| encode(&result);
+    let released = Revised { value: Success::Released, revision: Revision::new(7) };
+    assert_eq!(result(Ok(released)), b"\x00\x09\x07"[..]);
+    assert_eq!(result(Err(Rejection::NamespaceNotFound.into())), b"\x01\x00\x01"[..]);
+    assert_eq!(result(Err(ServiceError::no_leader("x"))), b"\x01\x03\x01x"[..]);
+    assert_eq!(result(Err(ServiceError::unknown("x", true))), b"\x01\x09\x01x\x01"[..]);
+    let refusal = ServiceError::Cluster(ClusterRefusal::NodeLacksLevel, String::new());
+    assert_eq!(result(Err(refusal)), b"\x01\x0f\x0c\x00"[..]);
+    assert_eq!(result(Err(ServiceError::Unsupported)), b"\x01\x10"[..]);
+    let batch = encode(&BatchResults { revision: Revision::new(7), results: vec![Bytes::from_static(b"r")] });
+    assert_eq!(encode(&ResponseChunk { bytes: batch, remainder: None }), b"\x04\x07\x01\x01r\x00"[..]);
+}
+
+#[tokio::test]
+async fn a_response_larger_than_a_frame_arrives_whole_and_leaves_nothing() {
+    let response: Bytes = (0..=250).cycle().take(9 << 20 | 1).collect();
+    let remainders = Remainders::default();
+    let mut chunk = remainders.first_chunk(response.clone());
+    let mut received = chunk.bytes.to_vec();
+    while let Some(id) = chunk.remainder {
+        chunk = remainders.first_chunk(remainders.take(id).unwrap());
+        assert!(chunk.bytes.len() <= 1 << 20 && remainders.take(id).is_none());
+        received.extend_from_slice(&chunk.bytes);
+    }
+    assert!(received == response);
+}

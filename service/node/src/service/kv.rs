@@ -1,0 +1,310 @@
+//! Config keys: writes, transactions, and reads of the present and of the history.
+
+use bytes::Bytes;
+use holdfast_core::domain::{
+    Command, Compare, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, DeleteConfig, LockRef,
+    Meta, Page, PutConfig, Rejection, ReplayKey, RollbackConfig, Success, Txn, TxnOp, TxnResult,
+};
+use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
+use serde::{Deserialize, Serialize};
+
+use crate::auth::{Resource, Verb};
+use crate::service::read::StateAt;
+use crate::service::write::Propose;
+use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
+
+/// The parts of a write of one key that are not in its command.
+#[derive(Debug, Default)]
+pub struct WriteOptions {
+    /// The idempotency key.
+    pub replay: Option<ReplayKey>,
+    /// If not empty, the key must be at one of these revisions. This replaces the command's precondition.
+    pub one_of: Vec<Revision>,
+}
+
+impl WriteOptions {
+    fn propose(self, command: Command) -> Propose {
+        Propose { command, replay: self.replay, one_of: self.one_of }
+    }
+}
+
+/// A key after a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyWrite {
+    /// The revision that created the key.
+    pub create_revision: Revision,
+    /// The revision of this write.
+    pub mod_revision: Revision,
+    /// The number of writes since the key was created.
+    pub version: u64,
+}
+
+/// The result of a transaction.
+#[derive(Debug)]
+pub struct TxnOutcome {
+    /// Whether all comparisons held.
+    pub succeeded: bool,
+    /// The revision of its writes, if it made any.
+    pub written_at: Option<Revision>,
+    /// One result for each executed operation.
+    pub results: Vec<TxnResult>,
+}
+
+fn key_resource(namespace: &NamespaceName, key: &ConfigKey) -> Resource {
+    Resource::Key(namespace.clone(), key.clone())
+}
+
+fn session_resource(session: Option<&SessionId>) -> Option<Resource> {
+    session.map(|session| Resource::Session(Some(session.clone())))
+}
+
+fn key_write(Revised { value, revision }: Revised<Success>) -> Result<Revised<KeyWrite>> {
+    let Success::ConfigPut { create_revision, mod_revision, version } = value else {
+        return Err(ServiceError::unexpected(&value));
+    };
+    Ok(Revised { value: KeyWrite { create_revision, mod_revision, version }, revision })
+}
+
+impl Service {
+    /// Writes a key.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn put_config(
+        &self,
+        caller: &Caller,
+        put: PutConfig,
+        options: WriteOptions,
+    ) -> Result<Revised<KeyWrite>> {
+        let mut resources = vec![key_resource(&put.namespace, &put.key)];
+        resources.extend(session_resource(put.session.as_ref()));
+        key_write(self.write(caller, &resources, options.propose(Command::PutConfig(put))).await?)
+    }
+
+    /// Deletes a key.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn delete_config(
+        &self,
+        caller: &Caller,
+        delete: DeleteConfig,
+        options: WriteOptions,
+    ) -> Result<Revision> {
+        let resources = [key_resource(&delete.namespace, &delete.key)];
+        Ok(self.write(caller, &resources, options.propose(Command::DeleteConfig(delete))).await?.revision)
+    }
+
+    /// Writes again the value that a key had at a revision.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn rollback_config(
+        &self,
+        caller: &Caller,
+        rollback: RollbackConfig,
+        options: WriteOptions,
+    ) -> Result<Revised<KeyWrite>> {
+        let resources = [key_resource(&rollback.namespace, &rollback.key)];
+        key_write(self.write(caller, &resources, options.propose(Command::RollbackConfig(rollback))).await?)
+    }
+
+    /// Executes a transaction. The caller needs access to everything that either branch could touch.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn txn(
+        &self,
+        caller: &Caller,
+        txn: Txn,
+        replay: Option<ReplayKey>,
+    ) -> Result<Revised<TxnOutcome>> {
+        let namespace = &txn.namespace;
+        let compared = txn.compare.iter().map(|compare| match compare {
+            Compare::Key { key, .. } => key_resource(namespace, key),
+            Compare::Lock { lock, .. } => {
+                Resource::Lock(LockRef { namespace: namespace.clone(), lock: lock.clone() })
+            }
+        });
+        let (mut read, mut written) = (compared.collect::<Vec<_>>(), Vec::new());
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                TxnOp::Get { key } => read.push(key_resource(namespace, key)),
+                TxnOp::Delete { key } => written.push(key_resource(namespace, key)),
+                TxnOp::Put { key, session, .. } => {
+                    written.push(key_resource(namespace, key));
+                    written.extend(session_resource(session.as_ref()));
+                }
+            }
+        }
+        self.authorize(&caller.identity, Verb::Read, &read)?;
+        let Revised { value, revision } =
+            self.write(caller, &written, Propose::new(Command::Txn(txn), replay)).await?;
+        let Success::Txn { succeeded, revision: written_at, results } = value else {
+            return Err(ServiceError::unexpected(&value));
+        };
+        Ok(Revised { value: TxnOutcome { succeeded, written_at, results }, revision })
+    }
+}
+
+/// Checks that a namespace can be read at a revision, and returns the store's metadata.
+fn check_readable(state: &StateAt<'_>, namespace: &NamespaceName, at: Option<Revision>) -> Result<Meta> {
+    let meta = state.view.meta()?;
+    if at.is_some_and(|at| meta.revision < at) {
+        return Err(Rejection::FutureRevision { revision: meta.revision }.into());
+    }
+    state.check_namespace(namespace)?;
+    Ok(meta)
+}
+
+fn item_at(
+    state: &StateAt<'_>,
+    namespace: &NamespaceName,
+    key: &ConfigKey,
+    at: Revision,
+    meta: &Meta,
+) -> Result<Option<ConfigItem>> {
+    match state.view.config_at(namespace, key, at, meta.compacted_revision)? {
+        ConfigAt::Item(item) => Ok(Some(item)),
+        ConfigAt::Absent => Ok(None),
+        ConfigAt::Compacted => Err(Rejection::RevisionCompacted { oldest: meta.compacted_revision }.into()),
+    }
+}
+
+/// Reads one key.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetConfig {
+    /// The key's namespace.
+    pub namespace: NamespaceName,
+    /// The key.
+    pub key: ConfigKey,
+    /// An earlier revision to read at.
+    pub at: Option<Revision>,
+}
+
+impl Query for GetConfig {
+    type Output = ConfigItem;
+
+    fn resource(&self) -> Resource {
+        key_resource(&self.namespace, &self.key)
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<ConfigItem> {
+        let Self { namespace, key, at } = self;
+        let meta = check_readable(state, namespace, *at)?;
+        let item = match at {
+            None => state.view.config_get(namespace, key)?,
+            Some(at) => item_at(state, namespace, key, *at, &meta)?,
+        };
+        item.ok_or_else(|| ServiceError::KeyNotFound(format!("the key {key} does not exist")))
+    }
+}
+
+/// Lists keys in order.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListConfig {
+    /// The namespace.
+    pub namespace: NamespaceName,
+    /// The keys.
+    pub page: PageRequest<ConfigKey>,
+    /// An earlier revision to read at.
+    pub at: Option<Revision>,
+    /// Whether to include the values.
+    pub with_values: bool,
+}
+
+impl Query for ListConfig {
+    type Output = Page<ConfigEntry, ConfigKey>;
+    const IS_SCAN: bool = true;
+
+    fn resource(&self) -> Resource {
+        Resource::Keys(self.namespace.clone(), self.page.prefix.clone())
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<Page<ConfigEntry, ConfigKey>> {
+        let Self { namespace, page: PageRequest { prefix, after, limit }, at, with_values } = self;
+        let meta = check_readable(state, namespace, *at)?;
+        let at = at.unwrap_or(meta.revision);
+        if at < meta.compacted_revision {
+            return Err(Rejection::RevisionCompacted { oldest: meta.compacted_revision }.into());
+        }
+        let (after, limit, with_values) = (after.as_ref(), *limit, *with_values);
+        Ok(state.view.config_list(&ConfigQuery {
+            namespace,
+            prefix,
+            after,
+            limit,
+            at: Some(at),
+            with_values,
+        })?)
+    }
+}
+
+/// Lists the retained versions of a key, the newest first.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetHistory {
+    /// The key's namespace.
+    pub namespace: NamespaceName,
+    /// The key.
+    pub key: ConfigKey,
+    /// The version before which the page begins. It pins nothing: versions that are compacted meanwhile are gone.
+    pub before: Option<Revision>,
+    /// The maximum number of versions.
+    pub limit: usize,
+}
+
+impl Query for GetHistory {
+    type Output = ConfigHistory;
+    const IS_SCAN: bool = true;
+
+    fn resource(&self) -> Resource {
+        key_resource(&self.namespace, &self.key)
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<ConfigHistory> {
+        let Self { namespace, key, before, limit } = self;
+        state.check_namespace(namespace)?;
+        let history = state.aged(state.view.config_history(namespace, key, *before, *limit)?)?;
+        if history.versions.is_empty() && before.is_none() {
+            return Err(ServiceError::KeyNotFound(format!(
+                "the key {key} has no versions in the retained history"
+            )));
+        }
+        Ok(history)
+    }
+}
+
+/// Reads the values of a key at two revisions, for a diff. A value is `None` if the key did not exist then.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ConfigVersions {
+    /// The key's namespace.
+    pub namespace: NamespaceName,
+    /// The key.
+    pub key: ConfigKey,
+    /// The first revision.
+    pub from: Revision,
+    /// The second revision, by default the current one.
+    pub to: Option<Revision>,
+}
+
+impl Query for ConfigVersions {
+    type Output = [Option<Bytes>; 2];
+    const IS_SCAN: bool = true;
+
+    fn resource(&self) -> Resource {
+        key_resource(&self.namespace, &self.key)
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<[Option<Bytes>; 2]> {
+        let Self { namespace, key, from, to } = self;
+        let meta = check_readable(state, namespace, Some(*from).max(*to))?;
+        let value =
+            |at| Ok::<_, ServiceError>(item_at(state, namespace, key, at, &meta)?.map(|item| item.value));
+        match [value(*from)?, value(to.unwrap_or(meta.revision))?] {
+            [None, None] => {
+                Err(ServiceError::KeyNotFound(format!("the key {key} did not exist at either revision")))
+            }
+            values => Ok(values),
+        }
+    }
+}

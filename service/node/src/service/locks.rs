@@ -1,0 +1,243 @@
+//! Locks, lock sets and elections: releases, the published value, and reads. `acquire` has the rest.
+
+use holdfast_core::domain::{
+    ClaimRef, ClaimState, Command, ElectionValueView, LockRef, LockSetState, LockView, Page, Proclaim,
+    Rejection, ReplayKey, Success,
+};
+use holdfast_core::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId, limits};
+use serde::{Deserialize, Serialize};
+
+use crate::audit;
+use crate::auth::{Identity, Resource, Verb};
+use crate::service::forward::{Lane, Operation};
+use crate::service::read::StateAt;
+use crate::service::route::Effect;
+use crate::service::write::Propose;
+use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
+
+/// Waiters shown with one lock.
+const QUEUE_SHOWN_MAX: usize = limits::PAGE_ROWS_MAX;
+
+impl Service {
+    /// Releases a claim or a whole lock set, or takes it out of its queues.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn release(&self, caller: &Caller, claim: ClaimRef) -> Result<Revision> {
+        let resources = [Resource::Claim(claim.clone())];
+        Ok(self.write(caller, &resources, Propose::new(Command::Release { claim }, None)).await?.revision)
+    }
+
+    /// Publishes the value of an election's leader.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn proclaim(
+        &self,
+        caller: &Caller,
+        proclaim: Proclaim,
+        replay: Option<ReplayKey>,
+    ) -> Result<Revision> {
+        let resources = [Resource::Lock(proclaim.election.clone())];
+        Ok(self.write(caller, &resources, Propose::new(Command::Proclaim(proclaim), replay)).await?.revision)
+    }
+
+    /// Checks that the caller may administer a lock, so that a front end can do that before it reads a request body.
+    ///
+    /// # Errors
+    /// [`ServiceError::Denied`].
+    pub fn lock_admin<'a>(&'a self, caller: &'a Caller, lock: LockRef) -> Result<LockAdmin<'a>> {
+        self.authorize(&caller.identity, Verb::Administer, &[Resource::Lock(lock.clone())])?;
+        Ok(LockAdmin { service: self, caller, lock })
+    }
+}
+
+/// The operations of a caller that may administer a lock.
+pub struct LockAdmin<'a> {
+    service: &'a Service,
+    caller: &'a Caller,
+    lock: LockRef,
+}
+
+impl LockAdmin<'_> {
+    /// Ends the claim that holds the lock with this token.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn force_release(
+        self,
+        token: FencingToken,
+        reason: String,
+        replay: Option<ReplayKey>,
+    ) -> Result<Revised<ForceReleased>> {
+        let Self { service, caller, lock } = self;
+        service
+            .on_leader(
+                caller,
+                ForceRelease { identity: caller.identity.clone(), lock, token, reason, replay },
+            )
+            .await
+    }
+}
+
+/// A claim that an administrator ended.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ForceReleased {
+    /// The claim.
+    pub claim: ClaimId,
+    /// Its session.
+    pub session: SessionId,
+    /// The revision of the release.
+    pub revision: Revision,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ForceRelease {
+    /// The leader checks it against its own admin tokens, which may differ from those of the forwarding node.
+    identity: Identity,
+    lock: LockRef,
+    token: FencingToken,
+    reason: String,
+    replay: Option<ReplayKey>,
+}
+
+impl Operation for ForceRelease {
+    type Output = Revised<ForceReleased>;
+
+    fn effect(&self) -> Effect {
+        if self.replay.is_some() { Effect::Idempotent } else { Effect::Once }
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Release
+    }
+
+    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+        let Self { identity, lock, token, reason, replay } = self;
+        leader.authorize(identity, Verb::Administer, &[Resource::Lock(lock.clone())])?;
+        let audit = audit::ForceRelease::prepare(&leader.raft, lock, *token, reason);
+        let command = Command::ForceRelease { lock: lock.clone(), token: *token, reason: reason.clone() };
+        let applied = leader.propose(command, *replay, self.effect()).await?;
+        let Success::ForceReleased { claim, session, revision } = applied.value else {
+            return Err(ServiceError::unexpected(&applied.value));
+        };
+        audit.log(&claim, &session);
+        Ok(Revised {
+            value: ForceReleased { claim: claim.claim, session, revision },
+            revision: applied.revision,
+        })
+    }
+}
+
+/// A lock or an election.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct LockInfo {
+    /// Its name.
+    pub lock: LockRef,
+    /// Its holders and waiters.
+    pub state: LockView,
+    /// The value that the leader of an election has published.
+    pub published: Option<ElectionValueView>,
+}
+
+impl StateAt<'_> {
+    pub(super) fn lock_info(&self, lock: &LockRef) -> Result<LockInfo> {
+        let published =
+            if lock.lock.as_election().is_some() { self.view.election_value(lock)? } else { None };
+        Ok(LockInfo { lock: lock.clone(), state: self.lock(lock, QUEUE_SHOWN_MAX)?, published })
+    }
+}
+
+/// Reads one lock or election.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetLock(pub LockRef);
+
+impl Query for GetLock {
+    type Output = LockInfo;
+
+    fn resource(&self) -> Resource {
+        Resource::Lock(self.0.clone())
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<LockInfo> {
+        state.check_namespace(&self.0.namespace)?;
+        state.lock_info(&self.0)
+    }
+}
+
+/// Lists the locks that are in use or recently were, by name.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListLocks {
+    /// The namespace.
+    pub namespace: NamespaceName,
+    /// The locks.
+    pub page: PageRequest<LockName>,
+    /// The number of waiters to show with each lock.
+    pub queue_max: usize,
+}
+
+impl Query for ListLocks {
+    type Output = Page<LockInfo, LockName>;
+    const IS_SCAN: bool = true;
+
+    fn resource(&self) -> Resource {
+        Resource::Locks(self.namespace.clone(), self.page.prefix.clone())
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<Page<LockInfo, LockName>> {
+        let Self { namespace, page: PageRequest { prefix, after, limit }, queue_max } = self;
+        state.check_namespace(namespace)?;
+        // Elections are stored beside the locks, under names that no lock can have.
+        if prefix.starts_with(|first: char| !first.is_ascii_alphanumeric()) {
+            return Ok(Page { items: Vec::new(), next: None });
+        }
+        let Page { items, next } = state.view.locks(namespace, prefix, after.as_ref(), *limit)?;
+        let items = items.into_iter().map(|summary| {
+            let lock = LockRef { namespace: namespace.clone(), lock: summary.lock };
+            Ok(LockInfo { state: state.lock(&lock, *queue_max)?, lock, published: None })
+        });
+        Ok(Page { items: items.collect::<Result<_>>()?, next })
+    }
+}
+
+/// Reads one claim, and if it is held, the time that its session has left.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetClaim(pub ClaimRef);
+
+impl Query for GetClaim {
+    type Output = (ClaimState, Option<u64>);
+    const NEEDS_DEADLINES: bool = true;
+
+    fn resource(&self) -> Resource {
+        Resource::Claim(self.0.clone())
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<(ClaimState, Option<u64>)> {
+        state.check_namespace(&self.0.lock.namespace)?;
+        let claim = state.claim(&self.0)?.ok_or(Rejection::ClaimNotFound)?;
+        let remaining_ms =
+            if let ClaimState::Held { session, .. } = &claim { state.remaining_ms(session) } else { None };
+        Ok((claim, remaining_ms))
+    }
+}
+
+/// Reads one lock set, and if it is held, the time that its session has left.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetLockSet(pub NamespaceName, pub ClaimId);
+
+impl Query for GetLockSet {
+    type Output = (LockSetState, Option<u64>);
+    const NEEDS_DEADLINES: bool = true;
+
+    fn resource(&self) -> Resource {
+        Resource::Claim(ClaimRef::lock_set(self.0.clone(), self.1.clone()))
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<(LockSetState, Option<u64>)> {
+        state.check_namespace(&self.0)?;
+        let set = state.view.lock_set(&self.0, &self.1)?.ok_or(Rejection::ClaimNotFound)?;
+        let remaining_ms =
+            if let LockSetState::Held { session, .. } = &set { state.remaining_ms(session) } else { None };
+        Ok((set, remaining_ms))
+    }
+}

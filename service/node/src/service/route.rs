@@ -1,0 +1,299 @@
+//! Finds the leader for an operation, and retries the operation where that is safe.
+//!
+//! The node that received a request keeps it through a change of leader. It retries after an error that certainly changed
+//! nothing, and after a lost response only if the operation is idempotent, by its id or by an idempotency key. When it has
+//! no contact with a leader, it tries once the one that gossip names.
+//!
+//! An isolated node keeps no request: it ends those in flight and does not wait for a leader, so that the client can try
+//! another node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::{LeaderId, NodeId};
+use holdfast_raft::{ProposeError, ReadError, Status};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::service::error::REMOVED;
+use crate::service::forward::{NO_RESPONSE, Operation, Ping};
+use crate::service::{Caller, RelayTarget, Result, Service, ServiceError};
+
+/// How long a request waits for a leader: longer than an election, and shorter than a client's timeout.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(5_000);
+/// How long an idempotent request is retried after a lost response. Half of the time after which an ended id may be
+/// forgotten (`limits::TOMBSTONE_MS_MIN`), less what the last attempt may take.
+const REPLAY_TIMEOUT: Duration = Duration::from_millis(20_000);
+/// How long one attempt may take, besides its wait for a lock.
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(10_000);
+/// How long a deposed leader may take to respond to a request that cannot be retried. After a leadership transfer it
+/// usually does.
+const DEPOSED_LEADER_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// How long the leader that gossip names may take to confirm that it leads.
+const PING_TIMEOUT: Duration = Duration::from_millis(500);
+/// The pause before a retry, unless the leader changes meanwhile.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The pause doubles up to this, because thousands of requests may wait for the same leader.
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+
+/// The effect of executing a request twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// It changes nothing.
+    ReadOnly,
+    /// The second time changes nothing.
+    Idempotent,
+    /// It is idempotent, and waits for a lock until this instant.
+    WaitsUntil(Instant),
+    /// It must not be executed twice.
+    Once,
+}
+
+/// The leader that executes one attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Executor {
+    /// This node.
+    Local(LeaderId),
+    /// Another node.
+    Remote {
+        node: NodeId,
+        /// This node's term when the attempt began.
+        term: u64,
+        /// Whether this node receives its log. If not, only gossip named it.
+        replicates: bool,
+    },
+}
+
+impl Service {
+    /// Executes an operation on the leader.
+    pub(super) async fn on_leader<O: Operation>(&self, caller: &Caller, operation: O) -> Result<O::Output> {
+        self.route(caller, operation.effect(), |executor| self.call(caller, executor, &operation)).await
+    }
+
+    /// Runs `attempt` with the current leader until it has a result, or must not be retried.
+    pub(super) async fn route<T, F, Fut>(&self, caller: &Caller, effect: Effect, attempt: F) -> Result<T>
+    where
+        F: Fn(Executor) -> Fut,
+        Fut: Future<Output = Result<T>>,
+    {
+        let base = if let Effect::WaitsUntil(until) = effect { until } else { Instant::now() };
+        let mut status = self.raft.watch_status();
+        // An earlier attempt may have been applied, whatever a later one returns.
+        let mut lost_response = None;
+        let mut pause = PAUSE_MIN;
+        let mut may_use_gossip = true;
+        loop {
+            let now = status.borrow_and_update().clone();
+            if let Some(error) = self.hopeless() {
+                return Err(lost_response.unwrap_or(error));
+            }
+            *caller.server() = None;
+            let result = if let Some(leader) = now.leading {
+                self.until_isolated(effect, attempt(Executor::Local(leader))).await
+            } else if caller.is_relayed {
+                Err(ServiceError::not_leading())
+            } else {
+                let repeats = lost_response.is_some();
+                // Boxed, so that a request on the leader needs no memory for this case.
+                Box::pin(self.attempt_remote(caller, effect, &now, &mut may_use_gossip, repeats, &attempt))
+                    .await
+            };
+            let error = match result {
+                Err(error) if !caller.is_relayed => error,
+                result => return result,
+            };
+            let timeout = if let ServiceError::NoLeader(_) | ServiceError::ShuttingDown(_) = error {
+                LEADER_TIMEOUT
+            } else if let ServiceError::OutcomeUnknown { detail, .. } = &error {
+                if effect == Effect::Once || self.is_out_of_service() {
+                    return Err(lost_response.unwrap_or(error));
+                }
+                lost_response = Some(ServiceError::unknown(detail, true));
+                REPLAY_TIMEOUT
+            } else if lost_response.is_some() && error.is_lack_of_capacity() {
+                REPLAY_TIMEOUT
+            } else {
+                return Err(error);
+            };
+            let may_retry = || Instant::now() < base + timeout;
+            let paused = caller.permit.while_waiting(wait_for_new_leader(&mut status, pause));
+            let is_new = if may_retry() && !self.is_out_of_service() { paused.await.ok() } else { None };
+            let Some(is_new) = is_new.filter(|_| may_retry()) else {
+                return Err(lost_response.unwrap_or(error));
+            };
+            // A new leader is tried at once, and again soon: it may not serve yet.
+            pause = if is_new { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
+        }
+    }
+
+    /// Returns the error of a node on which waiting for a leader would not help.
+    pub(super) fn hopeless(&self) -> Option<ServiceError> {
+        if self.raft.is_removed() {
+            return Some(ServiceError::no_leader(REMOVED));
+        }
+        self.raft.has_lost_quorum().then(|| ServiceError::of_proposal(ProposeError::NoQuorum, false))
+    }
+
+    /// Runs an attempt on this node as the leader, until it loses its quorum.
+    pub(super) async fn until_isolated<T>(
+        &self,
+        effect: Effect,
+        attempt: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        tokio::select! {
+            biased;
+            result = attempt => result,
+            () = self.becomes_isolated() => Err(if effect == Effect::ReadOnly {
+                ReadError::NoQuorum.into()
+            } else {
+                let detail = "the leader lost contact with a quorum during the request";
+                ServiceError::unknown(detail, effect != Effect::Once)
+            }),
+        }
+    }
+
+    /// Resolves when the node becomes isolated. An attempt that starts on an isolated node has found a leader after all, so
+    /// it is left alone.
+    async fn becomes_isolated(&self) {
+        if self.drain.is_isolated() {
+            std::future::pending::<()>().await;
+        }
+        self.drain.isolated().await;
+    }
+
+    /// Runs an attempt with another node as the leader, for as long as a response can be expected.
+    async fn attempt_remote<T, Fut: Future<Output = Result<T>>>(
+        &self,
+        caller: &Caller,
+        effect: Effect,
+        status: &Status,
+        may_use_gossip: &mut bool,
+        repeats: bool,
+        attempt: &impl Fn(Executor) -> Fut,
+    ) -> Result<T> {
+        let (node, replicates) = self.find_leader(status, may_use_gossip).await?;
+        let term = status.term;
+        let until = if let Effect::WaitsUntil(until) = effect { Some(until) } else { None };
+        let attempt = async {
+            match attempt(Executor::Remote { node, term, replicates }).await {
+                Err(ServiceError::Unsupported) => {
+                    let relay = caller.relay.as_ref().ok_or(ServiceError::Unsupported)?;
+                    let wait = until.map(|until| until.saturating_duration_since(Instant::now()));
+                    if wait.is_some() {
+                        caller.permit.begin_wait();
+                    }
+                    let mut error = relay.send(&self.relay_target(node), wait, repeats).await;
+                    if let ServiceError::OutcomeUnknown { replayable, .. } = &mut error {
+                        *replayable |= effect != Effect::Once;
+                    }
+                    Err(error)
+                }
+                result => result,
+            }
+        };
+        let deposed = async {
+            let mut status = self.raft.watch_status();
+            // A closed channel means that the node stops.
+            drop(status.wait_for(|now| term < now.term && now.leader.is_some()).await);
+            if effect == Effect::Once {
+                tokio::time::sleep(DEPOSED_LEADER_TIMEOUT).await;
+            }
+        };
+        let deadline = until.map_or_else(Instant::now, |until| until.max(Instant::now())) + ATTEMPT_TIMEOUT;
+        let detail = tokio::select! {
+            biased;
+            result = attempt => return result,
+            () = self.becomes_isolated() => "this node lost contact with the leader during the request",
+            () = deposed => "the leader changed during the request",
+            () = tokio::time::sleep_until(deadline) => NO_RESPONSE,
+            () = self.drain.closing(), if until.is_some() => "this node is going out of service",
+        };
+        Err(ServiceError::unknown(detail, effect != Effect::Once))
+    }
+
+    /// Returns another node that leads, and whether this node receives its log.
+    ///
+    /// Nothing is sent to a silent leader, because the outcome would be unknown. For the same reason, the one that gossip
+    /// names must first confirm that it leads.
+    async fn find_leader(&self, status: &Status, may_use_gossip: &mut bool) -> Result<(NodeId, bool)> {
+        let is_other_member =
+            |node: &NodeId| *node != self.node_id && status.membership.members.contains_key(node);
+        if let Some(leader) = self.readiness(status).leader().filter(is_other_member) {
+            return Ok((leader, true));
+        }
+        let named = self.gossip_snapshot().leader.filter(|leader| status.term <= leader.term.0);
+        if let Some(node) = named.map(|leader| leader.node).filter(is_other_member)
+            && std::mem::take(may_use_gossip)
+            && let Ok((Ok(()) | Err(ServiceError::Unsupported), _)) =
+                tokio::time::timeout(PING_TIMEOUT, self.forward(node, status.term, &Ping)).await
+        {
+            return Ok((node, false));
+        }
+        Err(if status.membership.members.is_empty() {
+            ServiceError::NotBootstrapped
+        } else {
+            ServiceError::no_leader("the cluster currently has no leader; nothing was changed")
+        })
+    }
+
+    /// Returns the API addresses of a member: where gossip last saw it, and then its name.
+    pub(super) fn relay_target(&self, to: NodeId) -> RelayTarget {
+        let api = self.raft.status().membership.members.get(&to).map(|member| member.api.clone());
+        let seen_at = api.as_ref().and_then(|api| self.peers.address_book().borrow().find(to, api));
+        let addresses = seen_at.map(|address| address.to_string()).into_iter().chain(api).collect();
+        RelayTarget { from: self.node_id, to, addresses }
+    }
+}
+
+/// Waits for the leader to change, and returns whether it did. The wait is limited, because the cause of the error may also
+/// have been a broken connection.
+async fn wait_for_new_leader(status: &mut watch::Receiver<Arc<Status>>, pause: Duration) -> bool {
+    let before = leadership(status);
+    let changed = status.wait_for(|now| (now.leader, now.leading) != before);
+    // A closed channel means that the node stops, which the caller notices.
+    tokio::time::timeout(pause, changed).await.is_ok()
+}
+
+/// Reads both fields under one borrow. A second borrow during the first would deadlock with a waiting writer.
+fn leadership(status: &watch::Receiver<Arc<Status>>) -> (Option<NodeId>, Option<LeaderId>) {
+    let now = status.borrow();
+    (now.leader, now.leading)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use holdfast_core::NodeId;
+    use holdfast_raft::Status;
+    use tokio::sync::watch;
+
+    use super::leadership;
+
+    /// Enough reads for a writer to come between the parts of one, if it had any.
+    const READS: u64 = 200_000;
+
+    fn status(term: u64) -> Arc<Status> {
+        Arc::new(Status { term, ..Status::initial(NodeId::new(1).unwrap()) })
+    }
+
+    #[test]
+    fn the_leadership_can_be_read_while_it_changes() {
+        let (sender, receiver) = watch::channel(status(0));
+        let (done, all_done) = mpsc::channel();
+        let also_done = done.clone();
+        std::thread::spawn(move || {
+            (1..=READS).for_each(|term| drop(sender.send_replace(status(term))));
+            also_done.send(()).unwrap();
+        });
+        std::thread::spawn(move || {
+            (0..READS).for_each(|_| assert_eq!(leadership(&receiver), (None, None)));
+            done.send(()).unwrap();
+        });
+        for _ in 0..2 {
+            all_done.recv_timeout(Duration::from_secs(60)).expect("reader and writer wait for each other");
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Sessions, which own claims and ephemeral keys and expire unless they are renewed.
+
+use holdfast_core::domain::{
+    ClaimView, Command, Page, Rejection, SessionSpec, SessionState, SessionView, Success,
+};
+use holdfast_core::{Revision, SessionId};
+use serde::{Deserialize, Serialize};
+
+use crate::auth::{Resource, Verb};
+use crate::leases::Renewed;
+use crate::service::forward::{Lane, Operation};
+use crate::service::read::StateAt;
+use crate::service::route::Effect;
+use crate::service::write::Propose;
+use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
+
+/// Claims and keys of all sessions on one page. The first session is always listed in full.
+const LISTED_OWNED_MAX: u64 = 10_000;
+
+/// A live session and what it owns.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SessionInfo {
+    /// Its id.
+    pub id: SessionId,
+    /// Its settings.
+    pub spec: SessionSpec,
+    /// The revision that created it.
+    pub create_revision: Revision,
+    /// The time that it has left. Only the leader knows it.
+    pub remaining_ms: Option<u64>,
+    /// Its held and queued claims.
+    pub claims: Vec<ClaimView>,
+    /// The number of its ephemeral keys.
+    pub keys: u64,
+}
+
+impl StateAt<'_> {
+    pub(super) fn session_info(&self, session: SessionView) -> Result<SessionInfo> {
+        let SessionView { id, spec, create_revision, owned, .. } = session;
+        let claims = self.view.session_claims(&id)?;
+        let keys = owned.saturating_sub(claims.len() as u64);
+        Ok(SessionInfo { remaining_ms: self.remaining_ms(&id), id, spec, create_revision, claims, keys })
+    }
+}
+
+fn resource(id: &SessionId) -> Resource {
+    Resource::Session(Some(id.clone()))
+}
+
+impl Service {
+    /// Creates a session, or renews it if it exists with these settings. Also returns whether this call created it.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn create_session(
+        &self,
+        caller: &Caller,
+        id: SessionId,
+        spec: SessionSpec,
+    ) -> Result<Revised<(SessionInfo, bool)>> {
+        self.authorize(&caller.identity, Verb::Write, &[resource(&id)])?;
+        self.on_leader(caller, CreateSession { id, spec }).await
+    }
+
+    /// Renews a session. This adds no log entry.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
+        self.authorize(&caller.identity, Verb::Write, &[resource(&id)])?;
+        self.on_leader(caller, Keepalive(id)).await
+    }
+
+    /// Ends a session, and with it everything that it owns.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn end_session(&self, caller: &Caller, id: SessionId) -> Result<Revision> {
+        Ok(self
+            .write(caller, &[resource(&id)], Propose::new(Command::EndSession { id }, None))
+            .await?
+            .revision)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct CreateSession {
+    id: SessionId,
+    spec: SessionSpec,
+}
+
+impl Operation for CreateSession {
+    type Output = Revised<(SessionInfo, bool)>;
+
+    fn effect(&self) -> Effect {
+        Effect::Idempotent
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Write
+    }
+
+    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+        let (id, received_at_ms) = (self.id.clone(), leader.leases.now_ms());
+        let command = Command::CreateSession { id: id.clone(), spec: self.spec.clone() };
+        let Revised { value, revision } = leader.propose(command, None, self.effect()).await?;
+        let Success::Session { create_revision, spec, created } = value else {
+            return Err(ServiceError::unexpected(&value));
+        };
+        let mut existing = None;
+        if !created {
+            // A client counts its lease from when it sent the request, even a repeated one.
+            leader.leases.keepalive(&leader.raft, &id, received_at_ms).await?;
+            let read = leader.read_state(None, |state| match state.view.session(&id)? {
+                Some(SessionState::Live(session)) => state.session_info(session).map(Some),
+                Some(SessionState::Ended { .. }) | None => Ok(None),
+            });
+            existing = read?.value;
+        }
+        let remaining_ms = leader.leases.remaining_ms(&id);
+        let new = || SessionInfo { id, spec, create_revision, remaining_ms, claims: Vec::new(), keys: 0 };
+        Ok(Revised { value: (existing.unwrap_or_else(new), created), revision })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Keepalive(SessionId);
+
+impl Operation for Keepalive {
+    type Output = Renewed;
+
+    fn effect(&self) -> Effect {
+        Effect::Idempotent
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Lease
+    }
+
+    async fn execute(&self, leader: &Service) -> Result<Renewed> {
+        // The TTL counts from the receipt at the leader, which is no earlier than when the client sent the request.
+        Ok(leader.leases.keepalive(&leader.raft, &self.0, leader.leases.now_ms()).await?)
+    }
+}
+
+/// Reads one live session.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct GetSession(pub SessionId);
+
+impl Query for GetSession {
+    type Output = SessionInfo;
+    const NEEDS_DEADLINES: bool = true;
+
+    fn resource(&self) -> Resource {
+        resource(&self.0)
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<SessionInfo> {
+        match state.view.session(&self.0)?.ok_or(Rejection::SessionNotFound)? {
+            SessionState::Live(session) => state.session_info(session),
+            SessionState::Ended { reason, .. } => Err(Rejection::SessionExpired { reason }.into()),
+        }
+    }
+}
+
+/// Lists live sessions by id.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListSessions(pub PageRequest<SessionId>);
+
+impl Query for ListSessions {
+    type Output = Page<SessionInfo, SessionId>;
+    const IS_SCAN: bool = true;
+    const NEEDS_DEADLINES: bool = true;
+
+    fn resource(&self) -> Resource {
+        Resource::Session(None)
+    }
+
+    fn run(&self, state: &StateAt<'_>) -> Result<Page<SessionInfo, SessionId>> {
+        let found = state.view.sessions(self.0.after.as_ref(), self.0.limit)?;
+        let (mut items, mut owned, mut last) = (Vec::new(), 0, None);
+        for session in found.items {
+            owned += session.owned;
+            if LISTED_OWNED_MAX < owned && last.is_some() {
+                return Ok(Page { items, next: last });
+            }
+            last = Some(session.id.clone());
+            if session.id.as_str().starts_with(&self.0.prefix) {
+                items.push(state.session_info(session)?);
+            }
+        }
+        Ok(Page { items, next: found.next })
+    }
+}

@@ -1,0 +1,154 @@
+//! This node's view of the cluster, in the status types of the API.
+
+use holdfast_api::cluster::{
+    AccessPolicy, ClusterView, DiskRoom, DiskView, Health, MemberRole, MemberView, MembershipView,
+    NodeId as ApiNodeId, NodeView, SnapshotProgress,
+};
+use holdfast_api::gossip::GossipView;
+use holdfast_core::agreement::Standing;
+use holdfast_core::membership::{CAUGHT_UP_LAG_MAX, LIVE_ACK_MS_MAX};
+use holdfast_core::{Member, NodeId, Suffrage};
+use holdfast_peer::SOFTWARE;
+use holdfast_raft::Status;
+use holdfast_storage::space::{Fullness, Space};
+
+use crate::auth::{Policy, Resource, Verb};
+use crate::service::{Caller, Result, Revised, Service};
+
+pub(super) const fn api_id(node: NodeId) -> ApiNodeId {
+    ApiNodeId(node.as_u64())
+}
+
+impl Service {
+    /// Returns the health of all nodes as gossip reports it.
+    ///
+    /// # Errors
+    /// The caller may not read the cluster's status.
+    pub fn gossip_view(&self, caller: &Caller) -> Result<Revised<GossipView>> {
+        self.authorize(&caller.identity, Verb::Read, &[Resource::Cluster])?;
+        Ok(self.revised(self.gossip_snapshot().view.clone()))
+    }
+
+    pub(super) fn membership_view(&self) -> Revised<MembershipView> {
+        let status = self.raft.status();
+        let membership_log_id = status.membership.log_id.clone().unwrap_or_default();
+        self.revised(MembershipView { membership_log_id, members: members(self, &status) })
+    }
+
+    /// Returns this node's view of the cluster, even if it has not joined one or has no quorum.
+    ///
+    /// # Errors
+    /// The caller may not read it, or the state cannot be read.
+    pub fn cluster_status(&self, caller: &Caller) -> Result<Revised<ClusterView>> {
+        self.authorize(&caller.identity, Verb::Read, &[Resource::Cluster])?;
+        let status = self.raft.status();
+        let removed = self.raft.read(|view| view.removed_nodes())?;
+        let applied = self.raft.applied();
+        let readiness = self.readiness(&status);
+        let config = &self.config;
+        let [old, new] = match status.membership.voter_sets.as_slice() {
+            [old, new] => [old.clone(), new.clone()],
+            _ => Default::default(),
+        };
+        let ids =
+            |nodes: std::collections::BTreeSet<NodeId>| nodes.into_iter().map(api_id).collect::<Vec<_>>();
+        let view = ClusterView {
+            cluster_id: self.data.cluster_id(),
+            node_id: api_id(self.node_id),
+            name: config.name.clone(),
+            leader: readiness.leader().map(api_id),
+            term: status.term,
+            phase: readiness.phase(),
+            revision: applied.revision.as_u64(),
+            applied_index: applied.index.unwrap_or(0),
+            membership_log_id: status.membership.log_id.clone(),
+            members: members(self, &status),
+            this_node: NodeView {
+                id: api_id(self.node_id),
+                name: config.name.clone(),
+                api: config.api_advertised.clone(),
+                peer: config.peer_advertised.clone(),
+                gossip: config.gossip_advertised.clone(),
+                ops: config.ops_advertised.clone(),
+            },
+            // This is the policy for data, which admin tokens do not guard.
+            policy: match &self.policy {
+                Policy::Open | Policy::Administered(_) => AccessPolicy::Open,
+            },
+            disk: Some(disk(self.data.space())),
+            joint: status.membership.is_joint().then(|| [ids(old), ids(new)]),
+            removed: removed.into_iter().map(api_id).collect(),
+            quorum_ack_ms: status.quorum_ack_ms(),
+            snapshot_progress: self
+                .raft
+                .arriving()
+                .map(|bytes| SnapshotProgress { bytes_done: bytes.done, bytes_total: bytes.total }),
+            version: Some(version(SOFTWARE)),
+        };
+        Ok(Revised { value: view, revision: applied.revision })
+    }
+}
+
+fn disk(Space { fullness, free_bytes, reserve_bytes, is_low: _ }: Space) -> DiskView {
+    let room = match fullness {
+        Fullness::Ample => DiskRoom::Ample,
+        Fullness::Reserve => DiskRoom::Reserve,
+        Fullness::Spent => DiskRoom::Spent,
+        Fullness::Exhausted => DiskRoom::Exhausted,
+    };
+    DiskView { room, free_bytes, reserve_bytes }
+}
+
+/// Returns the version in the software name that a node reports.
+fn version(software: &str) -> String {
+    software.rsplit_once('/').map_or(software, |(_, version)| version).to_owned()
+}
+
+fn role(status: &Status, node: NodeId, member: &Member) -> MemberRole {
+    if status.membership.is_voter(node) {
+        return MemberRole::Voter;
+    }
+    match member.suffrage {
+        Suffrage::Voter => MemberRole::Learner,
+        Suffrage::Observer => MemberRole::Observer,
+    }
+}
+
+fn members(service: &Service, status: &Status) -> Vec<MemberView> {
+    let leads = status.leading.is_some();
+    let last = status.last_log_index.unwrap_or(0);
+    let member = |(node, member): (&NodeId, &Member)| {
+        let own = *node == status.node;
+        let matched = if own { Some(last) } else { status.matched.get(node).copied().flatten() };
+        let last_ack_ms = if own { Some(0) } else { status.last_ack_ms(*node) };
+        let lag = last.saturating_sub(matched.unwrap_or(0));
+        let consistency = service.raft.consistency_of(*node);
+        let health = match last_ack_ms {
+            Some(ms) if ms <= LIVE_ACK_MS_MAX && consistency == Some(Standing::Differs) => {
+                Health::StateDiffers
+            }
+            Some(ms) if ms <= LIVE_ACK_MS_MAX && lag <= CAUGHT_UP_LAG_MAX => Health::Ok,
+            Some(ms) if ms <= LIVE_ACK_MS_MAX => Health::Lagging,
+            Some(_) | None => Health::Unreachable,
+        };
+        MemberView {
+            id: api_id(*node),
+            name: member.name.clone(),
+            role: role(status, *node, member),
+            api: member.api.clone(),
+            peer: member.peer.clone(),
+            gossip: member.gossip.clone(),
+            matched_index: if leads { matched } else { None },
+            lag: leads.then_some(lag),
+            health: leads.then_some(health),
+            last_ack_ms: if leads { last_ack_ms } else { None },
+            version: if own {
+                Some(version(SOFTWARE))
+            } else {
+                service.peers.software_of(*node).filter(|_| leads).map(|software| version(&software))
+            },
+            state_hash_ok: consistency.map(|consistency| consistency == Standing::Agrees),
+        }
+    };
+    status.membership.members.iter().map(member).collect()
+}

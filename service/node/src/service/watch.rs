@@ -1,0 +1,270 @@
+//! Opens watches of config keys, locks, elections and sessions.
+//!
+//! The node that received the request serves the watch from its own state. It asks the leader only where the watch begins, and
+//! only if it cannot tell: a watch that resumes after a revision that this node has needs no leader to start.
+
+use holdfast_core::Revision;
+use holdfast_core::domain::{Rejection, SessionState};
+use holdfast_raft::Handle;
+
+use crate::auth::{Resource, Verb};
+use crate::service::{Caller, LockInfo, Result, Service, ServiceError, SessionInfo};
+use crate::watch::{First, Listing, Origin, Standing, Start, Stream, Subject};
+
+/// The position at which a watch begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WatchFrom {
+    /// After every write that was acknowledged before the request.
+    Now,
+    /// With the current state.
+    State,
+    /// After a revision.
+    After {
+        /// The last revision that the client has.
+        revision: Revision,
+        /// The history that the revision belongs to, if the client knows it.
+        history: Option<u64>,
+    },
+}
+
+/// The state with which a watch begins. Config keys are listed in the stream instead.
+#[derive(Debug)]
+pub enum InitialState {
+    /// A lock or an election.
+    Lock(LockInfo),
+    /// A session.
+    Session(SessionInfo),
+}
+
+/// An open watch.
+pub struct OpenWatch {
+    /// The id of the history that its revisions belong to.
+    pub history: u64,
+    /// The revision after which its changes begin.
+    pub after: Revision,
+    /// The state at that revision, if the client asked for it.
+    pub initial: Option<InitialState>,
+    /// Its frames.
+    pub stream: Stream<Handle>,
+}
+
+/// This node's knowledge of the subject of a watch.
+struct SubjectState {
+    standing: Standing,
+    /// `None` if the subject is no session, or an unknown one.
+    session: Option<SessionState>,
+    initial: Option<InitialState>,
+}
+
+impl Service {
+    /// Opens a watch. A `stale` one begins at this node's revision, without asking the leader.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn watch(
+        &self,
+        caller: &Caller,
+        subject: Subject,
+        from: WatchFrom,
+        stale: bool,
+    ) -> Result<OpenWatch> {
+        self.authorize(&caller.identity, Verb::Read, &resources(&subject))?;
+        let full = || {
+            ServiceError::Overloaded("too many watch streams on this node; retry on another node".to_owned())
+        };
+        let permit = self.feed.admit(self.config.streams_max).ok_or_else(full)?;
+        let must_confirm = match from {
+            WatchFrom::Now | WatchFrom::State => !stale,
+            WatchFrom::After { revision, .. } => {
+                self.revision() < revision || (!stale && self.drain.is_isolated())
+            }
+        };
+        let mut confirmed = None;
+        if must_confirm {
+            let newest = self.confirmed_revision(caller).await?;
+            if let WatchFrom::After { revision, history } = from
+                && newest < revision
+            {
+                if let Some(history) = history {
+                    // Revisions of different histories cannot be compared.
+                    self.reach(newest).await?;
+                    if history != self.subject_state(&subject, from)?.standing.history {
+                        return Err(ServiceError::HistoryChanged);
+                    }
+                }
+                return Err(Rejection::FutureRevision { revision: newest }.into());
+            }
+            self.reach(newest).await?;
+            confirmed = Some(newest);
+        }
+        let mut state = self.subject_state(&subject, from)?;
+        if state.is_absent(&subject) && confirmed.is_none() && !stale {
+            // Only the leader can confirm that the subject does not exist.
+            self.reach(self.confirmed_revision(caller).await?).await?;
+            state = self.subject_state(&subject, from)?;
+        }
+        let start = start(subject, from, confirmed, &state)?;
+        let (history, after) = (start.origin.history, start.after);
+        let stream = Stream::new(&self.feed, permit, self.raft.clone(), self.drain.clone(), start);
+        Ok(OpenWatch { history, after, initial: state.initial, stream })
+    }
+
+    fn subject_state(&self, subject: &Subject, from: WatchFrom) -> Result<SubjectState> {
+        let read = self.read_state(None, |state| {
+            let session = if let Subject::Session(id) = subject { state.view.session(id)? } else { None };
+            let initial = match (from, subject, &session) {
+                (WatchFrom::State, Subject::Lock(lock), _) => {
+                    Some(InitialState::Lock(state.lock_info(lock)?))
+                }
+                (WatchFrom::State, _, Some(SessionState::Live(session))) => {
+                    Some(InitialState::Session(state.session_info(session.clone())?))
+                }
+                _ => None,
+            };
+            Ok(SubjectState { standing: Standing::of(state.view, subject)?, session, initial })
+        });
+        Ok(read?.value)
+    }
+}
+
+fn resources(subject: &Subject) -> Vec<Resource> {
+    match subject {
+        Subject::Config { namespace, prefixes } => prefixes
+            .as_slice()
+            .iter()
+            .map(|prefix| Resource::Keys(namespace.clone(), prefix.clone()))
+            .collect(),
+        Subject::Lock(lock) => vec![Resource::Lock(lock.clone())],
+        Subject::Session(id) => vec![Resource::Session(Some(id.clone()))],
+    }
+}
+
+impl SubjectState {
+    /// Returns whether this node lacks the session or the namespace of the subject.
+    const fn is_absent(&self, subject: &Subject) -> bool {
+        match subject {
+            Subject::Config { .. } | Subject::Lock(_) => self.standing.created.is_none(),
+            Subject::Session(_) => self.session.is_none(),
+        }
+    }
+}
+
+/// Returns where the stream begins, if that position is available.
+fn start(
+    subject: Subject,
+    from: WatchFrom,
+    confirmed: Option<Revision>,
+    state: &SubjectState,
+) -> Result<Start> {
+    let Standing { revision, history, created, oldest } = state.standing;
+    let created = created.ok_or(Rejection::NamespaceNotFound)?;
+    let after = match from {
+        WatchFrom::Now => confirmed.unwrap_or(revision),
+        WatchFrom::State => revision,
+        WatchFrom::After { history: Some(other), .. } if other != history => {
+            return Err(ServiceError::HistoryChanged);
+        }
+        WatchFrom::After { revision, .. } => revision,
+    };
+    if let Subject::Session(_) = &subject {
+        check_session(state.session.as_ref(), from, after)?;
+    }
+    if after.next() < oldest {
+        return Err(ServiceError::WatchCompacted(oldest));
+    }
+    let first = match (from, &subject) {
+        (WatchFrom::State, Subject::Config { .. }) => First::Listing(Listing::at(revision)),
+        (WatchFrom::State, Subject::Lock(_) | Subject::Session(_)) => First::Changes,
+        (WatchFrom::Now | WatchFrom::After { .. }, _) => First::Cursor,
+    };
+    Ok(Start { origin: Origin { subject, history, created }, after, first })
+}
+
+/// Only a client that has not seen the end of an ended session can watch it.
+fn check_session(state: Option<&SessionState>, from: WatchFrom, after: Revision) -> Result<()> {
+    match (state, from) {
+        (Some(SessionState::Live(_)), _) => Ok(()),
+        (Some(SessionState::Ended { revision, .. }), WatchFrom::After { .. }) if after < *revision => Ok(()),
+        (Some(SessionState::Ended { reason, .. }), _) => {
+            Err(Rejection::SessionExpired { reason: *reason }.into())
+        }
+        (None, _) => Err(Rejection::SessionNotFound.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_core::NamespaceName;
+    use holdfast_core::domain::{EndReason, Rejection, SessionState};
+
+    use super::{Revision, ServiceError, Standing, SubjectState, WatchFrom, check_session, start};
+    use crate::watch::{First, Prefixes, Subject};
+
+    fn keys() -> Subject {
+        let namespace = NamespaceName::default_namespace();
+        Subject::Config { namespace, prefixes: Prefixes::new(Vec::new()) }
+    }
+
+    fn seen(created: u64, oldest: u64) -> SubjectState {
+        let standing = Standing {
+            revision: Revision::new(100),
+            history: 7,
+            created: Some(Revision::new(created)),
+            oldest: Revision::new(oldest),
+        };
+        SubjectState { standing, session: None, initial: None }
+    }
+
+    fn after(revision: u64) -> WatchFrom {
+        WatchFrom::After { revision: Revision::new(revision), history: None }
+    }
+
+    fn begins(wanted: WatchFrom, seen: &SubjectState) -> Result<u64, ServiceError> {
+        let started = start(keys(), wanted, Some(Revision::new(90)), seen);
+        started.map(|start| start.after.as_u64())
+    }
+
+    #[test]
+    fn a_stream_begins_after_what_was_confirmed_and_not_after_what_came_meanwhile() {
+        assert_eq!(begins(WatchFrom::Now, &seen(1, 1)), Ok(90));
+        assert_eq!(begins(WatchFrom::State, &seen(1, 1)), Ok(100));
+    }
+
+    #[test]
+    fn the_oldest_revision_can_be_watched_from_and_none_before_it() {
+        assert_eq!(begins(after(49), &seen(1, 50)), Ok(49));
+        assert_eq!(begins(after(48), &seen(1, 50)), Err(ServiceError::WatchCompacted(Revision::new(50))));
+    }
+
+    #[test]
+    fn a_position_in_another_history_is_rejected() {
+        let wanted = |history| WatchFrom::After { revision: Revision::new(60), history: Some(history) };
+        assert_eq!(begins(wanted(7), &seen(1, 1)), Ok(60));
+        assert_eq!(begins(wanted(8), &seen(1, 1)), Err(ServiceError::HistoryChanged));
+    }
+
+    #[test]
+    fn only_a_config_watch_from_the_state_begins_with_a_listing() {
+        let listed = start(keys(), WatchFrom::State, None, &seen(1, 1)).unwrap();
+        assert!(matches!(listed.first, First::Listing(_)));
+        let resumed = start(keys(), after(50), None, &seen(1, 1)).unwrap();
+        assert!(matches!(resumed.first, First::Cursor));
+    }
+
+    #[test]
+    fn an_ended_session_can_be_watched_only_from_before_its_end() {
+        let ended = SessionState::Ended { reason: EndReason::Expired, revision: Revision::new(60) };
+        let refused = |wanted, at: u64| check_session(Some(&ended), wanted, Revision::new(at));
+        assert_eq!(refused(after(59), 59), Ok(()));
+        assert_eq!(
+            refused(after(60), 60),
+            Err(Rejection::SessionExpired { reason: EndReason::Expired }.into())
+        );
+        assert_eq!(
+            refused(WatchFrom::Now, 10),
+            Err(Rejection::SessionExpired { reason: EndReason::Expired }.into())
+        );
+        let unknown = check_session(None, WatchFrom::Now, Revision::ZERO);
+        assert_eq!(unknown, Err(Rejection::SessionNotFound.into()));
+    }
+}

@@ -1,0 +1,119 @@
+//! Writes that are one log entry and nothing else.
+
+use std::time::Duration;
+
+use holdfast_core::Revision;
+use holdfast_core::domain::{
+    Command, DeleteConfig, Guard, LockRef, Precondition, PutConfig, Rejection, ReplayKey, RollbackConfig,
+    Success,
+};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use serde::{Deserialize, Serialize};
+
+use crate::auth::{Resource, Verb};
+use crate::service::forward::{Lane, Operation};
+use crate::service::route::Effect;
+use crate::service::{Caller, Result, Revised, Service, ServiceError};
+
+/// Proposes a command.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Propose {
+    pub(super) command: Command,
+    pub(super) replay: Option<ReplayKey>,
+    /// See [`WriteOptions::one_of`](crate::service::WriteOptions::one_of).
+    pub(super) one_of: Vec<Revision>,
+}
+
+impl Propose {
+    pub(super) const fn new(command: Command, replay: Option<ReplayKey>) -> Self {
+        Self { command, replay, one_of: Vec::new() }
+    }
+
+    /// Returns whether the command ends something by its id.
+    const fn is_release(&self) -> bool {
+        matches!(self.command, Command::Release { .. } | Command::EndSession { .. })
+    }
+}
+
+impl Operation for Propose {
+    type Output = Revised<Success>;
+
+    fn effect(&self) -> Effect {
+        if self.replay.is_some() || self.is_release() { Effect::Idempotent } else { Effect::Once }
+    }
+
+    fn lane(&self) -> Lane {
+        if self.is_release() { Lane::Release } else { Lane::Write }
+    }
+
+    async fn execute(&self, leader: &Service) -> Result<Revised<Success>> {
+        let mut command = self.command.clone();
+        if !self.one_of.is_empty() {
+            Box::pin(leader.select_precondition(&mut command, &self.one_of)).await?;
+        }
+        if seeded_bugs::active(SeededBug::GuardBeforePropose)
+            && let Command::PutConfig(put) = &mut command
+        {
+            Box::pin(leader.check_guard_early(put)).await?;
+        }
+        leader.propose(command, self.replay, self.effect()).await
+    }
+}
+
+impl Service {
+    /// Authorizes a write of `resources`, and executes it on the leader.
+    pub(super) async fn write(
+        &self,
+        caller: &Caller,
+        resources: &[Resource],
+        write: Propose,
+    ) -> Result<Revised<Success>> {
+        self.authorize(&caller.identity, Verb::Write, resources)?;
+        self.on_leader(caller, write).await
+    }
+
+    /// Proposes a command on this node, and waits until it is applied.
+    pub(super) async fn propose(
+        &self,
+        command: Command,
+        replay: Option<ReplayKey>,
+        effect: Effect,
+    ) -> Result<Revised<Success>> {
+        let applied = self.raft.propose(command, replay).await;
+        let applied = applied.map_err(|error| ServiceError::of_proposal(error, effect != Effect::Once))?;
+        match applied.outcome {
+            Ok(value) => Ok(Revised { value, revision: applied.revision }),
+            Err(rejection) if replay.is_some() => Err(ServiceError::RejectedUnderKey(Box::new(rejection))),
+            Err(rejection) => Err(rejection.into()),
+        }
+    }
+
+    /// Makes one of several revisions the precondition, because a log entry can carry only one: the key's current revision,
+    /// or else the newest. The state machine checks it, so a concurrent write can make the request fail, but never succeed
+    /// wrongly.
+    async fn select_precondition(&self, command: &mut Command, revisions: &[Revision]) -> Result<()> {
+        if let Command::PutConfig(PutConfig { namespace, key, precondition, .. })
+        | Command::DeleteConfig(DeleteConfig { namespace, key, precondition, .. })
+        | Command::RollbackConfig(RollbackConfig { namespace, key, precondition, .. }) = command
+        {
+            self.raft.confirm_leadership().await?;
+            let item = self.raft.read(|view| view.config_get(namespace, key))?;
+            let current = item.map(|item| item.mod_revision).filter(|current| revisions.contains(current));
+            let selected = current.or_else(|| revisions.iter().copied().max());
+            *precondition = Precondition::ModRevision(selected.unwrap_or(Revision::ZERO));
+        }
+        Ok(())
+    }
+
+    /// A seeded bug: the guard is checked before the entry is proposed, and not when it is applied.
+    async fn check_guard_early(&self, put: &mut PutConfig) -> Result<()> {
+        let Some(Guard { lock, token }) = put.guard.take() else { return Ok(()) };
+        let lock = LockRef { namespace: put.namespace.clone(), lock };
+        let holders = self.raft.read(|view| view.lock(&lock, 0))?.holders;
+        if holders.iter().all(|holder| holder.token != token) {
+            return Err(Rejection::StaleToken { held: holders.first().map(|holder| holder.token) }.into());
+        }
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        Ok(())
+    }
+}

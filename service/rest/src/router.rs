@@ -1,0 +1,193 @@
+//! The routes of the REST API, and the middleware that every request passes through.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodRouter, get, post, put};
+use holdfast_api::claims::ContestKind;
+use holdfast_api::{ErrorCode, header};
+use holdfast_core::NodeId;
+use holdfast_node::metrics::RequestLabels;
+use holdfast_node::service::Service;
+use tracing::Instrument;
+
+use crate::error::{self, ApiError};
+use crate::explain::Explaining;
+use crate::respond::node_header;
+use crate::{
+    App, admission, backup, browser, claims, cluster, config, elections, history, lock_sets, locks,
+    namespaces, openapi, pages, request, sessions, txn, unread_body, watch,
+};
+
+/// The header values that name this node and its cluster, built once.
+pub(crate) struct NodeHeaders {
+    served_by: HeaderValue,
+    /// Set at the first response after the node has joined a cluster.
+    cluster: OnceLock<HeaderValue>,
+}
+
+impl NodeHeaders {
+    pub(crate) fn of(node: NodeId) -> Self {
+        Self { served_by: node_header(node), cluster: OnceLock::new() }
+    }
+
+    fn cluster(&self, service: &Service) -> Option<HeaderValue> {
+        if let Some(known) = self.cluster.get() {
+            return Some(known.clone());
+        }
+        let cluster = HeaderValue::from_str(&service.cluster_id()?).ok()?;
+        Some(self.cluster.get_or_init(|| cluster).clone())
+    }
+}
+
+/// The routes of the REST API. They are a list, because a router cannot enumerate its routes.
+pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
+    let namespace = "/v1/namespaces/{namespace}";
+    let lock = "/v1/namespaces/{namespace}/locks/{lock}";
+    let election = "/v1/namespaces/{namespace}/elections/{election}";
+    let at = |path: &str, methods| (path.to_owned(), methods);
+    vec![
+        at("/v1/namespaces", get(namespaces::list)),
+        at(namespace, put(namespaces::put).get(namespaces::get).delete(namespaces::delete)),
+        at("/v1/sessions", get(sessions::list).post(sessions::post)),
+        at("/v1/sessions/{session}", put(sessions::put).get(sessions::get).delete(sessions::delete)),
+        at("/v1/sessions/{session}/keepalive", post(sessions::keepalive)),
+        at("/v1/sessions/{session}/events", get(watch::session)),
+        at(&format!("{namespace}/locks"), get(locks::list)),
+        at(lock, get(locks::get)),
+        at(&format!("{lock}/force-release"), post(locks::force_release)),
+        at(&format!("{lock}/events"), watch::contest(ContestKind::Lock)),
+        at(&format!("{lock}/claims"), claims::all(ContestKind::Lock)),
+        at(&format!("{lock}/claims/{{claim}}"), claims::one(ContestKind::Lock)),
+        at(
+            &format!("{namespace}/lock-sets/{{claim}}"),
+            put(lock_sets::put).get(lock_sets::get).delete(lock_sets::delete),
+        ),
+        at(election, get(elections::get)),
+        at(&format!("{election}/value"), put(elections::proclaim)),
+        at(&format!("{election}/events"), watch::contest(ContestKind::Election)),
+        at(&format!("{election}/candidates"), claims::all(ContestKind::Election)),
+        at(&format!("{election}/candidates/{{claim}}"), claims::one(ContestKind::Election)),
+        at(&format!("{namespace}/watch"), get(watch::config)),
+        at(&format!("{namespace}/config"), get(config::list)),
+        at(&format!("{namespace}/config/{{*key}}"), get(config::get).put(config::put).delete(config::delete)),
+        at(&format!("{namespace}/history/{{*key}}"), get(history::list)),
+        at(&format!("{namespace}/diff/{{*key}}"), get(history::diff)),
+        at(&format!("{namespace}/rollback/{{*key}}"), post(history::rollback)),
+        at(&format!("{namespace}/txn"), post(txn::post)),
+        at("/v1/cluster", get(cluster::status)),
+        at("/v1/cluster/gossip", get(cluster::gossip)),
+        at("/v1/cluster/bootstrap", post(cluster::bootstrap)),
+        at("/v1/cluster/members", post(cluster::add)),
+        at("/v1/cluster/members/{id}", axum::routing::delete(cluster::remove)),
+        at("/v1/cluster/members/{id}/address", put(cluster::set_address)),
+        at("/v1/cluster/members/{id}/promote", post(cluster::promote)),
+        at("/v1/cluster/members/{id}/rebuild", post(cluster::rebuild)),
+        at("/v1/cluster/transfer-leader", post(cluster::transfer)),
+        at("/v1/cluster/snapshot", get(backup::get)),
+        at("/errors", get(pages::to_index)),
+        at("/errors/", get(pages::index)),
+        at("/errors/{code}", get(pages::show)),
+        at("/openapi.json", get(openapi::show)),
+        at("/docs", get(openapi::to_page)),
+        at("/docs/", get(openapi::index)),
+        at("/docs/{file}", get(openapi::file)),
+    ]
+}
+
+/// Returns the routes with their middleware.
+pub(crate) fn router(app: Arc<App>) -> Explaining {
+    let conditions = axum::middleware::from_fn(request::conditions::reject_unsupported);
+    let routes = routes().into_iter().fold(Router::new(), |router, (path, methods)| {
+        router.route(&path, methods.route_layer(conditions.clone()))
+    });
+    let routes = routes
+        .fallback(no_route)
+        .layer(axum::middleware::from_fn_with_state(app.service.config().hosts, browser::guard))
+        .layer(axum::middleware::from_fn_with_state(Arc::clone(&app), around))
+        .layer(axum::middleware::from_fn(unread_body::discard_or_close))
+        .with_state(app);
+    Explaining::new(routes)
+}
+
+async fn no_route(request: Request) -> ApiError {
+    ApiError::new(ErrorCode::RouteNotFound, request::target::no_route(request.uri().path()))
+}
+
+/// Returns the request's id: the client's if it is usable, else a new one.
+fn request_id(request: &Request) -> String {
+    let given = request.headers().get(header::REQUEST_ID).and_then(|value| value.to_str().ok());
+    match given {
+        Some(id) if !id.is_empty() && id.len() <= 128 && id.bytes().all(|b| b.is_ascii_graphic()) => {
+            id.to_owned()
+        }
+        Some(_) | None => format!("{:016x}", rand::random::<u64>()),
+    }
+}
+
+/// Middleware that gives a request its id, span and metrics, and its response the common headers.
+async fn around(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
+    let began = std::time::Instant::now();
+    let id = request_id(&request);
+    let id_header = HeaderValue::from_str(&id).expect("a request id is visible ASCII");
+    request.headers_mut().insert(header::REQUEST_ID, id_header.clone());
+    let method = request.method().clone();
+    let matched = request.extensions().get::<axum::extract::MatchedPath>().cloned();
+    let route = matched.as_ref().map_or("unmatched", axum::extract::MatchedPath::as_str);
+    // At debug level, so that it costs nothing otherwise.
+    let span = tracing::debug_span!("request", request_id = %id, node = %app.service.node_id(), method = %method, route);
+    let in_flight = app.service.metrics().request_began();
+    let mut response = if is_for_another(&app, &request) {
+        error::no_leader(
+            "the request was forwarded to a different node that previously had this address; nothing was \
+             changed",
+        )
+        .into_response()
+    } else if let Err(closed) = app.service.check_open()
+        && !route.starts_with("/v1/cluster")
+    {
+        ApiError::from(closed).into_response()
+    } else {
+        admission::admit(&app.service, request, route, next).instrument(span.clone()).await
+    };
+    drop(in_flight);
+    if is_router_rejection(&response) {
+        response = ApiError::new(ErrorCode::InvalidName, "the percent-decoded path is not valid UTF-8")
+            .into_response();
+    }
+    let headers = response.headers_mut();
+    headers.insert(header::REQUEST_ID, id_header);
+    if !headers.contains_key(header::SERVED_BY) {
+        headers.insert(header::SERVED_BY, app.headers.served_by.clone());
+    }
+    if let Some(cluster) = app.headers.cluster(&app.service) {
+        headers.insert(header::CLUSTER_ID, cluster);
+    }
+    if !headers.contains_key(header::REVISION) {
+        headers.insert(header::REVISION, HeaderValue::from(app.service.revision().as_u64()));
+    }
+    // Behind a load balancer, a client that keeps its connection never reaches another node.
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE || app.service.is_out_of_service() {
+        response.headers_mut().insert(http::header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    let status = response.status().as_u16();
+    span.in_scope(|| tracing::debug!(status, elapsed_ms = began.elapsed().as_millis(), "request completed"));
+    app.service.metrics().request_ended(RequestLabels::new(method.as_str(), route, status), began.elapsed());
+    response
+}
+
+/// Returns whether another node relayed the request to a third one, which had this address before.
+fn is_for_another(app: &App, request: &Request) -> bool {
+    request.headers().get(header::FORWARDED_TO).is_some_and(|meant| *meant != app.headers.served_by)
+}
+
+/// Returns whether the router rejected the path before a handler saw it, which it does in plain text.
+fn is_router_rejection(response: &Response) -> bool {
+    let content_type = response.headers().get(axum::http::header::CONTENT_TYPE);
+    response.status() == StatusCode::BAD_REQUEST
+        && content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain"))
+}

@@ -1,0 +1,46 @@
+//! Starts a node together with its front ends: the REST API and the ops port.
+
+use std::sync::Arc;
+
+use holdfast_node::config::NodeConfig;
+use holdfast_node::{ListenError, Node, PeerListeners, listen};
+use holdfast_rest::{App, OpsPort};
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+/// The bound sockets of a node that is not serving yet.
+pub(crate) struct Listeners {
+    api: TcpListener,
+    ops: TcpListener,
+    peers: PeerListeners,
+}
+
+impl Listeners {
+    /// Binds the sockets, without writing anything to disk.
+    pub(crate) fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
+        Ok(Self {
+            api: listen("api-addr", config.api_addr)?,
+            ops: listen("ops-addr", config.ops_addr)?,
+            peers: PeerListeners::bind(config)?,
+        })
+    }
+}
+
+/// Starts a node on its sockets. After an error, nothing was changed.
+pub(crate) async fn start(listeners: Listeners, config: NodeConfig) -> Result<Node, Fatal> {
+    let Listeners { api, ops, peers } = listeners;
+    let stop = CancellationToken::new();
+    // A start that fails closes the ops port.
+    let starting = stop.clone().drop_guard();
+    let ops = OpsPort::open(ops, config.hosts, stop.clone()).map_err(|error| {
+        Fatal::new(ExitReason::ConsensusStopped, format!("cannot start the thread for the ops port: {error}"))
+    })?;
+    let mut node = Node::start(config, peers, stop.clone()).await?;
+    let app = App::new(Arc::clone(node.service()));
+    // First, so that a client that has a response from the API also finds the metrics.
+    node.spawn_front_end(ops.attach(&app));
+    node.spawn_front_end(app.serve(api, stop));
+    starting.disarm();
+    Ok(node)
+}
