@@ -1,39 +1,43 @@
-//! Whose state differs from the others'. Pure: the caller says what the members say of theirs.
+//! The consistency check: finds the members whose state differs from the others'. It is a pure
+//! function of the state hashes that the members report.
 //!
-//! Replicas that applied the same entries are equal byte for byte. One that is not was damaged: by its disk, its memory or a
-//! defect of the program. Nobody knows the right state, so the voters decide: only a strict majority that agrees proves
-//! somebody wrong. Less than that proves only that something is wrong.
+//! Replicas that applied the same entries are identical byte for byte. One that differs was
+//! corrupted by its disk, its memory or a bug. No node knows the correct state, so the voters
+//! decide: only a strict majority that agrees proves a member wrong. Any lesser disagreement proves
+//! only that some member is wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::NodeId;
 use crate::domain::StateHash;
 
-/// What a member says of its state.
+/// A member's report of its state hashes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Testimony {
-    /// Whether it has found its rows to be other ones than it wrote. It then speaks for no hash any more.
+    /// Whether the member found that its rows differ from those it wrote. Its hashes then count for
+    /// nothing.
     pub is_damaged: bool,
-    /// Its hash after the entry at some log indexes.
+    /// The state hash after the entry at each of several log indexes.
     pub hashes: BTreeMap<u64, StateHash>,
 }
 
-/// How the state of a member stands to those of the others.
+/// The result of the consistency check for one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// It is the one that a strict majority of the voters has.
+    /// Its state equals that of a strict majority of the voters.
     Agrees,
-    /// It is damaged or differs from another one, and no strict majority says which is right.
+    /// It is damaged or differs from another member, and no strict majority decides which is right.
     Disputed,
-    /// A strict majority of the voters agrees on another one.
+    /// A strict majority of the voters agrees on a different state.
     Differs,
 }
 
-/// What can be said of each member, by the newest log index at which a majority agrees; nothing of those whom nobody can be
-/// compared with. While the voters change, a majority of the old ones and of the new ones must agree.
+/// Evaluates each member at the newest log index at which a majority agrees. Members that cannot be
+/// compared with any other are omitted. In a joint configuration, majorities of both the old and
+/// the new voters must agree.
 ///
-/// Who is not proved wrong is disputed as soon as it differs from another such member at a newer index: the majority may just
-/// have fallen apart.
+/// A member that is not proved wrong becomes disputed as soon as it differs from another such
+/// member at a newer index, because the majority may just have diverged.
 #[must_use]
 pub fn judge(
     voter_sets: &[BTreeSet<NodeId>],
@@ -67,7 +71,7 @@ pub fn judge(
     standings
 }
 
-/// The hash that a strict majority of each set of voters has.
+/// Returns the hash that a strict majority of every voter set reports.
 fn agreed(
     voter_sets: &[BTreeSet<NodeId>],
     hashes: &BTreeMap<NodeId, Option<StateHash>>,
@@ -82,7 +86,7 @@ fn agreed(
     hashes.values().flatten().copied().find(|hash| is_agreed(*hash))
 }
 
-/// Those who are damaged, and all others as soon as two of them differ.
+/// Returns the damaged members, and all others too if any two of them differ.
 fn disputing(hashes: &BTreeMap<NodeId, Option<StateHash>>) -> impl Iterator<Item = NodeId> {
     let different: BTreeSet<StateHash> = hashes.values().flatten().copied().collect();
     let all = 1 < different.len();
@@ -97,7 +101,7 @@ mod tests {
     use crate::NodeId;
     use crate::domain::StateHash;
 
-    /// What a member says at one index.
+    /// A member's report at one index.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     enum Says {
         Nothing,
@@ -129,7 +133,7 @@ mod tests {
         testimony
     }
 
-    /// Every way in which so many members can say one of these.
+    /// Returns all assignments of `choices` to `members` members.
     fn worlds<T: Copy>(members: usize, choices: &[T]) -> Vec<Vec<T>> {
         (0..members).fold(vec![Vec::new()], |worlds, _| {
             let longer = worlds.iter().flat_map(|world| choices.iter().map(move |choice| (world, *choice)));
@@ -137,7 +141,7 @@ mod tests {
         })
     }
 
-    /// The rule in other words, for one index.
+    /// Restates the rule independently, for one index.
     fn expected(world: &[Says], voters: usize, member: usize) -> Option<Standing> {
         let supporters = |hash| world[..voters].iter().filter(|says| **says == Says::Hash(hash)).count();
         let right = (1..=3).find(|hash| voters / 2 < supporters(*hash));
@@ -158,7 +162,7 @@ mod tests {
     fn only_a_strict_majority_of_the_voters_proves_a_member_wrong() {
         let mut differing = 0;
         for voters in 1..=5 {
-            // One more copies the log and does not vote.
+            // Add a learner.
             for world in worlds(voters + usize::from(voters < 5), &ALL) {
                 let said =
                     world.iter().enumerate().map(|(number, says)| (node(number), testimony(&[(7, *says)])));
@@ -200,7 +204,7 @@ mod tests {
             (node(0), testimony(&[(1, Says::Hash(1)), (2, Says::Hash(2))])),
             (node(1), testimony(&[(1, Says::Hash(1)), (2, Says::Hash(2))])),
             (node(2), testimony(&[(1, Says::Hash(3)), (2, Says::Hash(2))])),
-            // It lags, and is compared where it is.
+            // This member lags, and is compared at its own index.
             (node(3), testimony(&[(1, Says::Hash(3))])),
         ]);
         let standings = judge(&[nodes(0..3)], &said);
@@ -219,7 +223,8 @@ mod tests {
         assert_eq!(said([&apart[0], &apart[1], &apart[2]]), [Standing::Disputed; 3]);
         let again = apart.map(|[old, new]| [old, new, (3, Says::Hash(1))]);
         assert_eq!(said([&again[0], &again[1], &again[2]]), [Standing::Agrees; 3]);
-        // Who is proved wrong disputes nothing, although the second of the others has nothing to say yet.
+        // A member that is proved wrong cannot dispute the others, even though one of them has not
+        // reported yet.
         let wrong = [(1, Says::Hash(2)), (2, Says::Hash(2))];
         let expected = [Standing::Agrees, Standing::Agrees, Standing::Differs];
         assert_eq!(said([&[together, (2, Says::Hash(3))], &[together], &wrong]), expected);

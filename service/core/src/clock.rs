@@ -1,8 +1,9 @@
-//! Replicated time: a counter of milliseconds that only entries move.
+//! Replicated time: a millisecond counter that only log entries advance.
 
 use serde::{Deserialize, Serialize};
 
-/// The replicated clock: the last value plus the leader's monotonic time since that was applied. Never a wall clock.
+/// The replicated clock. The leader computes it as the last applied value plus the monotonic time
+/// since then. It never depends on a wall clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogTime(u64);
 
@@ -22,7 +23,7 @@ impl LogTime {
         self.0
     }
 
-    /// This time and `ms` more.
+    /// Returns this time plus `ms`.
     #[must_use]
     pub const fn after_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))

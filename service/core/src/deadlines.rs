@@ -1,21 +1,27 @@
-//! The leader's deadlines: when sessions and waits end unless somebody renews them.
+//! The leader's deadlines: the times at which sessions and waits expire unless they are renewed.
 //!
-//! Sans-IO: time is a parameter, the leader's monotonic clock in milliseconds. Nothing here ends anything; what is due is
-//! named in an `Expire` proposal, and only that entry ends it. The shell that owns this calls, in this order,
+//! This module does no I/O; time is a parameter, the leader's monotonic clock in milliseconds. It
+//! ends nothing itself: it lists what is due in an `Expire` proposal, and only applying that entry
+//! ends it. The owner calls, in this order:
 //!
-//! 1. `rebuild` when the first entry of its leadership is applied: whatever an earlier leader counted is forgotten, and
-//!    every session has its full time to live again;
-//! 2. `on_event` for each event of each applied entry, before anybody is answered;
-//! 3. `renew` for each keepalive, once a leadership round that began after its receipt has confirmed the leader, with the
-//!    time of its receipt. While `is_expiring`, a keepalive waits for the entry's outcome instead;
-//! 4. `due` when `next_due` has come; it marks what it names;
-//! 5. `settled` when that entry is applied, after its events. One whose outcome nobody heard is proposed again: what it
-//!    left alive is expiring until `settled`.
+//! 1. `rebuild` once the first entry of its leadership is applied. The previous leader's deadlines
+//!    are discarded, and every session gets its full TTL again.
+//! 2. `on_event` for each event of each applied entry, before it responds to any client.
+//! 3. `renew` for each keepalive, with the time of its receipt, once a leadership check that
+//!    started after the receipt has succeeded. While `is_expiring`, the keepalive waits for the
+//!    outcome of the entry instead.
+//! 4. `due` when `next_due` is reached. It marks the listed sessions and waits as expiring.
+//! 5. `settled` once that entry is applied, after its events. An entry with an unknown outcome is
+//!    proposed again; the sessions and waits that survive it stay expiring until `settled`.
 //!
-//! Contract: a session is never named earlier than its time to live after the last keepalive that was acknowledged.
+//! Guarantee: a session is never listed earlier than its TTL after the last acknowledged keepalive.
 //!
-//! Invariants: (a) the sessions here are the live sessions of the state; (b) a deadline is in the index exactly while its
-//! session or wait is not expiring and, for a wait, while no request waits for it; (c) `renew` never moves one back.
+//! Invariants:
+//!
+//! - The sessions here are the live sessions of the state.
+//! - A deadline is in the index exactly while its session or wait is not expiring and, for a wait,
+//!   no request is waiting on it.
+//! - `renew` never moves a deadline earlier.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,12 +45,12 @@ pub struct Deadlines {
 struct SessionDeadline {
     create_revision: Revision,
     ttl_ms: u64,
-    /// The claim that made it, if one did: its grant renews the session.
+    /// The claim that created the session, if any. Its grant renews the session.
     made_by: Option<ClaimRef>,
     /// Claims that it owns.
     owned: u64,
     due_ms: u64,
-    /// Whether an `Expire` that names it has been proposed and has no outcome yet.
+    /// Whether an `Expire` that lists it was proposed and has no outcome yet.
     expiring: bool,
 }
 
@@ -54,9 +60,9 @@ struct WaitDeadline {
     enqueued: Revision,
     wait_ms: u64,
     keep_waiting: bool,
-    /// Requests that wait for it at this leader.
+    /// Number of requests that wait for the claim on this leader.
     open: u64,
-    /// When it ends if none comes; counts only while none is there.
+    /// The time at which the wait expires. Applies only while no request is waiting.
     due_ms: u64,
     expiring: bool,
 }
@@ -67,7 +73,7 @@ impl WaitDeadline {
     }
 }
 
-/// What became of a renewal.
+/// The result of a renewal.
 #[must_use]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
@@ -76,15 +82,17 @@ pub enum Renewal {
         /// Its time to live in milliseconds.
         ttl_ms: u64,
     },
-    /// An entry that may end the session is under way: wait for its outcome, then renew again with the same receipt.
+    /// An entry that may expire the session is in flight. Wait for its outcome, then renew again
+    /// with the same receipt time.
     Expiring,
     /// There is no such live session.
     Unknown,
 }
 
 impl Deadlines {
-    /// The deadlines of a leadership whose first entry has just been applied: full times from `now_ms`. Open waits are
-    /// forgotten; each request that goes on waiting opens its wait again.
+    /// Builds the deadlines of a leadership whose first entry was just applied, with full durations
+    /// from `now_ms`. No wait counts as open; each request that keeps waiting must open its wait
+    /// again.
     ///
     /// # Errors
     /// [`Fault`] when the tables cannot be read.
@@ -99,7 +107,8 @@ impl Deadlines {
         Ok(deadlines)
     }
 
-    /// Follows the state. A session or wait that begins gets its full time from `now_ms`.
+    /// Updates the deadlines for an applied event. A new session or wait gets its full duration
+    /// from `now_ms`.
     pub fn on_event(&mut self, event: &Event, now_ms: u64) {
         match &event.change {
             Change::SessionCreated { id, ttl_ms, made_by } => {
@@ -141,8 +150,8 @@ impl Deadlines {
         }
     }
 
-    /// Renews a session from when its keepalive was received. An earlier receipt than one that renewed it before changes
-    /// nothing.
+    /// Renews a session from the time at which its keepalive was received. A receipt older than
+    /// that of the last renewal has no effect.
     pub fn renew(&mut self, id: &SessionId, received_at_ms: u64) -> Renewal {
         let Some(session) = self.sessions.get_mut(id) else {
             return Renewal::Unknown;
@@ -159,25 +168,26 @@ impl Deadlines {
         Renewal::Renewed { ttl_ms: session.ttl_ms }
     }
 
-    /// Whether an entry that may end the session is under way.
+    /// Returns whether an entry that may expire the session is in flight.
     #[must_use]
     pub fn is_expiring(&self, id: &SessionId) -> bool {
         self.sessions.get(id).is_some_and(|session| session.expiring)
     }
 
-    /// How long a session has, in milliseconds; none when there is no such live session.
+    /// Returns the remaining time of a session in milliseconds, or `None` if it is not live.
     #[must_use]
     pub fn remaining_ms(&self, id: &SessionId, now_ms: u64) -> Option<u64> {
         self.sessions.get(id).map(|session| session.due_ms.saturating_sub(now_ms))
     }
 
-    /// How many sessions are watched.
+    /// Returns the number of tracked sessions.
     #[must_use]
     pub fn sessions(&self) -> usize {
         self.sessions.len()
     }
 
-    /// A request waits for a queued claim. Returns false when no such claim is queued: it was granted or is over.
+    /// Registers a request that waits for a queued claim. Returns false if the claim is not queued
+    /// because it was granted or has ended.
     #[must_use]
     pub fn wait_open(&mut self, claim: &ClaimRef) -> bool {
         let Some(wait) = self.waits.get_mut(claim) else {
@@ -190,7 +200,8 @@ impl Deadlines {
         true
     }
 
-    /// A request that waited for a claim is gone. With the last one the claim's time to be waited for again begins.
+    /// Unregisters a waiting request. When the last one leaves, the claim has its wait time again
+    /// for another request to arrive.
     pub fn wait_closed(&mut self, claim: &ClaimRef, now_ms: u64) {
         let Some(wait) = self.waits.get_mut(claim) else {
             return;
@@ -207,7 +218,7 @@ impl Deadlines {
         }
     }
 
-    /// The earliest time at which something is due, if anything ever is.
+    /// Returns the earliest deadline, if any.
     #[must_use]
     pub fn next_due(&self) -> Option<u64> {
         let session = self.sessions_due.first().map(|(due_ms, _)| *due_ms);
@@ -215,7 +226,8 @@ impl Deadlines {
         session.into_iter().chain(wait).min()
     }
 
-    /// What is due, as much of it as one entry may end, the longest due first. It is marked as expiring until `settled`.
+    /// Returns the due sessions and waits, most overdue first, up to the limits of one entry. They
+    /// are marked as expiring until `settled`.
     #[must_use]
     pub fn due(&mut self, leader: LeaderId, now_ms: u64) -> Option<Expire> {
         let sessions = self.due_sessions(now_ms);
@@ -257,8 +269,8 @@ impl Deadlines {
         named
     }
 
-    /// The entry of this proposal is applied and its events were followed, or it will certainly never be applied. What it
-    /// named and did not end counts again, and may be renewed again.
+    /// Reports that the entry was applied and its events were processed, or that it will certainly
+    /// never be applied. Listed sessions and waits that survived become due and renewable again.
     pub fn settled(&mut self, expire: &Expire) {
         for SessionRef { id, create_revision } in &expire.sessions {
             if let Some(session) = self.sessions.get_mut(id)
@@ -282,7 +294,8 @@ impl Deadlines {
         }
     }
 
-    /// The shell was `stall_ms` late, and keepalives may lie unread for as long: everything has that much more time.
+    /// Extends all deadlines after the leader stalled for `stall_ms`, because keepalives may have
+    /// been waiting unread for that long.
     pub fn stall(&mut self, stall_ms: u64) {
         for session in self.sessions.values_mut() {
             session.due_ms = session.due_ms.saturating_add(stall_ms);
@@ -318,11 +331,12 @@ impl Deadlines {
         }
     }
 
-    /// A grant renews the session that its own claim made, once: its client was waiting and sent no keepalives.
+    /// Renews a session once when the claim that created it is granted, because its client was
+    /// waiting and sent no keepalives.
     fn renew_by_grant(&mut self, claim: &ClaimRef, id: &SessionId, now_ms: u64) {
         let own = self.sessions.get(id).is_some_and(|session| session.made_by.as_ref() == Some(claim));
         if own {
-            // While the session is expiring the entry under way decides, and the grant cannot save it.
+            // If the session is expiring, the entry in flight decides and the grant cannot save it.
             let _ = self.renew(id, now_ms);
         }
     }

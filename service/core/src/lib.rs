@@ -1,14 +1,18 @@
-//! The pure core of Holdfast: what the cluster agrees on, and nothing of how it gets there.
+//! The pure core of Holdfast: the replicated state machine, lease deadlines, membership rules and
+//! the gossip protocol, without the machinery that runs them.
 //!
-//! No clock, no randomness, no IO and no async in here; time, ids and seeds are parameters, and every collection is
-//! ordered. Five invariants hold for the whole of Holdfast, the first two of them in this crate:
+//! This crate has no clock, randomness, I/O or async code. Time, ids and seeds are parameters, and
+//! every collection is ordered. Five invariants hold for all of Holdfast, and this crate upholds
+//! the first two:
 //!
-//! 1. `core` is deterministic: two replicas that apply the same entries are equal byte for byte.
-//! 2. `apply` is the only code that changes replicated state. It cannot fail and cannot await; a refusal is an outcome. A
-//!    restore makes the state that a cluster begins with.
-//! 3. A client is answered only after the entry that carries its answer is durable on a majority and applied.
-//! 4. A fencing token is the revision of one grant; tokens strictly increase and are never shared.
-//! 5. The operator decides only from what it observed; `plan` is a function; executing a stale plan is harmless.
+//! 1. `core` is deterministic: two replicas that apply the same entries are identical byte for
+//!    byte.
+//! 2. Only `apply` changes replicated state. It cannot fail or await; a rejection is an outcome. A
+//!    restore only creates the initial state of a cluster.
+//! 3. A client gets a response only after its entry is durable on a quorum and applied.
+//! 4. A fencing token is the revision of one grant. Tokens strictly increase and are never shared.
+//! 5. The operator decides only from what it observed: `plan` is a pure function, and executing a
+//!    stale plan is harmless.
 
 pub mod agreement;
 pub mod deadlines;

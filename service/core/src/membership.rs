@@ -1,7 +1,8 @@
-//! Whether one step of a membership change is safe now. Pure: the caller says what the leader sees.
+//! Decides whether one step of a membership change is safe. It is a pure function of the leader's
+//! view.
 //!
-//! One change at a time, from one committed membership to the next, and never one that the voters who answer could not
-//! carry (Ongaro, "Consensus: Bridging Theory and Practice", chapter 4).
+//! Only one change runs at a time, from one committed membership to the next, and only if the
+//! reachable voters can commit it (Ongaro, "Consensus: Bridging Theory and Practice", chapter 4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +10,8 @@ use crate::NodeId;
 
 /// A learner is caught up when it lacks at most this many entries: less than a second of a busy log.
 pub const CAUGHT_UP_LAG_MAX: u64 = 1_000;
-/// A member that has not answered for this long is shown as unreachable: three heartbeats of the slowest setting, and more.
-/// A step asks for more: an answer since it was asked for.
+/// A member that has not responded for this long is shown as unreachable: at least three heartbeats
+/// of the slowest setting. A step is stricter, and needs a response since it was requested.
 pub const LIVE_ACK_MS_MAX: u64 = 3_000;
 
 /// One step.
@@ -20,20 +21,20 @@ pub enum Step {
     AddLearner(NodeId),
     /// Lets a learner vote.
     Promote(NodeId),
-    /// Removes a member for ever.
+    /// Removes a member permanently.
     Remove(NodeId),
-    /// Hands the leadership to a voter.
+    /// Transfers leadership to a voter.
     Transfer(NodeId),
 }
 
-/// What the leader sees.
+/// The leader's view of the members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
     /// The leader.
     pub leader: NodeId,
     /// The sets of voters: one, or two while a change is under way.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
-    /// Everybody, learners and observers included.
+    /// All members, including learners and observers.
     pub nodes: BTreeSet<NodeId>,
     /// Those of them that never vote.
     pub observers: BTreeSet<NodeId>,
@@ -45,26 +46,26 @@ pub struct Members {
     pub last_index: u64,
     /// The last index that each member has.
     pub matched: BTreeMap<NodeId, u64>,
-    /// Who answers. The leader itself need not be among them.
+    /// The members that respond. The leader itself need not be listed.
     pub live: BTreeSet<NodeId>,
 }
 
-/// Why a step is refused.
+/// The reason why a step is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StepRefusal {
     /// Another change is not finished.
     #[error("another membership change is in progress")]
     ChangeInFlight,
-    /// The node is no member.
+    /// The node is not a member.
     #[error("node {0} is not a member")]
     NotMember(NodeId),
-    /// The id was removed and is refused for ever.
+    /// The id was removed and is rejected permanently.
     #[error(
         "node {0} was removed and its id cannot be reused; to rejoin, start it with an empty data \
          directory, which gives it a new id"
     )]
     Removed(NodeId),
-    /// The node is there to watch.
+    /// The node is an observer.
     #[error(
         "node {0} is an observer, and observers never vote; to replace it with a voter, remove it and \
          add a new node"
@@ -73,7 +74,7 @@ pub enum StepRefusal {
     /// The node does not vote.
     #[error("node {0} is not a voter")]
     NotVoter(NodeId),
-    /// The node lacks too much of the log, or does not answer.
+    /// The node lags too far, or does not respond.
     #[error(
         "node {node} is too far behind or has not responded recently (lag: {lag} log entries, limit: \
          {CAUGHT_UP_LAG_MAX})"
@@ -81,17 +82,17 @@ pub enum StepRefusal {
     NotCaughtUp {
         /// The node.
         node: NodeId,
-        /// What it lacks.
+        /// The number of entries that it lacks.
         lag: u64,
     },
-    /// The voters of this moment can commit nothing, and so no step.
+    /// The current voters have no reachable quorum, so no step can be committed.
     #[error("only {live} of {voters} voters are reachable; a membership change needs a quorum of {needed}")]
     NoQuorum {
-        /// Voters that answer.
+        /// Reachable voters.
         live: usize,
         /// Voters.
         voters: usize,
-        /// A majority of them.
+        /// The size of a quorum.
         needed: usize,
     },
     /// The voters after the step could not commit anything.
@@ -100,25 +101,25 @@ pub enum StepRefusal {
          needs {needed}"
     )]
     WouldLoseQuorum {
-        /// Voters that answer and are caught up.
+        /// Voters that are reachable and caught up.
         ready: usize,
         /// Voters after the step.
         voters: usize,
-        /// A majority of them.
+        /// The size of a quorum.
         needed: usize,
     },
-    /// The only voter stays.
+    /// The last voter cannot be removed.
     #[error("the last voter cannot be removed")]
     LastVoter,
 }
 
 impl StepRefusal {
-    /// Whether the answer of a member, which may be on its way, could change it.
+    /// Returns whether a member's response, which may be in flight, could lift the rejection.
     #[must_use]
     pub const fn may_pass(&self) -> bool {
         match self {
             Self::NotCaughtUp { .. } | Self::NoQuorum { .. } | Self::WouldLoseQuorum { .. } => true,
-            // What is under way ends by itself, but its own caller waits for that.
+            // A running change ends by itself, but only its own caller waits for that.
             Self::ChangeInFlight
             | Self::NotMember(_)
             | Self::Removed(_)
@@ -196,9 +197,10 @@ fn caught_up(node: NodeId, members: &Members) -> Result<(), StepRefusal> {
     }
 }
 
-/// A change of the voters needs a majority of those before it and of those after it, until it is done. What those before it
-/// lack, they lack with or without the step; of those after it only who has the log counts, because a voter that is far
-/// behind, or whose disk is full, commits nothing until it has caught up, and nobody could take the step back meanwhile.
+/// Checks that both the old and the new voters have a quorum, which a change needs until it
+/// completes. An old voter only has to be reachable, because its lag exists with or without the
+/// step. A new voter must also be caught up: one that lags or has a full disk commits nothing until
+/// it catches up, and the step could not be undone meanwhile.
 fn keeps_quorum(
     before: &BTreeSet<NodeId>,
     after: &BTreeSet<NodeId>,
@@ -216,7 +218,8 @@ fn keeps_quorum(
     Ok(())
 }
 
-/// The voters that may lead next, the best first: live, caught up, with the most of the log.
+/// Returns the voters that may lead next, best first: reachable and caught up, ordered by log
+/// length.
 #[must_use]
 pub fn successors(members: &Members) -> Vec<NodeId> {
     let others = members.voter_sets.iter().flatten().copied().filter(|node| *node != members.leader);

@@ -1,13 +1,14 @@
-//! Names that travel: validated once, at construction, and never checked again inside.
+//! Validated names. Each is checked once, at construction.
 //!
-//! No name holds a NUL or another control character; the key encodings use NUL as a separator and depend on it.
+//! No name contains a NUL or another control character. The key encodings depend on that, because
+//! they use NUL as a separator.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 use crate::limits;
 
-/// Why a text is not a name of the kind that was asked for.
+/// The reason why a text is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidName {
     /// Nothing was given.
@@ -121,8 +122,9 @@ name_type!(
 );
 /// The name of a lock or of an election: segments joined by `/`.
 ///
-/// An election is an exclusive lock in a name space of its own. Inside the state machine its name begins with a mark that no
-/// lock's name can begin with, so that everything that is true of locks is true of elections and the two never meet.
+/// An election is an exclusive lock in a separate name space. Inside the state machine its name
+/// starts with a marker that no lock name can start with, so elections behave exactly like locks
+/// and never collide with them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LockName(String);
@@ -130,9 +132,11 @@ pub struct LockName(String);
 name_type!(@new LockName, "lock name", validate_path_of_segments);
 name_type!(@text LockName);
 
-/// What the names of elections begin with inside the state machine. It sorts before everything that a name begins with.
+/// The prefix of election names inside the state machine. It sorts before every valid first
+/// character.
 const ELECTION_MARK: char = '!';
-/// Stands where the claims of lock sets have the name of their lock. It sorts as the mark of elections does, behind it.
+/// The placeholder lock name of the claims of lock sets. It sorts after the election marker and
+/// before all lock names.
 const LOCK_SETS: &str = "#";
 
 impl LockName {
@@ -151,13 +155,14 @@ impl LockName {
         self.0.strip_prefix(ELECTION_MARK)
     }
 
-    /// What stands where the claims of lock sets have the name of their lock: not a lock, and no lock's name.
+    /// Returns the placeholder that the claims of lock sets have as their lock name. No real lock
+    /// has this name.
     #[must_use]
     pub fn lock_sets() -> Self {
         Self(LOCK_SETS.to_owned())
     }
 
-    /// Whether it stands for the lock sets of a namespace.
+    /// Returns whether this is the placeholder of lock sets.
     #[must_use]
     pub fn is_lock_sets(&self) -> bool {
         self.0 == LOCK_SETS
@@ -199,7 +204,7 @@ impl NamespaceName {
 }
 
 impl SessionId {
-    /// The id of the session that a claim makes for itself: `c-` and the revision of the claim.
+    /// Returns the id of a claim's implicit session: `c-` and the revision of the claim.
     #[must_use]
     pub fn claim_made(revision: crate::Revision) -> Self {
         Self(format!("{RESERVED_ID_PREFIX}{}", revision.as_u64()))

@@ -1,4 +1,4 @@
-//! Who a node is: its id for ever, and the addresses its cluster knows it by.
+//! Node identity: its permanent id, and the addresses under which its cluster knows it.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -10,7 +10,7 @@ use std::str::FromStr;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(u64);
 
-/// Why a text or number is not a [`NodeId`].
+/// The reason why a text or number is not a [`NodeId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidNodeId {
     /// Not exactly 16 hexadecimal digits.
@@ -73,7 +73,7 @@ pub enum Suffrage {
 /// the addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// A label for people, such as the pod's name. Not an identity.
+    /// A human-readable name, such as the pod's name. It is not an identity.
     pub name: String,
     /// `host:port` of the REST API.
     pub api: String,

@@ -1,7 +1,9 @@
-//! A small generator of random numbers, so that a seed means the same in every crate and for ever.
+//! A small pseudorandom generator, so that a seed gives the same sequence in every crate and every
+//! version.
 
-/// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA 2014): one word of state,
-/// good enough for choosing whom to gossip with and what to test, and for no secret.
+/// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA
+/// 2014). It has one word of state, and is good enough for choosing gossip partners and test cases,
+/// but not for secrets.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 

@@ -1,4 +1,4 @@
-//! The one counter of the store, and the fencing tokens taken from it.
+//! The store's revision counter, and the fencing tokens derived from it.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! When deadlines are due, renewed, stalled and settled.
+//! Tests of expiry, renewal, stalls and settlement of deadlines.
 
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -230,7 +230,7 @@ fn one_proposal_names_a_bounded_number_of_waits() {
     assert_eq!(waits(deadlines.due(leader(), WAIT)), 1);
 }
 
-/// What happens to a leader's deadlines.
+/// An operation on a leader's deadlines.
 #[derive(Debug, Clone)]
 enum Step {
     Create(usize),
@@ -244,7 +244,7 @@ enum Step {
     Open(usize),
     Close(usize),
     Propose,
-    /// The proposal under way is applied, or it certainly never will be.
+    /// The proposal in flight is applied, or certainly never will be.
     Outcome(bool),
     Rebuild,
 }
@@ -267,13 +267,13 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
     prop::collection::vec((0_u64..400, step), 1..150)
 }
 
-/// A leader with its state and what it promised its clients.
+/// A leader with its state and the lease times that it acknowledged.
 struct Leader {
     tables: MemoryTables,
     machine: Machine,
     deadlines: Deadlines,
     now_ms: u64,
-    /// For each session, when it may end at the earliest.
+    /// The earliest time at which each session may end.
     promised: BTreeMap<SessionId, u64>,
     under_way: Option<Expire>,
     sessions: usize,
@@ -332,7 +332,7 @@ impl Leader {
     fn acquire(&mut self, claim_number: usize, owner: ClaimOwner) {
         let if_held = IfHeld::Queue { wait_ms: WAIT, keep_waiting: claim_number.is_multiple_of(3) };
         let (claim, mode) = (claim(&format!("x{claim_number}")), LockMode::Exclusive);
-        // Whether it is let in or refused, the deadlines follow.
+        // The deadlines must follow whether the claim is accepted or rejected.
         let _ = self.apply(Command::Acquire(Acquire { claim, owner, mode, if_held, label: String::new() }));
     }
 

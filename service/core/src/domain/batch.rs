@@ -1,4 +1,5 @@
-//! A batch of entries: they see each other's writes, and nothing reaches the tables before `finish`.
+//! A batch of entries. They see each other's writes, and nothing reaches the tables before
+//! `finish`.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::{LeaderId, NodeId, Revision};
 
 use serde::{Deserialize, Serialize};
 
-/// Entries being applied. Neither outcomes nor state depend on where batches begin and end.
+/// A batch of entries being applied. Neither outcomes nor state depend on batch boundaries.
 #[derive(Debug)]
 pub struct Batch<'a, T> {
     pub(crate) machine: &'a mut Machine,
@@ -19,7 +20,7 @@ pub struct Batch<'a, T> {
     pub(crate) oldest: Oldest,
 }
 
-/// A node that was a member once. Its id is refused for ever.
+/// A former member. Its id is rejected permanently.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RemovedNode {
     /// The store's revision when it was removed.
@@ -27,16 +28,17 @@ pub(crate) struct RemovedNode {
 }
 
 impl<'a, T: Tables> Batch<'a, T> {
-    /// Applies one entry; `leader` is the leadership that the log gives for it.
+    /// Applies one entry. `leader` is the leadership in the entry's log id.
     ///
     /// # Errors
-    /// [`Fault`] when the store cannot go on. The batch must then be dropped: it may hold half of the entry.
+    /// [`Fault`] if the store cannot continue. The batch must then be dropped, because it may hold
+    /// a partly applied entry.
     pub fn apply(&mut self, leader: LeaderId, proposal: &Proposal) -> Result<Applied, Fault> {
         proposal.level.check(self.machine.supported)?;
         self.entry().run(leader, proposal)
     }
 
-    /// An entry of this batch that has done nothing yet.
+    /// Starts a new entry in this batch.
     pub(crate) fn entry(&mut self) -> Entry<'_, 'a, T> {
         Entry {
             rows: &mut self.rows,
@@ -48,8 +50,8 @@ impl<'a, T: Tables> Batch<'a, T> {
         }
     }
 
-    /// Remembers a membership: who was a member before and is none in it is removed for ever. `members` are all of its
-    /// nodes, learners and both halves of a joint membership included.
+    /// Records a membership. Previous members that are not in it are marked as permanently removed.
+    /// `members` has all nodes, including learners and both halves of a joint configuration.
     ///
     /// # Errors
     /// As [`Batch::apply`].
@@ -64,13 +66,14 @@ impl<'a, T: Tables> Batch<'a, T> {
         Ok(())
     }
 
-    /// What the batch adds to the hash of the state by writes that it overwrote itself; [`StateHash::follow`] takes in the rest.
+    /// Returns the contribution to the state hash of the writes that the batch itself overwrote.
+    /// [`StateHash::follow`] adds the rest.
     #[must_use]
     pub const fn hash(&self) -> StateHash {
         self.rows.hash()
     }
 
-    /// All rows that the batch changed, to be written at once together with the log index.
+    /// Returns all changed rows, which must be written atomically together with the log index.
     #[must_use]
     pub fn finish(mut self) -> Changes {
         if self.meta != self.machine.meta {

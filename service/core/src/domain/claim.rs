@@ -1,4 +1,4 @@
-//! Claims: what a client says it wants of a lock, and what becomes of that.
+//! Claims: a client's request to hold a lock, from acquisition or queueing to its end.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -14,13 +14,13 @@ use crate::domain::{
 use crate::limits::{HOLDERS_SHOWN_MAX, SESSION_OWNED_MAX};
 use crate::{ClaimId, FencingToken, LockName, LogTime, Revision, SessionId};
 
-/// What is known of a claim's id, which is used once: it is a live claim, and then what is remembered of that. For writing,
-/// the parts are borrowed.
+/// The row of a claim id. An id is used once: first by a live claim, then by its tombstone. The
+/// type parameters allow borrowed parts for writing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum KnownClaim<C = Claim, E = ClaimTombstone> {
-    /// It holds or waits.
+    /// The claim is held or queued.
     Live(C),
-    /// It is over.
+    /// The claim has ended.
     Ended(E),
 }
 
@@ -29,29 +29,31 @@ pub(crate) enum KnownClaim<C = Claim, E = ClaimTombstone> {
 pub(crate) struct Claim {
     /// Its session.
     pub(crate) session: SessionId,
-    /// The time to live that it asked for when it made its session itself.
+    /// The requested TTL, if the claim created its own session.
     pub(crate) own_ttl_ms: Option<u64>,
-    /// What it takes.
+    /// The lock or locks that it claims.
     pub(crate) takes: Takes,
-    /// A text for people.
+    /// A human-readable label.
     pub(crate) label: String,
-    /// Where it stands.
+    /// Whether it is held or queued.
     pub(crate) standing: Standing,
 }
 
-/// What a claim takes.
+/// The lock or locks that a claim is for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Takes {
-    /// Its lock.
+    /// A single lock.
     Lock(LockMode),
-    /// Its lock, as a part of the set of the same id. It begins, is granted and ends with the set.
+    /// A single lock, as part of the lock set with the same id. It is created, granted and ended
+    /// with the set.
     Part(LockMode),
-    /// Several locks: it has a part for each, and no place of its own.
+    /// A lock set. It has a part for each lock, and is itself in no queue or list of holders.
     Set(BTreeMap<LockName, LockMode>),
 }
 
 impl Takes {
-    /// How it takes its lock. A set's own claim has no lock; whoever comes to it by a lock's places never meets one.
+    /// Returns the lock mode. A set's own claim has no lock, and is never reached through a lock's
+    /// holders or queue.
     pub(crate) const fn mode(&self) -> LockMode {
         match self {
             Self::Lock(mode) | Self::Part(mode) => *mode,
@@ -64,7 +66,7 @@ impl Takes {
     }
 }
 
-/// Where a live claim stands.
+/// The status of a live claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Standing {
     /// It holds its lock.
@@ -82,7 +84,7 @@ pub(crate) enum Standing {
         since: LogTime,
         /// How long a request waits for it, in milliseconds.
         wait_ms: u64,
-        /// Whether it waits on without a request.
+        /// Whether it stays queued while no request is waiting.
         keep_waiting: bool,
     },
 }
@@ -97,12 +99,12 @@ impl Claim {
     }
 }
 
-/// What is known of a claim's id.
+/// Reads the live claim or the tombstone of an id.
 pub(crate) fn known(tables: &impl Tables, claim: &ClaimRef) -> Result<Option<KnownClaim>, Fault> {
     record::read(tables, Table::Claim, &key::claim(claim))
 }
 
-/// A claim, if it is live.
+/// Reads a claim if it is live.
 pub(crate) fn live(tables: &impl Tables, claim: &ClaimRef) -> Result<Option<Claim>, Fault> {
     Ok(match known(tables, claim)? {
         Some(KnownClaim::Live(claim)) => Some(claim),
@@ -120,7 +122,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::Claim, key::claim(claim_ref), &row);
     }
 
-    /// Takes a lock, queues for it, or answers where the claim of that id stands.
+    /// Acquires a lock or queues for it. If the claim already exists, returns its status.
     pub(crate) fn acquire(&mut self, acquire: &Acquire) -> Result<Outcome, Fault> {
         let Acquire { claim: claim_ref, owner, mode, if_held, label: _ } = acquire;
         if self.namespace(&claim_ref.lock.namespace)?.is_none() {
@@ -174,13 +176,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.begin_queued(acquire, lock, wait).map(Ok)
     }
 
-    /// Why a lock takes no further claim at all, if so.
+    /// Returns a rejection if the lock has the maximum number of claims.
     pub(crate) fn refuse_queue(&self, lock: &Lock) -> Option<Rejection> {
         let max = self.meta.settings.queue_max;
         (max.max(1) <= lock.claims()).then_some(Rejection::QueueFull { max })
     }
 
-    /// Why nobody may take a further claim for this owner, if so.
+    /// Returns a rejection if the owner may not have another claim.
     fn refuse_owner(&self, owner: &ClaimOwner) -> Result<Option<Rejection>, Fault> {
         match owner {
             ClaimOwner::OwnSession { ttl_ms: _ } => Ok(self.refuse_session()),
@@ -188,7 +190,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Why a session may not own so much more, if so.
+    /// Returns a rejection if the session is not live or may not own `more` further items.
     pub(crate) fn refuse_owned(&self, id: &SessionId, more: u64) -> Result<Option<Rejection>, Fault> {
         if let Some(session) = self.session(id)? {
             let max = SESSION_OWNED_MAX;
@@ -200,7 +202,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.refuse_dead_session(id).map(Some)
     }
 
-    /// A claim that takes a free lock. It shares its revision with the session that it makes.
+    /// Creates a claim that is granted immediately. It shares its revision with the session that it
+    /// creates, if any.
     fn begin_held(&mut self, acquire: &Acquire, mut lock: Lock) -> Result<Success, Fault> {
         let revision = self.take_revision();
         let token = FencingToken::of_grant(revision);
@@ -233,7 +236,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Success::Queued { enqueued, session, position, holders, queued: true })
     }
 
-    /// Writes what a claim that begins has besides its place: its row, its lock's, and what its session owns.
+    /// Writes the rows of a new claim, its lock and its session. The caller has added it to the
+    /// holders or the queue.
     fn begin(
         &mut self,
         acquire: &Acquire,
@@ -260,7 +264,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(claim.session)
     }
 
-    /// Writes the row of a claim that begins; the caller writes those of its session, its lock and its place.
+    /// Writes the row of a new claim. The caller writes its session, its lock and its holder or
+    /// queue row.
     pub(crate) fn add_claim(&mut self, claim_ref: &ClaimRef, claim: &Claim) -> Result<(), Fault> {
         self.put_claim(claim_ref, claim);
         self.update_namespace(&claim_ref.lock.namespace, |namespace| namespace.claims += 1)?;
@@ -268,7 +273,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Where a live claim stands, for whoever asks again.
+    /// Returns the status of a live claim for a repeated request.
     fn standing(&self, claim_ref: &ClaimRef, claim: Claim) -> Result<Success, Fault> {
         if let Takes::Set(locks) = &claim.takes {
             return self.standing_of_set(claim_ref, &claim, locks);
@@ -285,7 +290,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Ends a wait whose time is over, unless the claim has its lock.
+    /// Ends a wait that timed out, unless the claim was granted first.
     pub(crate) fn cancel_wait(&mut self, wait: &WaitRef) -> Result<Outcome, Fault> {
         if self.namespace(&wait.claim.lock.namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
@@ -303,8 +308,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::WaitTimedOut))
     }
 
-    /// Releases a held claim or takes a queued one out of its queue. One that was never seen is remembered as ended, so
-    /// that a delayed request cannot begin it afterwards.
+    /// Releases a held claim or removes a queued one from its queue. An unknown claim gets a
+    /// tombstone, so that a delayed request cannot create it afterwards.
     pub(crate) fn release(&mut self, claim_ref: &ClaimRef) -> Result<Outcome, Fault> {
         if self.namespace(&claim_ref.lock.namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
@@ -363,7 +368,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::ForceReleased { session: claim.session, claim: claim_ref, revision }))
     }
 
-    /// The claim that holds a lock with exactly this token, if one does.
+    /// Returns the claim that holds a lock with exactly this token, if any.
     pub(crate) fn claim_with_token(
         &self,
         lock: &LockRef,
@@ -389,8 +394,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(self.claim(&claim_ref)?.map(|claim| (claim_ref, claim)))
     }
 
-    /// Ends a claim, and with it the session that it made, or the set that it is a part of. The lock is settled by the
-    /// entry.
+    /// Ends a claim, together with the session that it created or the set that it belongs to. The
+    /// entry settles the lock afterwards.
     pub(crate) fn end_claim(
         &mut self,
         claim_ref: &ClaimRef,
@@ -416,8 +421,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Takes a claim out of its lock and its session and remembers it, a set with all its parts; the caller writes the
-    /// session.
+    /// Removes a claim from its lock and its session and writes its tombstone; for a set, all its
+    /// parts too. The caller writes the session.
     pub(crate) fn remove_claim(
         &mut self,
         claim_ref: &ClaimRef,
@@ -469,8 +474,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Takes a claim out of the holders or the queue of its lock, which is settled by the entry. Returns the token that it
-    /// had.
+    /// Removes a claim from the holders or the queue of its lock, which the entry settles
+    /// afterwards. Returns the claim's token if it was held.
     fn leave_lock(
         &mut self,
         claim_ref: &ClaimRef,
@@ -503,7 +508,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 }
 
-/// Why nobody could ever be granted so many permits, if so.
+/// Returns a rejection if the number of permits could never be granted.
 pub(crate) fn refuse_permits(mode: LockMode) -> Option<Rejection> {
     match mode {
         LockMode::Permits { permits, of } if !mode.is_possible() => {
@@ -513,14 +518,14 @@ pub(crate) fn refuse_permits(mode: LockMode) -> Option<Rejection> {
     }
 }
 
-/// Why a lock takes no claim of this mode now, held or queued, if so.
+/// Returns a rejection if the lock is in use as a kind that does not allow this mode.
 pub(crate) fn refuse_kind(name: &LockName, lock: &Lock, mode: LockMode) -> Option<Rejection> {
     let other = lock.is_of_another_kind(mode);
     other.then(|| Rejection::LockModeConflict { lock: name.clone(), kind: lock.kind })
 }
 
 impl Claim {
-    /// Whether this is the wait that this revision began.
+    /// Returns whether the claim is queued, and was queued at `revision`.
     pub(crate) fn waits_since(&self, revision: Revision) -> bool {
         match self.standing {
             Standing::Queued { enqueued, .. } => enqueued == revision,
@@ -530,7 +535,8 @@ impl Claim {
 }
 
 impl EndReason {
-    /// Whether a holder that ends so may not know it yet, so that its session's lock delay applies.
+    /// Returns whether a holder may be unaware of an end for this reason, so that its session's
+    /// lock delay applies.
     pub(crate) const fn is_loss(self) -> bool {
         match self {
             Self::Expired | Self::Forced => true,

@@ -1,4 +1,4 @@
-//! The replicated input: one variant per verb. Everything that `apply` reads is here or in the state.
+//! The commands of the replicated log. `apply` reads nothing but the command and the state.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, Revision, SessionId,
 };
 
-/// What a leader puts into the log for one request.
+/// The payload that a leader appends to the log for one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     /// The cluster level needed to apply it. It is the first field in every format, so any build can read it.
@@ -18,7 +18,7 @@ pub struct Proposal {
     pub time: LogTime,
     /// Present when the request can be replayed by its `Idempotency-Key`.
     pub replay: Option<ReplayKey>,
-    /// What to do.
+    /// The command to apply.
     pub command: Command,
 }
 
@@ -27,25 +27,26 @@ pub struct Proposal {
 pub struct ReplayKey {
     /// SHA-256 of (identity, namespace, method, path, key).
     pub scope: [u8; 32],
-    /// SHA-256 of what the request asks: query, relevant headers and body.
+    /// SHA-256 of the request's query, relevant headers and body.
     pub fingerprint: [u8; 32],
 }
 
-/// One verb of the store.
+/// A command of the state machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first entry of a store: its identity and settings. A second one changes nothing.
+    /// Bootstraps a store with its identity and settings. It is the first entry; a second one has
+    /// no effect.
     Found {
         /// The cluster's id.
         cluster_id: String,
-        /// Names this line of history; a restore changes it.
+        /// The history id, which a restore changes.
         history_id: u64,
-        /// The limits and retentions to start with.
+        /// The initial limits and retention.
         settings: Settings,
     },
-    /// Moves the replicated clock, so that what is due happens.
+    /// Advances the replicated clock, so that due work is done.
     Tick,
-    /// Creates a namespace, or finds it there.
+    /// Creates a namespace unless it exists.
     CreateNamespace {
         /// Its name.
         name: NamespaceName,
@@ -59,17 +60,17 @@ pub enum Command {
     CreateSession {
         /// The client's id; never a reserved one.
         id: SessionId,
-        /// What was asked.
+        /// The session's parameters.
         spec: SessionSpec,
     },
-    /// Ends a session and everything it owns. Voluntary: no lock delay.
+    /// Ends a session and everything it owns. This is voluntary, so no lock delay applies.
     EndSession {
         /// The session.
         id: SessionId,
     },
-    /// Takes or queues for a lock, or replays that.
+    /// Acquires a lock or queues for it. Idempotent by claim id.
     Acquire(Acquire),
-    /// Ends a wait whose time is over, unless the claim was granted before.
+    /// Ends a wait that timed out, unless the claim was granted first.
     CancelWait(WaitRef),
     /// Releases a held claim, or takes a queued one out of its queue.
     Release {
@@ -82,7 +83,7 @@ pub enum Command {
         lock: LockRef,
         /// The token of the claim to end.
         token: FencingToken,
-        /// Why, for the audit.
+        /// The reason, for the audit log.
         reason: String,
     },
     /// Writes a config value.
@@ -93,11 +94,11 @@ pub enum Command {
     Expire(Expire),
     /// Writes a value that a key had at an earlier revision as a new version.
     RollbackConfig(RollbackConfig),
-    /// Compares, and then does one of two lists of operations as a whole.
+    /// Evaluates conditions and atomically runs one of two lists of operations.
     Txn(Txn),
-    /// Drops superseded versions, one slice of them.
+    /// Deletes one bounded batch of superseded versions.
     Compact(Compact),
-    /// Takes several locks at once or queues for all of them, or replays that.
+    /// Acquires several locks atomically or queues for all of them. Idempotent by claim id.
     AcquireSet(AcquireSet),
     /// Publishes the value of an election's leader.
     Proclaim(Proclaim),
@@ -122,13 +123,14 @@ pub struct ClaimRef {
 }
 
 impl ClaimRef {
-    /// The claim of a lock set as a whole. Its parts are claims of the same id, one of each lock.
+    /// Returns the claim of a lock set as a whole. Its parts are claims with the same id, one on
+    /// each lock.
     #[must_use]
     pub fn lock_set(namespace: NamespaceName, claim: ClaimId) -> Self {
         Self { lock: LockRef { namespace, lock: LockName::lock_sets() }, claim }
     }
 
-    /// The claim of this id of another lock in the namespace.
+    /// Returns the claim with the same id on another lock of the namespace.
     #[must_use]
     pub fn of_lock(&self, lock: &LockName) -> Self {
         let lock = LockRef { namespace: self.lock.namespace.clone(), lock: lock.clone() };
@@ -145,48 +147,48 @@ pub struct WaitRef {
     pub enqueued: Revision,
 }
 
-/// What a client asks of a session.
+/// The parameters of a session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionSpec {
     /// Time to live in milliseconds.
     pub ttl_ms: u64,
-    /// A name for people.
+    /// A human-readable name.
     pub name: String,
-    /// Labels for people and filters.
+    /// Labels for display and filtering.
     pub labels: BTreeMap<String, String>,
-    /// How long a lock stays closed after this session lost it, in milliseconds.
+    /// The time for which a lock is not granted after this session lost it, in milliseconds.
     pub lock_delay_ms: u64,
 }
 
-/// Who holds a claim.
+/// The owner of a claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimOwner {
     /// A session that exists.
     Session(SessionId),
-    /// A session of the claim's own, made with it and ended with it.
+    /// An implicit session that is created and ended with the claim.
     OwnSession {
         /// Time to live in milliseconds.
         ttl_ms: u64,
     },
 }
 
-/// How a claim takes the lock.
+/// The mode in which a claim holds its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LockMode {
     /// One holder, and no shared ones.
     Exclusive,
     /// Any number of shared holders, and no exclusive one.
     Shared,
-    /// Some of a number of permits.
+    /// Permits of a semaphore.
     Permits {
-        /// How many it takes.
+        /// The number of permits requested.
         permits: u32,
-        /// How many there are, the same for all claims of the lock at a time.
+        /// The size of the semaphore, which all concurrent claims of the lock must agree on.
         of: u32,
     },
 }
 
-/// What a lock is used as while it has a holder or a queue. Claims of another kind are refused.
+/// The kind of a lock while it has holders or waiters. Claims of another kind are rejected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LockKind {
     /// One exclusive holder, or any number of shared ones.
@@ -194,14 +196,15 @@ pub enum LockKind {
     Exclusion,
     /// A semaphore.
     Permits {
-        /// How many permits it has.
+        /// The size of the semaphore.
         of: u32,
     },
 }
 
 impl LockKind {
-    /// How many units a lock of this kind has. A shared holder takes one of more than there can be holders, an exclusive
-    /// one takes all, so that one addition tells for every kind who fits beside whom.
+    /// Returns the capacity in units. A shared holder takes one of more units than there can be
+    /// holders, and an exclusive one takes all, so one addition decides compatibility for every
+    /// kind.
     pub(crate) const fn units(self) -> u64 {
         match self {
             Self::Exclusion => u32::MAX as u64,
@@ -220,7 +223,7 @@ impl LockMode {
         }
     }
 
-    /// How many of its kind's units it takes.
+    /// Returns the number of units that a holder in this mode takes.
     pub(crate) const fn units(self) -> u64 {
         match self {
             Self::Exclusive => LockKind::Exclusion.units(),
@@ -229,7 +232,8 @@ impl LockMode {
         }
     }
 
-    /// Whether it could ever be granted: a claim takes one permit at least, and no more than there are.
+    /// Returns whether it could ever be granted: it needs at least one permit, and at most the size
+    /// of the semaphore.
     #[must_use]
     pub const fn is_possible(self) -> bool {
         match self {
@@ -239,10 +243,10 @@ impl LockMode {
     }
 }
 
-/// What happens when the lock is not free.
+/// The behaviour when the lock is not available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IfHeld {
-    /// Refuse; the claim leaves nothing behind.
+    /// Reject the claim without leaving any state.
     Refuse,
     /// Queue.
     Queue {
@@ -253,22 +257,22 @@ pub enum IfHeld {
     },
 }
 
-/// Takes a lock.
+/// Acquires a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquire {
     /// The claim: its lock and the id that the client chose.
     pub claim: ClaimRef,
-    /// Who holds it.
+    /// The owner.
     pub owner: ClaimOwner,
-    /// How.
+    /// The lock mode.
     pub mode: LockMode,
-    /// Otherwise.
+    /// The behaviour when the lock is not available.
     pub if_held: IfHeld,
-    /// A text for people.
+    /// A human-readable label.
     pub label: String,
 }
 
-/// Takes several locks of one namespace, all or none.
+/// Acquires several locks of one namespace, all or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcquireSet {
     /// The namespace.
@@ -277,15 +281,15 @@ pub struct AcquireSet {
     pub claim: ClaimId,
     /// The session that holds it.
     pub session: SessionId,
-    /// The locks, and how it takes each.
+    /// The locks, each with its mode.
     pub locks: BTreeMap<LockName, LockMode>,
-    /// What happens when they cannot all be taken now.
+    /// The behaviour when not all locks are available.
     pub if_held: IfHeld,
-    /// A text for people.
+    /// A human-readable label.
     pub label: String,
 }
 
-/// Publishes a value of whoever leads an election. It is there for as long as that leadership is.
+/// Publishes a value as the leader of an election. The value lasts until that leadership ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proclaim {
     /// The election.
@@ -298,10 +302,10 @@ pub struct Proclaim {
     pub content_type: String,
 }
 
-/// What must be true of a key for a write to happen.
+/// A condition on a key that must hold for a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precondition {
-    /// Anything.
+    /// No condition.
     None,
     /// The key exists at exactly this `mod_revision` (`If-Match: "<n>"`).
     ModRevision(Revision),
@@ -333,11 +337,11 @@ pub struct PutConfig {
     pub content_type: String,
     /// The session whose end deletes the key; none for a key that stays.
     pub session: Option<SessionId>,
-    /// Who manages the key; empty for nobody.
+    /// The manager of the key; empty if it has none.
     pub managed_by: String,
-    /// What must be true of the key.
+    /// The condition on the key.
     pub precondition: Precondition,
-    /// What must be true of a lock.
+    /// The fence on a lock, if any.
     pub guard: Option<Guard>,
 }
 
@@ -348,18 +352,20 @@ pub struct DeleteConfig {
     pub namespace: NamespaceName,
     /// The key.
     pub key: ConfigKey,
-    /// What must be true of the key.
+    /// The condition on the key.
     pub precondition: Precondition,
-    /// What must be true of a lock.
+    /// The fence on a lock, if any.
     pub guard: Option<Guard>,
 }
 
-/// What the leader's deadlines ended. Void unless the entry is of that very leadership.
+/// The sessions and waits whose deadlines passed on the leader. It has no effect unless the same
+/// leadership appended the entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expire {
     /// The leadership that kept the deadlines.
     pub leader: LeaderId,
-    /// Sessions to end, each named with its creation, so that a later session of that id is safe.
+    /// The sessions to end. Each has its create revision, so that a later session with the same id
+    /// is not affected.
     pub sessions: Vec<SessionRef>,
     /// Waits to end.
     pub waits: Vec<WaitRef>,
@@ -383,11 +389,11 @@ pub struct RollbackConfig {
     pub key: ConfigKey,
     /// The revision whose value is written again.
     pub to: Revision,
-    /// Who manages the key; empty for nobody.
+    /// The manager of the key; empty if it has none.
     pub managed_by: String,
-    /// What must be true of the key.
+    /// The condition on the key.
     pub precondition: Precondition,
-    /// What must be true of a lock.
+    /// The fence on a lock, if any.
     pub guard: Option<Guard>,
 }
 
@@ -396,62 +402,62 @@ pub struct RollbackConfig {
 pub struct Txn {
     /// The namespace.
     pub namespace: NamespaceName,
-    /// What must be true of a lock for anything to happen.
+    /// The fence on a lock, if any. If it fails, neither list runs.
     pub guard: Option<Guard>,
-    /// What decides between the lists: all of it must hold for `success`.
+    /// The conditions. If all hold, `success` runs; otherwise `failure`.
     pub compare: Vec<Compare>,
-    /// What is done when everything holds; a key is named at most once.
+    /// The operations to run if all conditions hold. Each key appears at most once.
     pub success: Vec<TxnOp>,
-    /// What is done when not; a key is named at most once.
+    /// The operations to run otherwise. Each key appears at most once.
     pub failure: Vec<TxnOp>,
 }
 
 /// One condition of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compare {
-    /// Of a key; an absent one has revisions and version 0.
+    /// A condition on a key. An absent key has revisions and version 0.
     Key {
         /// The key.
         key: ConfigKey,
-        /// What must be true of it.
+        /// The test.
         test: KeyTest,
     },
     /// A claim of a lock with exactly this token is held.
     Lock {
         /// The lock, in the namespace of the transaction.
         lock: LockName,
-        /// The claim that must be the one; none for any.
+        /// The required claim id; `None` accepts any.
         claim: Option<ClaimId>,
         /// The token.
         token: FencingToken,
     },
 }
 
-/// What must be true of a key.
+/// A test of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyTest {
-    /// Its newest write.
+    /// Compares the revision of its last write.
     ModRevision(Comparison, u64),
-    /// When it was created, this time.
+    /// Compares the revision at which it was last created.
     CreateRevision(Comparison, u64),
-    /// Writes since it was created.
+    /// Compares the number of writes since it was created.
     Version(Comparison, u64),
-    /// Its bytes, in lexicographic order. Never true of an absent key, as in etcd.
+    /// Compares its value lexicographically. Always false for an absent key, as in etcd.
     Value(Comparison, Bytes),
     /// Whether it exists.
     Exists(bool),
 }
 
-/// How two things compare.
+/// A comparison operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Comparison {
     /// The same.
     Equal,
     /// Not the same.
     NotEqual,
-    /// The key's is smaller.
+    /// The key's side is smaller than the operand.
     Less,
-    /// The key's is larger.
+    /// The key's side is larger than the operand.
     Greater,
 }
 
@@ -468,7 +474,7 @@ pub enum TxnOp {
         content_type: String,
         /// The session whose end deletes the key; none for a key that stays.
         session: Option<SessionId>,
-        /// Who manages the key; empty for nobody.
+        /// The manager of the key; empty if it has none.
         managed_by: String,
     },
     /// Deletes a value.
@@ -484,7 +490,7 @@ pub enum TxnOp {
 }
 
 impl TxnOp {
-    /// The key that it is about.
+    /// Returns the key of the operation.
     #[must_use]
     pub const fn key(&self) -> &ConfigKey {
         match self {
@@ -504,13 +510,14 @@ impl Comparison {
     }
 }
 
-/// The bounds of one slice of a compaction, as the leader chose them from the settings and its clock.
+/// The limits of one compaction batch, which the leader derives from the settings and its clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compact {
-    /// Of the versions that may go for their number, those that were superseded before this time go.
+    /// Versions beyond the per-key count are deleted if they were superseded before this time.
     pub superseded_before: LogTime,
-    /// While superseded versions have more bytes than this together, the oldest go whatever their number and age.
+    /// While the superseded versions exceed this total size, the oldest are deleted regardless of
+    /// count and age.
     pub history_bytes: u64,
-    /// Rows that are dropped at most; what is left is for the next slice.
+    /// Maximum number of rows to delete. The next batch continues with the rest.
     pub rows: u64,
 }

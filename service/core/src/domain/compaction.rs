@@ -1,20 +1,25 @@
-//! What is kept of config's past, and how the rest goes.
+//! Retention and compaction of the config history.
 //!
-//! A version is *superseded* by the next write or delete of its key, and only what is superseded ever goes:
+//! A version is *superseded* by the next write or delete of its key. Only superseded versions are
+//! ever compacted:
 //!
-//! - by age and number: it was superseded `history_ms` ago, and its key either has `history_versions` newer versions since it
-//!   was created or was deleted. A delete goes together with the last version that it superseded.
-//! - by size: while all superseded versions together are larger than `history_bytes_max`, the oldest ones go.
+//! - By age and count: the version was superseded at least `history_ms` ago, and its key was
+//!   deleted or has `history_versions` newer versions since its creation. A delete marker is
+//!   compacted with the last version that it superseded.
+//! - By size: while the superseded versions exceed `history_bytes_max` in total, the oldest are
+//!   compacted.
 //!
-//! Versions of a key go from the oldest on, so what is left of a key is always its newest part, without holes. What goes moves
-//! `compacted_revision` to the revision that superseded it, as etcd's compaction does: from there on config is complete.
+//! The versions of a key are compacted oldest first, so the retained ones have no gaps. Compacting
+//! a version raises `compacted_revision` to the revision that superseded it, as in etcd; from that
+//! revision on, the history is complete.
 //!
 //! ```text
 //!   write ─▶ Superseded(S) ──window slides, or delete──▶ Prunable(S) ──old enough──▶ gone, compacted_revision ≥ S
-//!                 └──────────────too large together────────────────────────────────▶ gone, compacted_revision ≥ S
+//!                 └──────────────total size exceeded───────────────────────────────▶ gone, compacted_revision ≥ S
 //! ```
 //!
-//! Dropping is a command of its own with its bounds in it, in slices: never a side effect of the database.
+//! Compaction is a command of its own that carries its limits and works in batches. It is never a
+//! side effect of the database.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,11 +40,12 @@ pub(crate) struct Superseded {
     pub(crate) bytes: u64,
     /// When it was superseded.
     pub(crate) time: LogTime,
-    /// Whether a delete did it: then that delete is a row of its own that goes with it.
+    /// Whether a delete superseded it. The delete marker is a separate row that is compacted with
+    /// it.
     pub(crate) by_delete: bool,
 }
 
-/// A place in the tables that are ordered by revision.
+/// A key of the tables that are ordered by revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Place {
     revision: Revision,
@@ -75,14 +81,14 @@ impl Place {
     }
 }
 
-/// What one slice has done.
+/// The work done by one compaction batch.
 #[derive(Debug, Default)]
 struct Slice {
     rows: u64,
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Notes what a revision superseded. After a delete only its age keeps it.
+    /// Records the version that a revision superseded. After a delete, only its age retains it.
     pub(crate) fn supersede(
         &mut self,
         namespace: &NamespaceName,
@@ -99,8 +105,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Lets the version go by its age that a new one pushes out of those that its number keeps. Returns the oldest that it
-    /// keeps. One step is enough: each write adds one version.
+    /// Slides the window of the newest `history_versions` versions after a write, and marks the
+    /// version that left it as prunable. Returns the oldest revision in the window. One step
+    /// suffices, because each write adds one version.
     pub(crate) fn slide_window(
         &mut self,
         namespace: &NamespaceName,
@@ -122,7 +129,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut reader = KeyReader::new(Table::ConfigVersion, &row);
         reader.config()?;
         let next = reader.revision()?;
-        // Behind a hole that a lack of room left, the next version may be younger than the window's edge.
+        // If compaction by size removed the edge of the window, the next version may be newer than
+        // the edge.
         match record::open(Table::ConfigVersion, &row, &value)? {
             ConfigVersion::Put { version, .. } if version <= newest - kept + 1 => {
                 let row = key::config_by_revision(next, namespace, key);
@@ -140,7 +148,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Drops one slice of what may go.
+    /// Compacts one batch.
     pub(crate) fn compact(&mut self, compact: &Compact) -> Result<Outcome, Fault> {
         let Compact { superseded_before, history_bytes, rows } = *compact;
         let limit = rows.clamp(1, COMPACT_ROWS_MAX);
@@ -152,7 +160,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::Compacted { rows: slice.rows, compacted_revision, more }))
     }
 
-    /// Drops what only its age kept and was superseded long enough ago. Returns whether more is left than the limit allows.
+    /// Deletes the prunable versions that were superseded before `before`. Returns whether the
+    /// limit left some.
     fn prune(&mut self, before: LogTime, limit: u64, slice: &mut Slice) -> Result<bool, Fault> {
         loop {
             let page = self.rows.oldest(Index::Prunable, PAGE_ROWS_MAX)?;
@@ -183,7 +192,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Drops what is left of a key before one of its deletes, from the newest version on.
+    /// Deletes the remaining versions of a key before one of its deletes, newest first.
     fn drop_life(&mut self, delete: &Place, last: &Superseded, slice: &mut Slice) -> Result<(), Fault> {
         let mut place = delete.at(last.version);
         while let Some(superseded) = self.superseded(&place)? {
@@ -193,8 +202,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Drops the oldest superseded versions while all of them together are too large. Returns whether more must go than the
-    /// limit allows.
+    /// Deletes the oldest superseded versions while their total size exceeds `bytes_max`. Returns
+    /// whether the limit stopped it early.
     fn make_room(&mut self, bytes_max: u64, limit: u64, slice: &mut Slice) -> Result<bool, Fault> {
         while bytes_max < self.meta.counters.history_bytes {
             let page = self.rows.oldest(Index::Superseded, PAGE_ROWS_MAX)?;
@@ -216,11 +225,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(false)
     }
 
-    /// Drops the changes that nobody can watch any more. Returns whether there are more than the limit allows.
+    /// Deletes the change rows at or below the compacted revision. Returns whether the limit left
+    /// some.
     fn drop_changes(&mut self, limit: u64, slice: &mut Slice) -> Result<bool, Fault> {
-        // One row more tells whether any is left.
+        // One extra row shows whether any are left.
         let left = usize::try_from(limit.saturating_sub(slice.rows)).unwrap_or(usize::MAX).saturating_add(1);
-        // All of those before it are dropped, and a scan would pass them one by one.
+        // Start after the rows that are already deleted, which a scan would have to skip one by
+        // one.
         let from = KeyRange::at_or_after(key::revision_prefix(self.meta.changes_from));
         let rows = record::rows(self.rows, Table::ConfigChange, &from, left)?;
         for (row, value) in rows {
@@ -243,7 +254,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.read(Table::Superseded, &place.row())
     }
 
-    /// Drops the version that was superseded at a place, and the delete that did it.
+    /// Deletes the version that was superseded at `row_key`, and the delete marker if a delete
+    /// superseded it.
     fn drop_superseded(&mut self, place: &Place, superseded: &Superseded, slice: &mut Slice) {
         let Place { revision, namespace, key } = place;
         let version = |revision| key::config_version(namespace, key, revision);

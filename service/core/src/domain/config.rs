@@ -1,7 +1,8 @@
-//! Config: keys, their newest version, and the versions before it that are still kept.
+//! Config keys: their newest versions and the retained older ones.
 //!
-//! Every write goes through `write_value` and `remove_value`, which keep the rows of a key together: its head, its versions,
-//! the change for those who watch, what was superseded (`compaction`), and which session owns it.
+//! Every write goes through `write_value` or `remove_value`, which keep a key's rows consistent:
+//! its head, its versions, the change row for watches, the superseded version (see `compaction`)
+//! and the index of its owning session.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use crate::{ConfigKey, LogTime, NamespaceName, Revision, SessionId};
 /// The newest version of a key that exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConfigHead {
-    /// When the key was created, this time.
+    /// The revision at which the key was last created.
     pub(crate) create_revision: Revision,
     /// Its newest write. Invariant: the newest row among the key's versions, and it is a put.
     pub(crate) mod_revision: Revision,
@@ -30,9 +31,10 @@ pub(crate) struct ConfigHead {
     pub(crate) value_bytes: u64,
     /// The session whose end deletes it. Invariant: that session lives and has the key in its index.
     pub(crate) session: Option<SessionId>,
-    /// Who manages it; empty for nobody.
+    /// The manager of the key; empty if it has none.
     pub(crate) managed_by: String,
-    /// The oldest version that its number keeps: what is older goes by its age. Invariant: nothing from here on is prunable.
+    /// The oldest version that is retained by count; older ones are retained only by age.
+    /// Invariant: no version from here on is prunable.
     pub(crate) window: Revision,
 }
 
@@ -41,7 +43,7 @@ pub(crate) struct ConfigHead {
 pub(crate) enum ConfigVersion {
     /// A write.
     Put {
-        /// When the key was created, before this write or by it.
+        /// The revision at which the key was created, by this write or an earlier one.
         create_revision: Revision,
         /// Writes since then, this one included.
         version: u64,
@@ -49,7 +51,7 @@ pub(crate) enum ConfigVersion {
         content_type: String,
         /// The session that owned the key since this write.
         session: Option<SessionId>,
-        /// Who managed the key since this write; empty for nobody.
+        /// The manager of the key as of this write; empty if it has none.
         managed_by: String,
         /// When it was written.
         time: LogTime,
@@ -65,7 +67,7 @@ pub(crate) enum ConfigVersion {
     },
 }
 
-/// What a write puts into a key.
+/// The value and metadata of a write.
 #[derive(Debug, Clone)]
 pub(crate) struct NewValue<'w> {
     pub(crate) value: &'w Bytes,
@@ -74,7 +76,7 @@ pub(crate) struct NewValue<'w> {
     pub(crate) managed_by: &'w str,
 }
 
-/// What a write did.
+/// The result of a write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Written {
     pub(crate) create_revision: Revision,
@@ -98,7 +100,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.read(Table::ConfigHead, &key::config(namespace, key))
     }
 
-    /// The head of a key for a write, when its namespace exists and the guard and then the precondition hold.
+    /// Checks the namespace, then the guard, then the precondition, and returns the key's head.
     fn head_for_write(
         &self,
         namespace: &NamespaceName,
@@ -120,7 +122,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(head))
     }
 
-    /// Writes a value when the guard and the precondition hold, and then the session that is to own it lives.
+    /// Writes a value if the guard and the precondition hold and the owning session, if any, is
+    /// live; checked in this order.
     pub(crate) fn put_config(&mut self, put: &PutConfig) -> Result<Outcome, Fault> {
         let PutConfig { namespace, key, value, content_type, session, managed_by, precondition, guard } = put;
         let head = match self.head_for_write(namespace, key, guard.as_ref(), *precondition)? {
@@ -156,7 +159,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::ConfigDeleted { revision: Some(revision) }))
     }
 
-    /// Writes again what a key had at a revision. A key that does not exist is created.
+    /// Writes the value that a key had at an earlier revision again. Creates the key if it does not
+    /// exist.
     pub(crate) fn rollback_config(&mut self, rollback: &RollbackConfig) -> Result<Outcome, Fault> {
         let RollbackConfig { namespace, key, to, managed_by, precondition, guard } = rollback;
         let head = match self.head_for_write(namespace, key, guard.as_ref(), *precondition)? {
@@ -179,7 +183,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(written.into()))
     }
 
-    /// Why a session may not own so many config keys more, if so.
+    /// Returns a rejection if the session is not live or may not own `more` further keys.
     pub(crate) fn refuse_key_owner(&self, id: &SessionId, more: u64) -> Result<Option<Rejection>, Fault> {
         let Some(session) = self.session(id)? else {
             return self.refuse_dead_session(id).map(Some);
@@ -189,7 +193,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(full.then_some(Rejection::SessionOwnsTooMuch { max }))
     }
 
-    /// Makes a version of a key. Whoever calls has refused what is to be refused.
+    /// Writes a new version of a key. The caller has done all checks.
     pub(crate) fn write_value(
         &mut self,
         namespace: &NamespaceName,
@@ -254,7 +258,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::ConfigVersion, row, &version);
     }
 
-    /// Deletes a key that exists and that no session owns any more.
+    /// Deletes an existing key. The caller has removed it from its session.
     pub(crate) fn remove_value(
         &mut self,
         namespace: &NamespaceName,
@@ -299,7 +303,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// A guard holds only while exactly its claim is held: the last token of a free lock never matches.
+    /// Returns a rejection unless the lock is held with the guard's token. The last token of a free
+    /// lock never matches.
     pub(crate) fn refuse_guard(
         &self,
         namespace: &NamespaceName,

@@ -1,13 +1,15 @@
-//! Deadlocks, found before they begin: a claim that would wait for ever is refused.
+//! Deadlock prevention: a claim that would wait forever is rejected.
 //!
-//! Sessions that wait for nothing will let go of all they have, so they are taken out; queues move up, which lets further
-//! sessions get all they wait for, until nothing changes (the reduction of a general resource graph: Holt, "Some Deadlock
-//! Properties of Computer Systems", 1972). What then still waits, waits for ever. Queues are first in, first out, so the
-//! claims ahead in a queue hold up a claim as holders do. Whatever is let in only ever grows while others let go, so the
-//! order of the steps does not matter.
+//! The check reduces a general resource graph (Holt, "Some Deadlock Properties of Computer
+//! Systems", 1972). Sessions that wait for nothing will eventually release their locks, so they are
+//! removed. The queues then advance, which may end all waits of further sessions, until nothing
+//! changes. Any remaining wait is deadlocked. Queues are FIFO, so claims ahead in a queue block a
+//! claim just as holders do. The set of granted claims only grows as others release, so the order
+//! of the steps does not matter.
 //!
-//! Only a claim that begins to wait can close a circle, and only through its own session. So nothing is looked at when
-//! nobody waits for that session, which is nearly always. Lock delays end by themselves and hold up nobody for ever.
+//! Only a claim that starts to wait can close a cycle, and only through its own session. The graph
+//! is therefore built only if some claim waits for that session, which is rare. Lock delays end by
+//! themselves and cannot cause a deadlock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +24,7 @@ use crate::limits::{DEADLOCK_VISITED_MAX, PAGE_ROWS_MAX, STUCK_SHOWN_MAX};
 use crate::{LockName, NamespaceName, Revision, SessionId};
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Why a session may not wait for these locks, if so.
+    /// Returns a rejection if the session would deadlock by waiting for these locks.
     pub(crate) fn refuse_deadlock(
         &self,
         session: &SessionId,
@@ -51,7 +53,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Some(Rejection::WouldDeadlock { stuck }))
     }
 
-    /// Whether a claim may wait for what the session has, the wanted one included.
+    /// Returns whether any claim, including the new one, may wait for a claim of this session.
     fn is_waited_for(&self, id: &SessionId, wanted: &BTreeMap<LockRef, LockMode>) -> Result<bool, Fault> {
         for claim_ref in self.claims_of(id)? {
             let claim = self.live(&claim_ref)?;
@@ -88,7 +90,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.claim(claim_ref)?.ok_or_else(missing)
     }
 
-    /// Everything that the wanted wait may wait for; none when that is more than may be looked at.
+    /// Builds the graph of all claims that the new wait may depend on. Returns `None` if it exceeds
+    /// `DEADLOCK_VISITED_MAX`.
     fn wait_graph(
         &self,
         session: &SessionId,
@@ -108,7 +111,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Some(graph))
     }
 
-    /// Adds all that a session waits for to what is to be visited, once.
+    /// Adds the locks that a session waits for to `todo`, once per session.
     fn visit_session(
         &self,
         id: &SessionId,
@@ -117,7 +120,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     ) -> Result<(), Fault> {
         let known = graph.sessions.contains_key(id);
         graph.sessions.entry(id.clone()).or_default();
-        // What owns one thing was found by that. Most sessions do.
+        // A session that owns only one item was reached through it. Most sessions are like that.
         let only = |session: Session| session.owned <= 1;
         if known || self.session(id)?.is_none_or(only) {
             return Ok(());
@@ -134,7 +137,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Adds a lock's holders and its queue up to a place, or all of it.
+    /// Adds a lock's holders, and its queue up to the revision `up_to` or entirely.
     fn visit_lock(
         &self,
         lock_ref: &LockRef,
@@ -159,7 +162,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             unseen -= queue.len() as u64;
         }
         loop {
-            // No scan looks for more than there are, and so passes no rows that were deleted behind the last.
+            // Limit the scan to the known number of rows, so that it need not skip deleted rows
+            // after the last.
             let limit = usize::try_from(unseen).unwrap_or(PAGE_ROWS_MAX).min(PAGE_ROWS_MAX);
             let rows = record::rows(self.rows, Table::Queue, &range, limit)?;
             unseen -= rows.len() as u64;
@@ -189,7 +193,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         graph: &mut Graph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
-        // One more than may be visited tells that it is too much.
+        // One more than the limit shows that it is exceeded.
         let limit = usize::try_from(DEADLOCK_VISITED_MAX).unwrap_or(usize::MAX).saturating_add(1);
         for Grant { token: _, claim } in lock.holders.up_to(limit, self.rows, lock_ref)? {
             if DEADLOCK_VISITED_MAX < graph.visited {
@@ -237,14 +241,14 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 }
 
-/// Who waits for what, as far as it concerns one wait.
+/// The part of the wait-for graph that one wait depends on.
 #[derive(Debug, Default)]
 struct Graph {
     locks: BTreeMap<LockRef, GraphLock>,
     sessions: BTreeMap<SessionId, GraphSession>,
     waits: Vec<Wait>,
     wait_of: BTreeMap<ClaimRef, usize>,
-    /// Claims that were looked at.
+    /// Number of visited claims.
     visited: u64,
 }
 
@@ -252,11 +256,11 @@ struct Graph {
 struct GraphLock {
     units: u64,
     taken: u64,
-    /// Waits by their places.
+    /// Indexes of the waits, in queue order.
     queue: Vec<usize>,
-    /// How many of them are let in.
+    /// Number of those waits that the reduction has granted.
     let_in: usize,
-    /// The last place that is in the queue.
+    /// The enqueue revision of the last visited wait.
     visited_to: Option<Revision>,
 }
 
@@ -273,7 +277,7 @@ impl GraphLock {
 
 #[derive(Debug, Default)]
 struct GraphSession {
-    /// Waits that are not over.
+    /// Number of its waits that are not yet granted.
     waits: usize,
     /// Locks that it holds, with the units that it takes of each.
     holds: Vec<(LockRef, u64)>,
@@ -281,7 +285,7 @@ struct GraphSession {
 
 #[derive(Debug)]
 struct Wait {
-    /// What queued it; none for the wanted one, which is the last.
+    /// The revision that queued it; `None` for the new wait, which is the last.
     enqueued: Option<Revision>,
     session: SessionId,
     parts: BTreeMap<LockRef, LockMode>,
@@ -311,7 +315,7 @@ impl Graph {
         }
     }
 
-    /// The wait in question: the last of all its queues.
+    /// Adds the new wait at the end of each of its queues.
     fn add_wanted(&mut self, session: &SessionId, parts: BTreeMap<LockRef, LockMode>) {
         let wait = self.waits.len();
         for (lock, mode) in &parts {
@@ -324,7 +328,7 @@ impl Graph {
         self.waits.push(Wait { enqueued: None, session: session.clone(), parts, over: false });
     }
 
-    /// Puts the wanted wait before all others.
+    /// Moves the new wait to the front of its queues, for a seeded bug.
     fn forget_queues(&mut self) {
         let wanted = self.waits.len() - 1;
         for lock in self.locks.values_mut().filter(|lock| lock.queue.last() == Some(&wanted)) {
@@ -332,7 +336,7 @@ impl Graph {
         }
     }
 
-    /// Takes out what will end by itself, until nothing changes. Returns whether the wanted wait is over then.
+    /// Reduces the graph until nothing changes. Returns whether the new wait is granted.
     fn reduce(&mut self) -> bool {
         let free = self.sessions.iter().filter(|(_, session)| session.waits == 0);
         let mut free: Vec<_> = free.map(|(id, _)| id.clone()).collect();
@@ -385,7 +389,7 @@ impl Graph {
         }
     }
 
-    /// A way from the wanted wait along those that hold it up, until it comes back to a wait that it passed.
+    /// Follows the blocking waits from the new one until the path closes a cycle.
     fn stuck(&self) -> Vec<(SessionId, LockRef)> {
         let mut way = Vec::new();
         let mut passed = BTreeSet::new();
@@ -400,7 +404,8 @@ impl Graph {
         way
     }
 
-    /// A wait that holds up another one at a lock: the head of the queue, or one of a session that holds the lock.
+    /// Returns a wait that blocks `wait` at a lock: the head of the queue, or a wait of a session
+    /// that holds the lock.
     fn held_up_by(&self, wait: usize, lock: &LockRef) -> Option<usize> {
         let head = self.locks.get(lock)?.head()?;
         if head != wait {

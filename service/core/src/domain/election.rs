@@ -1,4 +1,4 @@
-//! What the leader of an election publishes: there for as long as the leadership that published it.
+//! Election values: the leader publishes one, and it lasts until that leadership ends.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use crate::{FencingToken, Revision};
 /// The value of an election.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ElectionValue {
-    /// The token of the leader that published it. Invariant: that leader leads.
+    /// The token of the leader that published it. Invariant: that token is held.
     pub(crate) token: FencingToken,
     /// The bytes.
     pub(crate) value: Bytes,
@@ -52,7 +52,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::Proclaimed { revision }))
     }
 
-    /// Forgets what a leader of an election published, because that leadership ends.
+    /// Deletes the value that a leader of an election published, because its leadership ends.
     pub(crate) fn forget_value(&mut self, lock: &LockRef, token: FencingToken) -> Result<(), Fault> {
         if lock.lock.as_election().is_none() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! One entry: the order in which its steps happen, and what they share.
+//! Applies one entry: the order of its steps, and the state that they share.
 
 use std::collections::BTreeSet;
 
@@ -10,26 +10,28 @@ use crate::domain::{
 };
 use crate::{LeaderId, NamespaceName, Revision};
 
-/// An entry being applied. Its verbs live beside the records that they change.
+/// An entry being applied. The commands are implemented beside the records that they change.
 #[derive(Debug)]
 pub(crate) struct Entry<'e, 'a, T> {
     pub(crate) rows: &'e mut Overlay<'a, T>,
     pub(crate) meta: &'e mut Meta,
     pub(crate) oldest: &'e mut Oldest,
     pub(crate) events: Vec<Event>,
-    /// Locks that lost a claim: what they owe to their queues is settled after all removals of the entry.
+    /// Locks that lost a claim. Their waiters are granted only after all removals of the entry.
     pub(crate) unsettled: BTreeSet<LockRef>,
     pub(crate) bugs: SeededBugs,
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// The seeded bugs that are in effect: none in a release build, which therefore has no branch for them.
+    /// Returns the active seeded bugs. A release build has none, so their branches are compiled
+    /// out.
     pub(crate) fn bugs(&self) -> SeededBugs {
         if cfg!(debug_assertions) { self.bugs } else { SeededBugs::default() }
     }
 
-    /// Applies the entry: clock, replay, what is due, the command, and then what is old. What merely depends on time
-    /// happens in every entry of a founded store, whatever becomes of its command.
+    /// Applies the entry: advances the clock, checks for an idempotent retry, ends due lock delays,
+    /// runs the command and deletes old rows. Work that depends only on time is done in every entry
+    /// of a bootstrapped store, whatever the outcome of its command.
     pub(crate) fn run(mut self, leader: LeaderId, proposal: &Proposal) -> Result<Applied, Fault> {
         let Proposal { level, time, replay, command } = proposal;
         if !self.meta.is_founded() && !matches!(command, Command::Found { .. }) {
@@ -97,12 +99,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         Success::Founded
     }
 
-    /// The revision of the command's own effects. Called at most once per command, when nothing can refuse it any more.
+    /// Allocates the revision of the command's own effects. Called at most once per command, after
+    /// all checks have passed.
     pub(crate) fn take_revision(&mut self) -> Revision {
         self.take_next_revision()
     }
 
-    /// The revision of a further grant.
+    /// Allocates the revision of a further grant.
     pub(crate) fn take_next_revision(&mut self) -> Revision {
         self.meta.revision = self.meta.revision.next();
         self.meta.revision

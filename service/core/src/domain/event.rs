@@ -1,4 +1,5 @@
-//! What happened, for those who wait and watch. Leaves only after the batch that made it is written.
+//! The events of the state machine, for waiting requests and watches. They are delivered only after
+//! their batch is written.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -34,14 +35,14 @@ pub enum Change {
         id: SessionId,
         /// Its time to live in milliseconds.
         ttl_ms: u64,
-        /// The claim that made it, if one did.
+        /// The claim that created it, if any.
         made_by: Option<ClaimRef>,
     },
     /// A session ended, with everything it owned.
     SessionEnded {
         /// Its id.
         id: SessionId,
-        /// Why.
+        /// The reason.
         reason: EndReason,
     },
     /// A claim began to wait.
@@ -50,14 +51,14 @@ pub enum Change {
         claim: ClaimRef,
         /// Its session.
         session: SessionId,
-        /// How it takes the lock.
+        /// The lock mode.
         mode: LockMode,
         /// How long a request waits for it, in milliseconds.
         wait_ms: u64,
-        /// Whether it waits on without a request.
+        /// Whether it stays queued while no request is waiting.
         keep_waiting: bool,
     },
-    /// A lock set began to wait, as the claims of its locks tell one by one.
+    /// A lock set was queued. Each of its parts has a `ClaimQueued` event too.
     SetQueued {
         /// The set's claim.
         claim: ClaimRef,
@@ -65,7 +66,7 @@ pub enum Change {
         session: SessionId,
         /// How long a request waits for it, in milliseconds.
         wait_ms: u64,
-        /// Whether it waits on without a request.
+        /// Whether it stays queued while no request is waiting.
         keep_waiting: bool,
     },
     /// A claim was granted; its token is the event's revision.
@@ -74,12 +75,12 @@ pub enum Change {
         claim: ClaimRef,
         /// Its session.
         session: SessionId,
-        /// How it takes the lock.
+        /// The lock mode.
         mode: LockMode,
         /// The token.
         token: FencingToken,
     },
-    /// All locks of a waiting set were granted to it, each as its claim of that lock tells.
+    /// All locks of a set were granted. Each of its parts has a `ClaimGranted` event too.
     SetGranted {
         /// The set's claim.
         claim: ClaimRef,
@@ -105,7 +106,7 @@ pub enum Change {
         claim: ClaimRef,
         /// Its session; none for a claim that was never seen.
         session: Option<SessionId>,
-        /// Why.
+        /// The reason.
         reason: EndReason,
         /// The token it had, if it was held.
         token: Option<FencingToken>,
@@ -114,7 +115,7 @@ pub enum Change {
     ConfigPut {
         /// The namespace.
         namespace: NamespaceName,
-        /// What was written.
+        /// The written item.
         item: ConfigItem,
     },
     /// A config value was deleted.
@@ -136,7 +137,8 @@ pub enum Change {
 }
 
 impl Change {
-    /// Whether it is kept for those who watch locks and sessions. Config changes are kept with the versions that they made.
+    /// Returns whether the change is stored in the event log for watches of locks and sessions.
+    /// Config changes are derived from their versions instead.
     #[must_use]
     pub const fn is_logged(&self) -> bool {
         match self {

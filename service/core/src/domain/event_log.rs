@@ -1,6 +1,7 @@
-//! The changes of locks and sessions, kept for a while for those who watch: the newest `events_max`, for `events_ms` at most.
+//! The event log for watches of locks and sessions. It retains the newest `events_max` events, for
+//! at most `events_ms`.
 //!
-//! Config changes are not in here: they are read from the versions that they made.
+//! Config changes are not stored here; they are derived from the versions that they wrote.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +12,10 @@ use crate::domain::{Change, Fault, Table, Tables, key, record};
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{LogTime, Revision};
 
-/// When there are too many changes, one in so many goes at once.
+/// When the log exceeds its limit, the limit divided by this is deleted in one go.
 const BUNCHES: u64 = 64;
 
-/// A change that is kept; its key has its revision and its place among the changes of that revision.
+/// A stored event. Its key is its revision and its ordinal within that revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LoggedEvent {
     /// When it happened.
@@ -24,7 +25,7 @@ pub(crate) struct LoggedEvent {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Keeps what the entry changed of locks and sessions.
+    /// Stores the entry's lock and session events.
     pub(crate) fn log_events(&mut self) {
         let time = self.meta.time;
         let mut ordinal = 0;
@@ -41,13 +42,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Drops the oldest ones while there are too many or they are too old, a bounded number.
+    /// Deletes a bounded number of the oldest events while there are too many or they are too old.
     pub(crate) fn drop_events(&mut self) -> Result<(), Fault> {
         let kept = kept_of(self.meta.counters.events, self.meta.settings.events_max);
         if !self.is_event_droppable(self.oldest.event, kept) {
             return Ok(());
         }
-        // All of those before it are dropped, and a scan would pass them one by one.
+        // Start after the rows that are already deleted, which a scan would have to skip one by
+        // one.
         let from = KeyRange::at_or_after(key::revision_prefix(self.meta.events_compacted_revision));
         let rows = record::rows(self.rows, Table::Event, &from, DROPPED_PER_ENTRY_MAX)?;
         if rows.is_empty() {
@@ -79,7 +81,8 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 }
 
-/// How many stay of so many. Beyond the bound a bunch goes at once, so that not every entry looks for the oldest one.
+/// Returns the number of events to retain. Above the limit, several are deleted together so that
+/// not every entry has to find the oldest one.
 const fn kept_of(events: u64, events_max: u64) -> u64 {
     if events_max < events { events_max - events_max / BUNCHES } else { events_max }
 }

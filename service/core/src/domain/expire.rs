@@ -1,4 +1,5 @@
-//! What the leader's deadlines ended, when the leader still led.
+//! Applies `Expire`: ends the sessions and waits whose deadlines passed, if their proposer was
+//! still the leader.
 
 use crate::LeaderId;
 use crate::Revision;
@@ -7,13 +8,14 @@ use crate::domain::entry::Entry;
 use crate::domain::{ClaimRef, EndReason, Expire, Fault, Outcome, SessionRef, Success, Tables, WaitRef};
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, EXPIRE_WAITS_MAX};
 
-/// The revision that the effects of one command share, taken with the first of them.
+/// The revision that all effects of one command share, allocated by the first of them.
 #[derive(Debug, Default)]
 struct SharedRevision(Option<Revision>);
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Ends the sessions and waits that are named and still the same, the first ones up to the bounds; the leader names
-    /// the others again. All of them leave their locks before anybody is let in.
+    /// Ends the listed sessions and waits that still have the listed revisions, up to the limits of
+    /// one entry; the leader proposes the rest again. All of them leave their locks before any
+    /// waiter is granted.
     pub(crate) fn expire(&mut self, leader: LeaderId, expire: &Expire) -> Result<Outcome, Fault> {
         let Expire { leader: proposer, sessions, waits } = expire;
         let leader = if self.bugs().expiry_without_leader_check { *proposer } else { leader };

@@ -1,14 +1,15 @@
-//! Indexes that are read and emptied from their first row on, and how far that has come.
+//! Low-water marks for the indexes that are read and deleted from their first row on.
 //!
-//! A row that is deleted stays in a database for a while, marked, and a scan from the beginning of an index passes the marks of
-//! all that was dropped before. So a machine remembers from where on an index can have rows. This is derived from the tables
-//! and only ever too low, so whether it is known changes no result.
+//! A deleted row stays in the database as a deletion marker for a while, and a scan from the start
+//! of an index has to skip all of these. The machine therefore remembers the lowest key that each
+//! index can have. The marks are derived from the tables and can only be too low, so they never
+//! affect a result.
 
 use crate::domain::Table;
 use crate::domain::key::KeyRange;
 use crate::domain::tombstone::{CLASS_IDLE_LOCKS, CLASS_TOMBSTONES};
 
-/// An index whose rows go in order.
+/// An index whose rows are deleted in key order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Index {
     /// Tombstones by age.
@@ -21,7 +22,7 @@ pub(crate) enum Index {
     Replays,
     /// Superseded versions by age.
     Superseded,
-    /// Those of them that only their age keeps.
+    /// Superseded versions that are retained only by age.
     Prunable,
 }
 
@@ -45,7 +46,7 @@ impl Index {
         }
     }
 
-    /// How its keys begin, when it shares its table.
+    /// Returns the key prefix of an index that shares its table.
     const fn prefix(self) -> &'static [u8] {
         match self {
             Self::Tombstones => &[CLASS_TOMBSTONES],
@@ -55,22 +56,22 @@ impl Index {
     }
 }
 
-/// For each index a key below which it has no row.
+/// For each index, a key below which it has no row.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Fronts([Vec<u8>; Index::ALL.len()]);
 
 impl Fronts {
-    /// What is left of an index.
+    /// Returns the range in which an index can have rows.
     pub(crate) fn range(&self, index: Index) -> KeyRange {
         KeyRange::prefix(index.prefix().to_vec()).not_before(&self.0[index as usize])
     }
 
-    /// Notes the first row of an index.
+    /// Raises the mark to the first row of an index.
     pub(crate) fn found(&mut self, index: Index, first: &[u8]) {
         self.0[index as usize] = first.to_vec();
     }
 
-    /// Notes a row that is written: it may be a new first one.
+    /// Lowers the mark if a written row is the new first one.
     pub(crate) fn written(&mut self, table: Table, key: &[u8]) {
         for index in Index::ALL {
             let front = &mut self.0[index as usize];

@@ -1,8 +1,8 @@
-//! Who holds a lock, in the order of the grants.
+//! The holders of a lock, in grant order.
 //!
-//! The first holders stand in the lock's own row, which everything that concerns the lock reads and writes anyway. Only those
-//! that do not fit there have rows of their own. So a lock that one claim after another holds has no such rows, and leaves
-//! none behind that were deleted and that later reads would pass.
+//! The first holders are stored inline in the lock's row, which every operation on the lock reads
+//! and writes anyway. Only further ones have rows of their own. A lock with one holder at a time
+//! therefore leaves no deleted rows that later scans would have to skip.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,8 @@ use crate::domain::{Fault, LockRef, Table, Tables, key, record};
 use crate::limits::HOLDERS_SHOWN_MAX;
 use crate::{ClaimId, FencingToken};
 
-/// Holders in the lock's own row: all that an answer names, so that none has to look for others.
+/// Number of inline holders: as many as a response lists, so that a response needs no further
+/// reads.
 const FIRST_MAX: usize = HOLDERS_SHOWN_MAX;
 
 /// A claim that holds a lock.
@@ -28,19 +29,21 @@ pub(crate) struct Grant {
 /// The holders of one lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holders {
-    /// The first, in the order of their tokens. Invariant: all that there are, or as many as fit.
+    /// The inline holders, in token order. Invariant: all holders, or as many as fit.
     pub(crate) first: Vec<Grant>,
-    /// How many follow them. Invariant: as many rows as the lock has, each with a larger token than the first ones.
+    /// Number of further holders. Invariant: equals the lock's holder rows, whose tokens all exceed
+    /// the inline ones.
     pub(crate) others: u64,
 }
 
 impl Holders {
-    /// How many there are.
+    /// Returns the number of holders.
     pub(crate) const fn count(&self) -> u64 {
         self.first.len() as u64 + self.others
     }
 
-    /// Whether a row with this token is one that is looked for: behind the first holders, which take all the room.
+    /// Returns whether a holder row with this token would be found: the inline list is full, and
+    /// the token is larger than all in it.
     pub(crate) fn reaches(&self, token: FencingToken) -> bool {
         self.first.len() == FIRST_MAX && self.first.last().is_some_and(|last| last.token < token)
     }
@@ -56,7 +59,7 @@ impl Holders {
         }
     }
 
-    /// Takes out the grant with this token, which is among them. The next one moves up into the lock's row.
+    /// Removes the grant with this token, which must exist. The next holder moves inline.
     pub(crate) fn remove<T: Tables>(
         &mut self,
         rows: &mut Overlay<'_, T>,
@@ -81,7 +84,7 @@ impl Holders {
         Ok(())
     }
 
-    /// The claim that holds with this token, if one does.
+    /// Returns the claim that holds with this token, if any.
     pub(crate) fn with_token(
         &self,
         tables: &impl Tables,
@@ -98,7 +101,7 @@ impl Holders {
         Ok(place.map(|place| place.claim))
     }
 
-    /// The first `limit` of them.
+    /// Returns the first `limit` holders.
     pub(crate) fn up_to(
         &self,
         limit: usize,
@@ -112,8 +115,8 @@ impl Holders {
         Ok(grants)
     }
 
-    /// Up to `limit` of those with rows of their own. Rows that were deleted lie before them, and the count keeps the scan
-    /// from passing those behind them.
+    /// Reads up to `limit` holder rows. The start key skips deleted rows before them, and the count
+    /// those after them.
     fn following(&self, tables: &impl Tables, lock: &LockRef, limit: usize) -> Result<Vec<Grant>, Fault> {
         let mut range = KeyRange::prefix(key::lock_prefix(lock));
         if let Some(last) = self.first.last() {

@@ -1,5 +1,5 @@
-//! What is true of every state between two entries, executable. Tests run it after each entry, and a full scan of a node's
-//! tables can run it too.
+//! Executable invariants that hold for every state between two entries. Tests check them after each
+//! entry, and a full scan of a node's tables can check them too.
 
 mod config;
 mod locks;
@@ -12,13 +12,14 @@ use std::fmt;
 use crate::domain::Tables;
 use state::State;
 
-/// A truth about the state. Its number is stable: reports and commits name it.
+/// An invariant of the state. Its number is stable, because reports refer to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Invariant {
-    /// Every row opens and its key decodes.
+    /// Every row and its key can be decoded.
     RowsReadable = 1,
-    /// The holders of a lock together take no more than there is: one exclusive one, or shared ones, or permits.
+    /// The holders of a lock do not exceed its capacity: one exclusive holder, shared holders, or
+    /// its permits.
     WithinUnits = 2,
     /// Only a live session holds or queues.
     OwnerLive = 3,
@@ -26,75 +27,81 @@ pub enum Invariant {
     TokenWithinRevision = 4,
     /// A claim that holds is among the holders of its lock, a claim that waits has its queue row.
     ClaimHasPlace = 5,
-    /// A holder or queue row names a live claim that stands exactly there, so a claim is in one place.
+    /// A holder or queue row refers to a live claim with exactly that token or revision, so a claim
+    /// appears only once.
     PlaceHasClaim = 6,
     /// A live claim is among those of its session.
     ClaimIsOwned = 7,
     /// The claims of a session are live and its own.
     OwnedIsClaim = 8,
-    /// A session counts what it owns, and never more than it may.
+    /// A session's count of owned items is correct and within the limit.
     OwnedCounted = 9,
-    /// A claim that made its session and that session name each other.
+    /// An implicit session and the claim that created it refer to each other.
     OwnSession = 10,
-    /// Every row lies where those who look for it begin: the queue of a lock, the holders that its own row has no room for,
-    /// the claims that a session's own row does not have, the tombstones of its claims.
+    /// Every row is within the range that its readers scan: a lock's queue, its holders that are
+    /// not inline, a session's claims that are not inline, and its claim tombstones.
     InReach = 11,
-    /// A session's id is live or remembered as ended, never both.
+    /// A session id is live or has a tombstone, never both.
     SessionOnce = 12,
-    /// Nobody waits who could be let in: the head of a queue does not fit, or is a part of a set that must wait elsewhere.
+    /// No waiter could be granted: the head of a queue does not fit, or is part of a set that is
+    /// blocked at another lock.
     NoneWaitsForFree = 13,
-    /// A lock is closed exactly while its delay is among the running ones.
+    /// A lock has a lock delay exactly while it is in the index of running delays.
     DelayIndexed = 14,
     /// A lock's last token is at least each of its holders' tokens.
     LastToken = 15,
     /// No two grants share a token, those of ended claims included.
     TokenUnique = 16,
-    /// A lock counts its holders, what they take, and its waits.
+    /// A lock's counts of holders, units and waiters are correct.
     LockCounted = 17,
-    /// A lock is marked idle exactly while nobody holds or waits and no delay runs.
+    /// A lock is marked idle exactly while it has no holders, waiters or lock delay.
     IdleMarked = 18,
     /// A key's head is its newest version, and a key whose newest version is a delete has none.
     HeadIsNewest = 19,
-    /// The versions of a key count from 1 since its creation; only what is dropped is missing, at the beginning.
+    /// The versions of a key count from 1 since its creation. Only compacted ones are missing, at
+    /// the start.
     VersionChain = 20,
     /// The counters of the store equal what the tables hold.
     StoreCounted = 21,
     /// The counters of a namespace equal what it holds.
     NamespaceCounted = 22,
-    /// The index by age has exactly what ages: tombstones that no live session keeps, and locks that are idle or were.
+    /// The age index has exactly the tombstones that no live session retains, and the locks that
+    /// are or were idle.
     AgeIndexed = 23,
-    /// The index of a session's tombstones has exactly those that it keeps.
+    /// The index of a session's tombstones has exactly those that it retains.
     SessionTombstonesIndexed = 24,
-    /// Idempotency records and their index by age name each other.
+    /// Idempotency records and their age index refer to each other.
     ReplayIndexed = 25,
-    /// A reserved id belongs to the session that a claim made at that revision, and to nothing else.
+    /// A reserved id belongs only to the implicit session that was created at that revision.
     ReservedId = 26,
     /// No row has a revision above the store's.
     RevisionWithinStore = 27,
     /// No row has a time after the clock.
     TimeWithinClock = 28,
-    /// Keys, claims and lock delays are of a namespace that exists; only what is over outlives it.
+    /// Keys, claims and lock delays belong to an existing namespace. Only history outlives a
+    /// namespace.
     NamespaceExists = 29,
     /// The bounds of the settings hold.
     WithinSettings = 30,
-    /// The default namespace exists in a founded store, and nothing in one that is not.
+    /// A bootstrapped store has the default namespace, and any other store is empty.
     Founded = 31,
-    /// What a version superseded is noted at its revision, exactly for the versions that are kept.
+    /// Exactly the retained superseded versions are indexed, at the revisions that superseded them.
     SupersededIndexed = 32,
-    /// Exactly what only its age keeps is prunable: the last version before each delete, and of a key that exists the
-    /// versions before its window.
+    /// Exactly the versions retained only by age are prunable: the last one before each delete, and
+    /// those before the window of an existing key.
     PrunableIndexed = 33,
     /// Every kept version above the compacted revision is a change that can be watched, and every such change has a version.
     ChangesIndexed = 34,
     /// A key that a session owns is in the index of that session, which lives, and the other way round.
     KeyIsOwned = 35,
-    /// No change of locks and sessions is kept from before what was dropped.
+    /// No lock or session event is older than the compacted revision of the event log.
     EventsKept = 36,
-    /// All claims of a lock are of the kind that it is used as.
+    /// All claims of a lock match its kind.
     KindKept = 37,
-    /// A lock set has a part for each of its locks, which stand as it does, and a part has its set.
+    /// A lock set has a part with the same status for each of its locks, and every part has its
+    /// set.
     SetWhole = 38,
-    /// Only an election that somebody leads has a value, and it is of that leadership.
+    /// Only an election with a leader has a value, and that leader published it.
     ValueOfLeader = 39,
 }
 
@@ -149,12 +156,12 @@ impl Invariant {
     }
 }
 
-/// A truth that does not hold.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The invariant.
     pub invariant: Invariant,
-    /// Where and how, for people.
+    /// A human-readable description of the violation.
     pub detail: String,
 }
 
@@ -164,7 +171,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Everything that is wrong with a state; nothing when it is sound. Reads all tables, so it is for tests and slow scans.
+/// Returns all violations in a state. Reads all tables, so it is meant for tests and slow scans.
 #[must_use]
 pub fn check(tables: &impl Tables) -> Vec<Violation> {
     let mut findings = Findings::default();
@@ -176,12 +183,12 @@ pub fn check(tables: &impl Tables) -> Vec<Violation> {
     findings.0
 }
 
-/// What was found to be wrong.
+/// The violations found so far.
 #[derive(Debug, Default)]
 struct Findings(Vec<Violation>);
 
 impl Findings {
-    /// Notes a violation unless `holds`.
+    /// Records a violation unless `holds`.
     fn expect(&mut self, holds: bool, invariant: Invariant, detail: impl FnOnce() -> String) {
         if !holds {
             self.0.push(Violation { invariant, detail: detail() });

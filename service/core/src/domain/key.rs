@@ -1,7 +1,8 @@
-//! Keys of rows: text parts end with a NUL where another part follows, numbers are big-endian.
+//! Row keys. A text part ends with a NUL if another part follows, and numbers are big-endian.
 //!
-//! Keys sort as the tuples of their parts sort, because no name holds a NUL (`crate::name`) and NUL sorts before every
-//! byte that a name may hold. The encodings are a format: they never change under an existing table number.
+//! Keys sort like the tuples of their parts, because no name contains a NUL (`crate::name`) and NUL
+//! sorts before every other byte. The encodings are a stored format: they never change for an
+//! existing table number.
 
 use std::ops::Bound;
 
@@ -23,7 +24,7 @@ pub(crate) struct KeyRange {
 }
 
 impl KeyRange {
-    /// Everything.
+    /// Returns the range of all keys.
     pub(crate) const fn all() -> Self {
         Self { from: Bound::Unbounded, to: Bound::Unbounded }
     }
@@ -98,7 +99,7 @@ pub(crate) fn session(id: &SessionId) -> Vec<u8> {
     id.as_str().as_bytes().to_vec()
 }
 
-/// The beginning of the keys of everything below `session`, in the tables of sessions' claims and their tombstones.
+/// Returns the prefix of a session's rows in the tables of its claims, keys and tombstones.
 pub(crate) fn session_prefix(id: &SessionId) -> Vec<u8> {
     joined(&[id.as_str(), ""])
 }
@@ -110,7 +111,7 @@ pub(crate) fn session_claims(id: &SessionId, group: u8) -> Vec<u8> {
     bytes
 }
 
-/// The beginning of the keys of a session's tombstones that this revision or a later one made.
+/// Returns the lowest key of a session's claim tombstones from revision `from` on.
 pub(crate) fn session_tombstones(id: &SessionId, from: Revision) -> Vec<u8> {
     let mut bytes = session_prefix(id);
     push_u64(&mut bytes, from.as_u64());
@@ -123,7 +124,7 @@ pub(crate) fn session_claim_tombstone(id: &SessionId, ended: Revision, claim_ref
     bytes
 }
 
-/// The beginning of the keys of the locks or config keys of a namespace that begin with a text.
+/// Returns the prefix of the locks or config keys of a namespace whose names start with `text`.
 pub(crate) fn text_prefix(namespace: &NamespaceName, text: &str) -> Vec<u8> {
     joined(&[namespace.as_str(), text])
 }
@@ -132,7 +133,7 @@ pub(crate) fn lock(lock: &LockRef) -> Vec<u8> {
     joined(&[lock.namespace.as_str(), lock.lock.as_str()])
 }
 
-/// The beginning of the keys of everything below `lock`.
+/// Returns the prefix of all rows that belong to `lock`.
 pub(crate) fn lock_prefix(lock: &LockRef) -> Vec<u8> {
     joined(&[lock.namespace.as_str(), lock.lock.as_str(), ""])
 }
@@ -164,7 +165,7 @@ pub(crate) fn config(namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
     joined(&[namespace.as_str(), key.as_str()])
 }
 
-/// The beginning of the keys of all versions of a config key.
+/// Returns the prefix of all versions of a config key.
 pub(crate) fn config_versions_prefix(namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
     joined(&[namespace.as_str(), key.as_str(), ""])
 }
@@ -175,12 +176,12 @@ pub(crate) fn config_version(namespace: &NamespaceName, key: &ConfigKey, revisio
     bytes
 }
 
-/// The beginning of the keys of everything of one revision, in the tables that are ordered by revision.
+/// Returns the prefix of one revision in the tables that are ordered by revision.
 pub(crate) fn revision_prefix(revision: Revision) -> Vec<u8> {
     revision.as_u64().to_be_bytes().to_vec()
 }
 
-/// A config key's place in the tables that are ordered by revision.
+/// Returns the key of a config key's row in the tables that are ordered by revision.
 pub(crate) fn config_by_revision(revision: Revision, namespace: &NamespaceName, key: &ConfigKey) -> Vec<u8> {
     let mut bytes = revision_prefix(revision);
     bytes.extend_from_slice(&config(namespace, key));
@@ -224,7 +225,7 @@ fn push_u64(bytes: &mut Vec<u8>, number: u64) {
     bytes.extend_from_slice(&number.to_be_bytes());
 }
 
-/// Takes a key apart, from its beginning.
+/// Decodes a key part by part.
 #[derive(Debug)]
 pub(crate) struct KeyReader<'k> {
     table: Table,
@@ -237,7 +238,7 @@ impl<'k> KeyReader<'k> {
         Self { table, key, rest: key }
     }
 
-    /// What is left, which must be the last part.
+    /// Reads the rest as the last text part.
     fn last(&mut self) -> Result<&'k str, Fault> {
         let text = std::str::from_utf8(self.rest).map_err(|_| self.damaged())?;
         self.rest = &[];
@@ -388,7 +389,7 @@ mod tests {
         prop_oneof![0_u64..3, 254_u64..258, any::<u64>()]
     }
 
-    /// Ages with what they sort by.
+    /// Generates rows of the age index.
     fn ages() -> impl Strategy<Value = Age> {
         let aged = prop_oneof![
             sessions().prop_map(Aged::SessionClaims),

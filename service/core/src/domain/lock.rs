@@ -1,17 +1,18 @@
-//! Locks: who holds, who waits, and what happens when a holder is gone.
+//! Locks: their holders and queues, and the grants that follow when a holder leaves.
 //!
 //! ```text
 //!            grant                     removal                settle
-//!   free ───────────────▶ held ───────────────────▶ free ───────────────▶ held by the head of the queue
-//!    ▲                     │  lost, session has                         or idle: remembered, then dropped
+//!   free ───────────────▶ held ───────────────────▶ free ───────────────▶ held by the head of the queue,
+//!    ▲                     │  lost, session has                         or idle: retained, then deleted
 //!    │ due                 ▼  a lock delay
-//!    └────────────────── closed (nobody is let in)
+//!    └────────────────── closed (no grants)
 //! ```
 //!
-//! A lock has units, and every claim takes some (`LockKind::units`): an exclusive one all, a shared one one of very many, a
-//! permit one of few. The queue is first in, first out whatever the units: nobody passes a claim that does not fit yet, so
-//! that a stream of small claims never starves a large one. The head of a queue that is a part of a lock set is granted only
-//! when each part of the set is the head of its queue and fits.
+//! A lock has a capacity in units, and every claim takes some (`LockKind::units`): an exclusive
+//! claim all, a shared claim one of very many, and a semaphore claim its permits. The queue is
+//! strictly FIFO: no claim overtakes one that does not fit yet, so a stream of small claims never
+//! starves a large one. A part of a lock set is granted only when every part of the set is the head
+//! of its queue and fits.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,22 +36,27 @@ use crate::{ClaimId, FencingToken, LogTime, Revision};
 pub(crate) struct Lock {
     /// The newest grant. Invariant: at least every holder's token.
     pub(crate) last_token: FencingToken,
-    /// What it is used as. Invariant: of this kind are all its claims; the default one when it has none.
+    /// The kind of the lock. Invariant: all its claims are of this kind; the default while it has
+    /// none.
     pub(crate) kind: LockKind,
     /// Claims that hold it.
     pub(crate) holders: Holders,
-    /// Units that they take. Invariant: the sum of theirs, at most those of its kind.
+    /// The units that the holders take. Invariant: their sum, at most the capacity of the kind.
     pub(crate) taken: u64,
-    /// Claims that wait. Invariant: as many as it has queue rows; the first of them cannot be let in.
+    /// Number of waiters. Invariant: equals its queue rows, and the first waiter cannot be granted.
     pub(crate) queued: u64,
-    /// Where its queue begins, so that nobody passes the rows that were deleted before. Invariant: no queue row is older.
+    /// The low-water mark of the queue, so that scans skip deleted rows. Invariant: no queue row is
+    /// older.
     pub(crate) queue_from: Revision,
-    /// Until when nobody is let in. Invariant: set exactly while the lock has a row among the running delays.
+    /// The end of the lock delay. Invariant: set exactly while the lock is in the index of running
+    /// delays.
     pub(crate) delay_until: Option<LogTime>,
-    /// Since when it is idle. Invariant: set exactly while nobody holds or waits and no delay runs.
+    /// The moment at which it became idle. Invariant: set exactly while it has no holders, waiters
+    /// or lock delay.
     pub(crate) idle: Option<Idle>,
-    /// Where it stands in the index by age. It stays there while it is used, and gets its right place when its turn comes:
-    /// so a lock that is used again and again changes no index. Invariant: set while it is idle, and never later than that.
+    /// Its position in the age index. The position stays while the lock is in use and is corrected
+    /// only when it reaches the front, so a frequently used lock causes no index writes. Invariant:
+    /// set while the lock is idle, and never later than `idle`.
     pub(crate) aged: Option<Idle>,
 }
 
@@ -63,7 +69,7 @@ pub(crate) struct Idle {
     pub(crate) revision: Revision,
 }
 
-/// A row of a queue, or of a holder that has one: whose it is. The key has the lock and the place.
+/// The value of a queue or holder row. The key has the lock and the position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Place {
     /// The claim.
@@ -71,27 +77,27 @@ pub(crate) struct Place {
 }
 
 impl Lock {
-    /// Whether a claim fits beside the holders.
+    /// Returns whether a claim is compatible with the holders, and no lock delay runs.
     pub(crate) const fn admits(&self, mode: LockMode) -> bool {
         self.delay_until.is_none() && self.taken.saturating_add(mode.units()) <= mode.kind().units()
     }
 
-    /// Whether a claim that comes now is let in at once.
+    /// Returns whether a new claim is granted immediately.
     pub(crate) const fn admits_at_once(&self, mode: LockMode) -> bool {
         self.queued == 0 && self.admits(mode)
     }
 
-    /// Whether a claim can neither hold it nor wait for it, because of what it is used as.
+    /// Returns whether the lock is in use as a kind that does not allow this mode.
     pub(crate) fn is_of_another_kind(&self, mode: LockMode) -> bool {
         self.claims() != 0 && self.kind != mode.kind()
     }
 
-    /// Whether nothing keeps it.
+    /// Returns whether the lock has no claims and no lock delay.
     pub(crate) const fn is_idle(&self) -> bool {
         self.claims() == 0 && self.delay_until.is_none()
     }
 
-    /// Forgets what it was used as with its last claim.
+    /// Resets the kind once the last claim is gone.
     pub(crate) const fn forget_kind(&mut self) {
         if self.claims() == 0 {
             self.kind = LockKind::Exclusion;
@@ -109,7 +115,8 @@ impl Lock {
         KeyRange::prefix(key::lock_prefix(lock_ref)).starting_at(first)
     }
 
-    /// How it is held, with the permits of all holders together; none when these are none.
+    /// Returns the mode in which the lock is held, with the permits of all holders summed; `None`
+    /// without holders.
     pub(crate) fn mode_of(&self, holders: &[Holder]) -> Option<LockMode> {
         let first = holders.first()?;
         Some(match first.mode {
@@ -120,13 +127,13 @@ impl Lock {
         })
     }
 
-    /// How long a delay keeps it closed.
+    /// Returns the remaining lock delay.
     pub(crate) fn delay_remaining_ms(&self, now: LogTime) -> u64 {
         self.delay_until.map_or(0, |due| due.ms_since(now))
     }
 }
 
-/// Who holds a lock, the first `limit`.
+/// Returns the first `limit` holders of a lock.
 pub(crate) fn holders_of(
     tables: &impl Tables,
     lock_ref: &LockRef,
@@ -167,7 +174,7 @@ pub(crate) fn holders_of(
     Ok(holders)
 }
 
-/// How many wait before the claim that this revision queued.
+/// Returns the number of waiters ahead of the claim that was queued at `enqueued`.
 pub(crate) fn position_of(
     tables: &impl Tables,
     lock_ref: &LockRef,
@@ -203,14 +210,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::Lock, key::lock(lock_ref), lock);
     }
 
-    /// Notes that somebody uses a lock. The index by age learns it when the lock's turn comes.
+    /// Marks a lock as in use. The age index is corrected when the lock reaches its front.
     pub(crate) fn wake(&mut self, lock: &mut Lock) {
         if lock.idle.take().is_some() {
             self.meta.counters.idle_locks -= 1;
         }
     }
 
-    /// Notes that nothing keeps a lock any more, if so; the caller puts its row.
+    /// Marks a lock as idle if it is. The caller writes its row.
     pub(crate) fn rest_if_idle(&mut self, lock_ref: &LockRef, lock: &mut Lock) {
         if !lock.is_idle() || lock.idle.is_some() {
             return;
@@ -224,7 +231,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Drops the lock at the front of the index by age, or puts it where it belongs if it was used since it came there.
+    /// Deletes the lock at the front of the age index, or re-indexes it if it was used since it was
+    /// indexed.
     pub(crate) fn drop_idle_lock(&mut self, age: &Age) -> Result<(), Fault> {
         let (place, key) = (Idle { time: age.time, revision: age.revision }, age.key());
         let Aged::Lock(lock_ref) = &age.aged else {
@@ -248,7 +256,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Closes a lock for as long as the session that lost it asked.
+    /// Starts or extends a lock delay, with the duration that the session which lost the lock
+    /// requested.
     pub(crate) fn close_lock(
         &mut self,
         lock_ref: &LockRef,
@@ -270,12 +279,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Opens the locks whose delay is over, the longest due first.
+    /// Ends the lock delays that are due, most overdue first.
     pub(crate) fn end_due_lock_delays(&mut self) -> Result<(), Fault> {
         if self.meta.counters.lock_delays == 0 || self.meta.time < self.oldest.lock_delay {
             return Ok(());
         }
-        // One row more tells when the next delay is due.
+        // One extra row shows when the next delay is due.
         let limit = DUE_DELAYS_PER_ENTRY_MAX + 1;
         let rows = self.rows.oldest(Index::LockDelays, limit)?;
         for (at, (key, value)) in rows.into_iter().enumerate() {
@@ -299,8 +308,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Lets in whoever waits for the locks that changed, in the order of (namespace, lock), each as far as it goes. A set
-    /// that is let in may leave others first in the queues of its locks, so these are looked at again.
+    /// Grants as many waiters as possible on each changed lock, in the order of (namespace, lock).
+    /// Granting a set may put other claims at the head of its locks' queues, so those locks are
+    /// checked again.
     pub(crate) fn settle_locks(&mut self) -> Result<(), Fault> {
         while let Some(lock_ref) = self.unsettled.pop_first() {
             let mut lock = self.used_lock(&lock_ref)?;
@@ -308,7 +318,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             while let Some(head) = self.head_that_fits(&lock_ref, &mut lock)? {
                 let head = if self.bugs().set_piecemeal { head.alone() } else { head };
                 if head.claim.takes.is_part() {
-                    // The set reads all its locks.
+                    // `grant_set` reads the rows of all its locks.
                     self.put_lock(&lock_ref, &lock);
                     look_again = self.grant_set(&head)?;
                     break;
@@ -324,7 +334,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// The head of a queue, if it fits beside the holders.
+    /// Returns the head of the queue if it is compatible with the holders.
     fn head_that_fits(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<Option<Head>, Fault> {
         if lock.queued == 0 || lock.delay_until.is_some() {
             return Ok(None);
@@ -333,7 +343,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Some(head).filter(|head| lock.admits(head.claim.takes.mode())))
     }
 
-    /// The head of a queue that is not empty. The lock remembers where it is; the caller puts the lock's row.
+    /// Returns the head of a non-empty queue and advances `queue_from` to it. The caller writes the
+    /// lock's row.
     pub(crate) fn head(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<Head, Fault> {
         let first = record::rows(self.rows, Table::Queue, &lock.queue_range(lock_ref), 1)?.pop();
         let Some((place, value)) = first else {
@@ -397,16 +408,16 @@ impl<T: Tables> Entry<'_, '_, T> {
 /// The first claim of a queue.
 #[derive(Debug)]
 pub(crate) struct Head {
-    /// Which claim.
+    /// The claim.
     pub(crate) claim_ref: ClaimRef,
     /// Its row.
     pub(crate) claim: Claim,
-    /// The key of its place.
+    /// The key of its queue row.
     pub(crate) place: Vec<u8>,
 }
 
 impl Head {
-    /// The same as a claim of its own.
+    /// Treats a part of a set as a single claim, for a seeded bug.
     fn alone(mut self) -> Self {
         self.claim.takes = Takes::Lock(self.claim.takes.mode());
         self

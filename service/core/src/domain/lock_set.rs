@@ -1,8 +1,9 @@
-//! Lock sets: several locks, all or none.
+//! Lock sets: several locks, acquired all or none.
 //!
-//! A set is a claim of its own (`ClaimRef::lock_set`) that has a part for each of its locks: a claim of the same id. It waits
-//! in all of their queues with one revision, holds nothing until it is the first of all that do not fit, and then gets all
-//! in one apply. Its parts end together: whatever ends one ends the set.
+//! A set is a claim of its own (`ClaimRef::lock_set`) with one part for each lock: a claim with the
+//! same id. It enters all queues at one revision and holds nothing until every part is at the head
+//! of its queue and fits. All locks are then granted in one entry. Ending any part ends the whole
+//! set.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use crate::limits::{HOLDERS_SHOWN_MAX, LOCK_SET_MAX};
 use crate::{FencingToken, LockName, Revision};
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Takes all locks of a set, queues for all of them, or answers where the set of that id stands.
+    /// Acquires all locks of a set or queues for all of them. If the set already exists, returns
+    /// its status.
     pub(crate) fn acquire_set(&mut self, acquire: &AcquireSet) -> Result<Outcome, Fault> {
         let AcquireSet { namespace, claim, session, locks, if_held, label: _ } = acquire;
         if self.namespace(namespace)?.is_none() {
@@ -79,7 +81,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.begin_set_queued(acquire, &set_ref).map(Ok)
     }
 
-    /// Why the id of a set is used up or taken at one of its locks, if so.
+    /// Returns a rejection if the set's id is live or has a tombstone on one of its locks.
     fn refuse_ids_of_set(
         &self,
         set_ref: &ClaimRef,
@@ -176,8 +178,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Grants all locks of a set, each at a revision of its own, if each of its parts is the head of its queue and fits.
-    /// The head is one of its parts. Returns whether it did; then all its locks are to be looked at again.
+    /// Grants all locks of the set that `head` is part of, each at its own revision, if every part
+    /// is the head of its queue and fits. Returns whether it did; its locks must then be settled
+    /// again.
     pub(crate) fn grant_set(&mut self, head: &Head) -> Result<bool, Fault> {
         let (set_ref, mut set) = self.set_of(&head.claim_ref)?;
         let Takes::Set(locks) = set.takes.clone() else {
@@ -219,7 +222,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// A part of a set that is live.
+    /// Reads a part of a live set.
     pub(crate) fn part(&self, part_ref: &ClaimRef) -> Result<Claim, Fault> {
         let missing = || {
             Fault::damaged(
@@ -231,7 +234,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.claim(part_ref)?.ok_or_else(missing)
     }
 
-    /// Where a live set stands, for whoever asks again.
+    /// Returns the status of a live set for a repeated request.
     pub(crate) fn standing_of_set(
         &self,
         set_ref: &ClaimRef,

@@ -1,4 +1,4 @@
-//! The state machine: the decoded beginning of the state, and batches of entries over the tables.
+//! The state machine: caches the decoded metadata row and applies batches of entries to the tables.
 
 use crate::LogTime;
 use crate::domain::batch::Batch;
@@ -6,8 +6,8 @@ use crate::domain::fronts::Fronts;
 use crate::domain::overlay::Overlay;
 use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, key, record};
 
-/// Applies entries. Owns nothing but the decoded [`Meta`] row and bounds derived from the tables; all state is in the
-/// tables, so a machine is loaded again whenever they are exchanged.
+/// Applies entries. It holds only the decoded [`Meta`] row and bounds derived from the tables. All
+/// state is in the tables, so a machine is reloaded whenever they are replaced.
 #[derive(Debug)]
 pub struct Machine {
     pub(crate) meta: Meta,
@@ -18,8 +18,8 @@ pub struct Machine {
     pub(crate) supported: Level,
 }
 
-/// Times before which an index has no row, so that most entries need not look. They are derived from the tables and
-/// only ever too early, so whether and when they were refreshed changes no result.
+/// For each index, a time before which it has no row, so that most entries need not read it. The
+/// times are derived from the tables and can only be too early, so they never affect a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Oldest {
     pub(crate) tombstone: LogTime,
@@ -30,7 +30,7 @@ pub(crate) struct Oldest {
 }
 
 impl Oldest {
-    /// What is true of an index without rows.
+    /// The bound of an empty index.
     pub(crate) const NEVER: LogTime = LogTime::from_ms(u64::MAX);
 
     const UNKNOWN: Self = Self {
@@ -42,12 +42,13 @@ impl Oldest {
     };
 }
 
-/// Defects that a test plants to prove that the checkers find them. They have no effect in a release build.
+/// Bugs that a test enables to prove that the checkers find them. They have no effect in a release
+/// build.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SeededBugs {
     /// Queued claims survive their session and may be granted; an ended session may acquire.
     pub session_check_dropped: bool,
-    /// An `Expire` entry is never void and does not look at `create_revision`.
+    /// An `Expire` entry is never void and ignores `create_revision`.
     pub expiry_without_leader_check: bool,
     /// The claim that arrived last is granted first: the queue is served in another order than the log's.
     pub fifo_by_arrival: bool,
@@ -55,17 +56,18 @@ pub struct SeededBugs {
     pub release_by_lock_name: bool,
     /// Idempotency records are ignored: the command runs again.
     pub replay_reevaluated: bool,
-    /// A version goes although its number keeps it.
+    /// A version is compacted although the per-key count retains it.
     pub window_one_short: bool,
-    /// Compaction notes the version that it dropped, not what superseded it: reads in between find nothing and say so.
+    /// Compaction records the revision of the deleted version instead of the one that superseded
+    /// it, so reads in between report an absent key.
     pub compacted_too_low: bool,
     /// Each write of a transaction takes a revision of its own.
     pub txn_revision_each: bool,
-    /// A claim that fits beside the holders passes those that wait.
+    /// A claim that is compatible with the holders overtakes the waiters.
     pub queue_passed: bool,
-    /// A claim is thought to wait for holders only, not for those ahead of it in the queue.
+    /// Deadlock detection considers only holders, not the claims ahead in the queue.
     pub deadlock_by_holders: bool,
-    /// A part of a lock set is granted when it fits, whatever becomes of the others.
+    /// A part of a lock set is granted when it fits, regardless of the other parts.
     pub set_piecemeal: bool,
 }
 
@@ -96,21 +98,21 @@ impl Machine {
         })
     }
 
-    /// Where the store stands after the last finished batch.
+    /// Returns the metadata as of the last finished batch.
     #[must_use]
     pub const fn meta(&self) -> &Meta {
         &self.meta
     }
 
-    /// Begins a batch over `base`, which must hold exactly what the finished batches wrote. The machine moves when the
-    /// batch is finished; a batch that is dropped never was.
+    /// Begins a batch over `base`, which must hold exactly the writes of the finished batches. The
+    /// machine advances only when the batch is finished; a dropped batch has no effect.
     pub fn batch<'a, T: Tables>(&'a mut self, base: &'a T) -> Batch<'a, T> {
         let (meta, oldest) = (self.meta.clone(), self.oldest);
         let rows = Overlay::new(base, self.fronts.clone());
         Batch { machine: self, rows, meta, oldest }
     }
 
-    /// Plants defects.
+    /// Enables seeded bugs.
     pub fn seed_bugs(&mut self, bugs: SeededBugs) {
         self.bugs = bugs;
     }

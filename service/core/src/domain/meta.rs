@@ -1,4 +1,5 @@
-//! The one row that every entry reads: where the store stands, and how much it holds.
+//! The metadata row that every entry reads: the store's revision, clock, identity, settings and
+//! counters.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -6,52 +7,53 @@ use std::collections::BTreeSet;
 use crate::domain::{Level, Settings};
 use crate::{LogTime, NodeId, Revision};
 
-/// Where the store stands. Kept decoded by the `Machine`, written once per batch.
+/// The store's metadata. The `Machine` caches it decoded and writes it once per batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
     /// The newest revision. Invariant: no row carries a larger one.
     pub revision: Revision,
     /// The replicated clock. It never goes back.
     pub time: LogTime,
-    /// Config below this revision may be incomplete, and changes up to it are not watched any more: the newest revision of
-    /// which a superseded version or a delete was dropped.
+    /// The newest revision that superseded a compacted version. Config below it may be incomplete,
+    /// and changes up to it cannot be watched.
     pub compacted_revision: Revision,
-    /// No change of config is kept from before this revision. Invariant: at most the compacted revision.
+    /// No config change row is older than this revision. Invariant: at most the compacted revision.
     pub changes_from: Revision,
-    /// Changes of locks and sessions up to this revision are not watched any more.
+    /// Lock and session events up to this revision cannot be watched.
     pub events_compacted_revision: Revision,
     /// The cluster level: the highest level of any applied proposal.
     pub level: Level,
-    /// The cluster's identity; none until the store is founded.
+    /// The cluster id; `None` until the store is bootstrapped.
     pub cluster_id: Option<String>,
-    /// Names this line of history; a restore changes it.
+    /// The history id, which a restore changes.
     pub history_id: u64,
     /// The limits and retentions.
     pub settings: Settings,
-    /// How much there is. Invariant: equal to what the tables hold.
+    /// Counts of the stored objects. Invariant: they match the tables.
     pub counters: Counters,
     /// The members that the newest membership names, learners included.
     pub members: BTreeSet<NodeId>,
 }
 
-/// How much the store holds, so that no bound needs a scan.
+/// Counts of the stored objects, so that no limit check needs a scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
     /// Namespaces.
     pub namespaces: u64,
-    /// Live sessions, claim-made ones included.
+    /// Live sessions, including implicit ones.
     pub sessions: u64,
     /// Held and queued claims.
     pub claims: u64,
     /// Running lock delays.
     pub lock_delays: u64,
-    /// Ended ids that age, which `tombstones_max` bounds: all but those that a live session keeps.
+    /// Tombstones that count against `tombstones_max`: all except those that a live session
+    /// retains.
     pub tombstones: u64,
-    /// Locks that nobody holds or waits for, and that are still remembered.
+    /// Retained locks without holders or waiters.
     pub idle_locks: u64,
     /// Idempotency records.
     pub replay_records: u64,
-    /// Bytes of their answers.
+    /// Total size of their stored responses.
     pub replay_bytes: u64,
     /// The sequence number of the next idempotency record.
     pub replay_next: u64,
@@ -59,12 +61,12 @@ pub struct Counters {
     pub superseded: u64,
     /// Bytes of their keys and values.
     pub history_bytes: u64,
-    /// Changes of locks and sessions that are kept.
+    /// Retained lock and session events.
     pub events: u64,
 }
 
 impl Meta {
-    /// Whether the store has its identity.
+    /// Returns whether the store is bootstrapped.
     #[must_use]
     pub const fn is_founded(&self) -> bool {
         self.cluster_id.is_some()

@@ -1,13 +1,14 @@
-//! The replicated state machine: commands in, outcomes and events out, rows changed in between.
+//! The replicated state machine: it applies commands to rows, and returns outcomes and events.
 //!
 //! ```text
-//!   Proposal ──▶ Batch::apply ──▶ Applied { outcome, events }      View ──▶ answers
+//!   Proposal ──▶ Batch::apply ──▶ Applied { outcome, events }      View ──▶ responses
 //!                    │                                              │
 //!                    ▼                                              ▼
-//!                 Overlay ──finish──▶ Changes ──written by──▶ Tables (memory, RocksDB)
+//!                 Overlay ──finish──▶ Changes ──written to──▶ Tables (memory, RocksDB)
 //! ```
 //!
-//! It never reads a clock, draws a number or waits; what it needs is in the entry or in the tables.
+//! It never reads a clock, draws a random number or waits. All its input is in the entry or in the
+//! tables.
 
 mod command;
 mod event;

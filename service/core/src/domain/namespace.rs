@@ -1,4 +1,4 @@
-//! Namespaces: names under which locks and keys live, and how much lives there.
+//! Namespaces: the scopes of locks and keys, with counts of their contents.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::{NamespaceName, Revision};
 /// A namespace. Invariant: the counters equal what the tables hold below its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Namespace {
-    /// When it was created; whatever is older is invisible.
+    /// The revision that created it. Older history under this name is invisible.
     pub(crate) create_revision: Revision,
     /// Config keys that exist.
     pub(crate) keys: u64,
@@ -31,7 +31,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.read(Table::Namespace, &key::namespace(name))
     }
 
-    /// Changes a namespace that exists because something lives in it.
+    /// Updates a namespace that must exist because it has contents.
     pub(crate) fn update_namespace(
         &mut self,
         name: &NamespaceName,

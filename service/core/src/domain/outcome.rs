@@ -1,4 +1,4 @@
-//! What `apply` answers: a success or a refusal, both data. A refusal changes nothing.
+//! The results of `apply`: a success or a rejection, both plain data. A rejection changes nothing.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,25 +11,26 @@ use crate::{ConfigKey, FencingToken, LockName, NamespaceName, Revision, SessionI
 #[must_use]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// The answer to whoever proposed the entry.
+    /// The result for the proposer of the entry.
     pub outcome: Outcome,
     /// The store's revision after the entry.
     pub revision: Revision,
-    /// What happened, in the order of revisions. Includes what merely became due.
+    /// The events, in revision order, including those caused only by the passing of time.
     pub events: Vec<Event>,
 }
 
-/// The answer of one entry. Stored in idempotency records, so its encoding is a format.
+/// The result of one entry. It is stored in idempotency records, so its encoding is a stored
+/// format.
 pub type Outcome = Result<Success, Rejection>;
 
-/// What was done.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Success {
-    /// The store has its identity (also when it had one already).
+    /// The store is bootstrapped, by this entry or an earlier one.
     Founded,
     /// The clock moved.
     Ticked,
-    /// The namespace is there.
+    /// The namespace exists.
     Namespace {
         /// When it was created.
         create_revision: Revision,
@@ -38,16 +39,16 @@ pub enum Success {
     },
     /// The namespace is gone.
     NamespaceDeleted,
-    /// The session is there.
+    /// The session exists.
     Session {
         /// When it was created.
         create_revision: Revision,
-        /// What it was created with.
+        /// Its parameters.
         spec: SessionSpec,
         /// Whether this entry created it.
         created: bool,
     },
-    /// The session is ended (also when it was before, or was never seen).
+    /// The session is ended, also if it had ended before or never existed.
     SessionEnded,
     /// The claim holds its lock.
     Held {
@@ -66,14 +67,14 @@ pub enum Success {
         session: SessionId,
         /// Claims before it in the queue, not counting holders.
         position: u64,
-        /// Who holds the lock, the first few.
+        /// The first few holders of the lock.
         holders: Vec<Holder>,
         /// Whether this entry queued it, rather than an earlier one.
         queued: bool,
     },
-    /// The wait was over before the grant: the claim is gone.
+    /// The wait timed out before a grant, and the claim is ended.
     WaitTimedOut,
-    /// The claim is ended (also when it was before, or was never seen).
+    /// The claim is ended, also if it had ended before or never existed.
     Released,
     /// The holder's claim was ended by force.
     ForceReleased {
@@ -86,7 +87,7 @@ pub enum Success {
     },
     /// The value is written.
     ConfigPut {
-        /// When the key was created, this time.
+        /// The revision at which the key was last created.
         create_revision: Revision,
         /// This write.
         mod_revision: Revision,
@@ -98,22 +99,22 @@ pub enum Success {
         /// This delete; none when the key was absent before.
         revision: Option<Revision>,
     },
-    /// What was due and still there is ended.
+    /// The due sessions and waits that still existed were ended.
     Expired {
         /// Sessions ended.
         sessions: u64,
         /// Waits ended.
         waits: u64,
     },
-    /// The proposer no longer leads: nothing is ended.
+    /// The proposer was not the leader of the entry, so nothing was ended.
     ExpireVoid,
     /// The transaction is done.
     Txn {
-        /// Whether everything that was compared holds, so that the first list was done.
+        /// Whether all conditions held, so that the `success` list ran.
         succeeded: bool,
         /// The revision of its writes; none when it wrote nothing.
         revision: Option<Revision>,
-        /// What each operation of the list did.
+        /// The result of each operation.
         results: Vec<TxnResult>,
     },
     /// The set holds all its locks.
@@ -141,25 +142,25 @@ pub enum Success {
         /// Since this revision.
         revision: Revision,
     },
-    /// A slice of what may go is dropped.
+    /// One batch was compacted.
     Compacted {
-        /// How many rows.
+        /// Number of deleted rows.
         rows: u64,
         /// Config below this revision may be incomplete.
         compacted_revision: Revision,
-        /// Whether the bounds of the slice leave more to drop.
+        /// Whether the row limit left more to compact.
         more: bool,
     },
 }
 
-/// What one operation of a transaction did.
+/// The result of one operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnResult {
     /// The value is written.
     Put {
         /// The key.
         key: ConfigKey,
-        /// When it was created, this time.
+        /// The revision at which the key was last created.
         create_revision: Revision,
         /// This write.
         mod_revision: Revision,
@@ -173,7 +174,7 @@ pub enum TxnResult {
         /// Whether it existed.
         deleted: bool,
     },
-    /// What the key had before the transaction.
+    /// The key's item before the transaction.
     Got {
         /// The key.
         key: ConfigKey,
@@ -182,31 +183,31 @@ pub enum TxnResult {
     },
 }
 
-/// Who holds a lock, as a refusal tells it.
+/// A holder of a lock, as reported in responses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
     /// The claim's id.
     pub claim: String,
     /// The session.
     pub session: SessionId,
-    /// The session's name, for people.
+    /// The session's name.
     pub session_name: String,
-    /// How it takes the lock.
+    /// The lock mode.
     pub mode: LockMode,
-    /// The claim's label, for people.
+    /// The claim's label.
     pub label: String,
     /// The token of the grant.
     pub token: FencingToken,
-    /// How long it holds, in replicated milliseconds.
+    /// The time since the grant, in replicated milliseconds.
     pub held_ms: u64,
 }
 
-/// A wait that never ends.
+/// A wait that is part of a deadlock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StuckWait {
     /// The session that waits.
     pub session: SessionId,
-    /// The session's name, for people.
+    /// The session's name.
     pub session_name: String,
     /// The lock that it waits for.
     pub lock: LockName,
@@ -214,89 +215,89 @@ pub struct StuckWait {
     pub namespace: NamespaceName,
 }
 
-/// Why a claim or session is over.
+/// The reason why a claim or session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EndReason {
     /// Its client ended it.
     Released,
     /// Its session's time to live ended.
     Expired,
-    /// Nothing waited for it any more.
+    /// Its wait timed out.
     TimedOut,
     /// Its client took it out of the queue.
     LeftQueue,
-    /// It was deleted before it was ever seen.
+    /// It was deleted before it was created.
     DeletedUnseen,
     /// An administrator ended it.
     Forced,
 }
 
-/// Why nothing was done.
+/// The reason why a command was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rejection {
-    /// The entry came before the store had its identity.
+    /// The store is not bootstrapped.
     NotFounded,
     /// No such namespace.
     NamespaceNotFound,
     /// The namespace holds keys, claims or running lock delays.
     NamespaceNotEmpty,
-    /// The store has its fill of namespaces.
+    /// The store has the maximum number of namespaces.
     TooManyNamespaces {
         /// The bound.
         max: u64,
     },
-    /// No such session, and none was ever seen.
+    /// The session does not exist and has no tombstone.
     SessionNotFound,
-    /// The session is over.
+    /// The session has ended.
     SessionExpired {
-        /// Why.
+        /// The reason.
         reason: EndReason,
     },
     /// The id is taken by a session with another body.
     SessionExists,
-    /// The store has its fill of sessions.
+    /// The store has the maximum number of sessions.
     TooManySessions {
         /// The bound.
         max: u64,
     },
-    /// The session owns as much as one may.
+    /// The session owns the maximum number of claims and keys.
     SessionOwnsTooMuch {
         /// The bound.
         max: u64,
     },
-    /// The store remembers as many ended ids as it may, and none is old enough to forget.
+    /// The store has the maximum number of tombstones, and none is old enough to delete.
     TooManyTombstones {
         /// The bound.
         max: u64,
     },
     /// The lock is held, or closed by a lock delay.
     LockHeld {
-        /// Who holds it, the first few.
+        /// The first few holders.
         holders: Vec<Holder>,
-        /// How many wait for it, and come first.
+        /// Number of waiters, which take precedence.
         queued: u64,
-        /// How long a lock delay keeps it closed, in replicated milliseconds; 0 when none does.
+        /// The remaining lock delay, in replicated milliseconds; 0 without one.
         delay_remaining_ms: u64,
     },
-    /// A lock of the set cannot be taken now.
+    /// A lock of the set is not available.
     SetHeld {
         /// The first such lock by name.
         lock: LockName,
-        /// Who holds it, the first few.
+        /// The first few holders.
         holders: Vec<Holder>,
-        /// How many wait for it, and come first.
+        /// Number of waiters, which take precedence.
         queued: u64,
-        /// How long a lock delay keeps it closed, in replicated milliseconds; 0 when none does.
+        /// The remaining lock delay, in replicated milliseconds; 0 without one.
         delay_remaining_ms: u64,
     },
-    /// The claim takes no permit, or more than there are.
+    /// The claim requests no permit, or more than the semaphore has.
     ImpossiblePermits {
-        /// How many it takes.
+        /// The requested permits.
         permits: u32,
-        /// How many there are.
+        /// The size of the semaphore.
         of: u32,
     },
-    /// A set has no lock, or more than a set may.
+    /// A set has no locks, or too many.
     LockSetSize {
         /// The bound.
         max: u64,
@@ -308,23 +309,23 @@ pub enum Rejection {
         /// The kind that it has now.
         kind: LockKind,
     },
-    /// The claim would wait for ever: for sessions that wait for its own.
+    /// The claim would wait forever, for sessions that wait for its own session.
     WouldDeadlock {
-        /// The waits that hold each other up, the first few, that of the refused claim first.
+        /// The first few waits of the cycle, starting with that of the rejected claim.
         stuck: Vec<StuckWait>,
     },
     /// The id is taken by a claim with another body.
     ClaimConflict,
-    /// The claim is over.
+    /// The claim has ended.
     ClaimEnded {
-        /// Why.
+        /// The reason.
         reason: EndReason,
         /// The token it had, if it was ever held.
         token: Option<FencingToken>,
     },
-    /// No such claim, and none was ever seen.
+    /// The claim does not exist and has no tombstone.
     ClaimNotFound,
-    /// The lock has as many claims as it may.
+    /// The lock has the maximum number of claims.
     QueueFull {
         /// The bound.
         max: u64,
@@ -339,21 +340,21 @@ pub enum Rejection {
         /// The token held now, if any.
         held: Option<FencingToken>,
     },
-    /// The key is not as the precondition says.
+    /// The key does not meet the precondition.
     RevisionMismatch {
         /// The key's `mod_revision`; none when it does not exist.
         current: Option<Revision>,
     },
     /// The key did not exist at the revision.
     KeyNotFound,
-    /// What the key had at the revision is dropped.
+    /// The key's value at the revision is compacted.
     RevisionCompacted {
         /// The oldest revision at which config is complete.
         oldest: Revision,
     },
     /// The store has not reached the revision.
     FutureRevision {
-        /// Where the store is.
+        /// The store's revision.
         revision: Revision,
     },
     /// The values that the transaction reads are too large together.
@@ -363,6 +364,7 @@ pub enum Rejection {
     },
     /// The idempotency key was used for another request.
     ReplayKeyReused,
-    /// The answer to the first request of this key was too large to keep; read back.
+    /// The response to the first request with this key was too large to store. The client must read
+    /// the state instead.
     ReplayAnswerNotKept,
 }

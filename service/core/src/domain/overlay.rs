@@ -1,4 +1,5 @@
-//! The writes of a batch over the tables below: reads see both, and the tables below stay as they are.
+//! The uncommitted writes of a batch, layered over the base tables. Reads see both, and the base is
+//! not modified.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,17 +12,17 @@ use crate::domain::record::{self, Sealer};
 use crate::domain::table::is_range;
 use crate::domain::{Changes, Fault, Row, StateHash, Table, Tables};
 
-/// Rows that one read of the tables below fetches at most: what a batch deleted is read again by every scan that passes
-/// it, so scans fetch more the longer they run, up to this.
+/// Maximum number of rows per read of the base. Every scan has to skip the base rows that the batch
+/// deleted, so a scan doubles its read size up to this limit.
 const FETCH_ROWS_MAX: usize = 256;
 
-/// What a batch changed of one table: for each row its new value, or none when it is deleted.
+/// The changes of one table: for each row its new value, or `None` if it is deleted.
 type TableChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Changes of one table, in one direction.
 type Scan<'c> = Box<dyn Iterator<Item = (&'c Vec<u8>, &'c Option<Vec<u8>>)> + 'c>;
 
-/// The tables below and what the batch changed.
+/// The base tables and the changes of a batch.
 #[derive(Debug)]
 pub(crate) struct Overlay<'a, T> {
     base: &'a T,
@@ -62,19 +63,20 @@ impl<'a, T: Tables> Overlay<'a, T> {
         self.change(table, key, None);
     }
 
-    /// What those writes add to the hash of the state that later ones of the batch took the place of.
+    /// Returns the contribution to the state hash of the writes that the batch itself overwrote.
     pub(crate) const fn hash(&self) -> StateHash {
         self.hash
     }
 
-    /// The one place through which every change of replicated state goes.
+    /// Every change of replicated state goes through this function.
     fn change(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
         match self.changes[table.index()].entry(key) {
             Entry::Vacant(row) => {
                 row.insert(value);
             }
             Entry::Occupied(mut row) => {
-                // The hash must not depend on where batches end, and nobody sees this write after here.
+                // The overwritten write is not visible after this point, and the hash must not
+                // depend on batch boundaries.
                 let overwritten = row.insert(value);
                 self.hash.take_in(table, row.key(), overwritten.as_deref());
             }
@@ -94,7 +96,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
         Ok(rows)
     }
 
-    /// What is known of the indexes once the changes are written.
+    /// Returns the low-water marks that hold once the changes are written.
     pub(crate) const fn fronts(&self) -> &Fronts {
         &self.fronts
     }
@@ -106,7 +108,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
             .collect()
     }
 
-    /// Rows of a range in one direction, the overlay's before the base's.
+    /// Scans a range in one direction. The overlay's rows shadow those of the base.
     fn merged(
         &self,
         table: Table,
@@ -163,7 +165,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
     }
 }
 
-/// Which way a scan goes.
+/// The direction of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Direction {
     Forward,

@@ -1,5 +1,5 @@
-//! The encoding of a proposal: a version byte, then postcard. Made once at ingress; the same bytes go to the log, the
-//! followers and apply. The log's record around it has the checksum.
+//! The encoding of a proposal: a version byte, then postcard. It is encoded once, and the same
+//! bytes go to the log, the followers and apply. The enclosing log record has the checksum.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ pub const FORMAT: u8 = 1;
 /// written in a newer one.
 const FORMAT_FIRST: u8 = 1;
 
-/// Why bytes are not a proposal.
+/// The reason why a proposal cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
     /// There are no bytes.

@@ -1,5 +1,5 @@
-//! Values of rows: sealed with a format byte and a checksum over table, key and payload, so that neither a damaged row
-//! nor one that stands in a wrong place is ever taken for state.
+//! Row values. Each has a format byte and a checksum over table, key and payload, so that neither a
+//! corrupt row nor a row under the wrong key is ever taken for valid state.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,14 +16,14 @@ const FORMAT_FIRST: u8 = 1;
 /// The format byte and the checksum.
 const HEADER_BYTES: usize = 5;
 
-/// Makes the bytes of records. It keeps the room in which they grow, so that each takes only what it needs.
+/// Encodes records. It reuses one buffer, so that each record is allocated at its exact size.
 #[derive(Debug, Default)]
 pub(crate) struct Sealer {
     growing: Vec<u8>,
 }
 
 impl Sealer {
-    /// The bytes of a record at its place: format, CRC-32C (little-endian), postcard payload.
+    /// Encodes a record for a table and key: format, CRC-32C (little-endian), postcard payload.
     pub(crate) fn seal<R: Serialize>(&mut self, table: Table, key: &[u8], record: &R) -> Vec<u8> {
         self.seal_as(FORMAT_FIRST, table, key, record)
     }
@@ -54,7 +54,7 @@ pub(crate) fn seal<R: Serialize>(table: Table, key: &[u8], record: &R) -> Vec<u8
     Sealer::default().seal(table, key, record)
 }
 
-/// The record of these bytes, which were read at `key` of `table`.
+/// Verifies and decodes the bytes that were read at `key` of `table`.
 pub(crate) fn open<R: DeserializeOwned>(table: Table, key: &[u8], bytes: &[u8]) -> Result<R, Fault> {
     let damaged = |what| Fault::damaged(table, key, what);
     let (format, rest) = bytes.split_first().ok_or_else(|| damaged("it is empty"))?;
@@ -78,7 +78,7 @@ pub fn carried_checksum(bytes: &[u8]) -> u32 {
     bytes.split_first_chunk::<HEADER_BYTES>().map_or(0, |([_, carried @ ..], _)| u32::from_le_bytes(*carried))
 }
 
-/// The checksum that the bytes at a place should carry, and whether they do.
+/// Computes the checksum of a row, and returns whether the stored one matches.
 pub(crate) fn actual_checksum(table: Table, key: &[u8], bytes: &[u8]) -> (u32, bool) {
     let Some(([format, ..], payload)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return (checksum(table, key, 0, bytes), false);
@@ -95,7 +95,7 @@ pub(crate) fn is_newer(number: u8, key: &[u8], bytes: &[u8]) -> bool {
     is_unknown && covered.into_iter().fold(0, crc32c::crc32c_append) == carried_checksum(bytes)
 }
 
-/// A place in the tables, as a number. The checksum of a row begins with it.
+/// Returns the checksum of a table and key, which seeds the checksum of the row.
 pub(crate) fn place_checksum(table: Table, key: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&[table.number()]), key)
 }
@@ -105,7 +105,7 @@ fn checksum(table: Table, key: &[u8], format: u8, payload: &[u8]) -> u32 {
     crc32c::crc32c_append(checksum, payload)
 }
 
-/// The record at a place, if there is one.
+/// Reads and decodes a row, if it exists.
 pub(crate) fn read<R: DeserializeOwned>(
     tables: &impl Tables,
     table: Table,
@@ -125,7 +125,7 @@ pub(crate) fn rows(
 }
 
 impl Fault {
-    /// A row that cannot be what was written.
+    /// Creates the fault for a corrupt row.
     pub(crate) fn damaged(table: Table, key: &[u8], what: &'static str) -> Self {
         Self::Damaged { table, key: key.escape_ascii().to_string(), what }
     }

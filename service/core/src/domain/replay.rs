@@ -1,4 +1,5 @@
-//! Idempotency records: the first answer of a keyed request, kept to be given again.
+//! Idempotency records: the first outcome of a request with an idempotency key, stored for its
+//! retries.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,25 +11,25 @@ use crate::domain::machine::Oldest;
 use crate::domain::{Fault, Outcome, Rejection, ReplayKey, Table, Tables, key, record};
 use crate::limits::{DROPPED_PER_ENTRY_MAX, REPLAY_ANSWER_BYTES_MAX};
 
-/// A request that was answered, under its scope.
+/// The idempotency record of a request, keyed by its scope.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replay {
-    /// What the request asked.
+    /// The hash of the request.
     pub(crate) fingerprint: [u8; 32],
-    /// When it was answered.
+    /// The time at which the request was applied.
     pub(crate) time: LogTime,
-    /// Its place in the index by age.
+    /// Its key in the age index.
     pub(crate) sequence: u64,
-    /// What it was answered, encoded; none when that was too large to keep.
+    /// The encoded outcome; `None` if it was too large to store.
     pub(crate) answer: Option<Vec<u8>>,
 }
 
-/// A row of the index by age.
+/// A row of the age index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplayAge {
     /// The record's key.
     pub(crate) scope: [u8; 32],
-    /// When it was answered.
+    /// The time at which the request was applied.
     pub(crate) time: LogTime,
 }
 
@@ -39,7 +40,7 @@ impl Replay {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// The answer of a request that was answered before; none when it is to run.
+    /// Returns the outcome for a retried request, or `None` if the command must run.
     pub(crate) fn replayed(&self, replay: &ReplayKey) -> Result<Option<Outcome>, Fault> {
         if self.bugs().replay_reevaluated {
             return Ok(None);
@@ -61,7 +62,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         postcard::from_bytes(&answer).map(Some).map_err(damaged)
     }
 
-    /// Keeps the answer of a request that ran, in the place of one of the same scope that is too old.
+    /// Stores the outcome of a request, replacing an expired record of the same scope.
     pub(crate) fn remember(&mut self, replay: &ReplayKey, outcome: &Outcome) -> Result<(), Fault> {
         self.forget(&replay.scope)?;
         let answer = postcard::to_stdvec(outcome).expect("an outcome holds only plain data");
@@ -90,7 +91,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Drops the oldest records while there are too many, they are too large or too old.
+    /// Deletes the oldest records while there are too many, or they are too large or too old.
     pub(crate) fn drop_replays(&mut self) -> Result<(), Fault> {
         for _ in 0..DROPPED_PER_ENTRY_MAX {
             if !self.is_replay_droppable(self.oldest.replay) {

@@ -1,16 +1,17 @@
-//! The beginning of another history: what the rows of a backup become.
+//! Restore: turns the rows of a backup into the start of a new history.
 //!
-//! Whoever held a lock when the backup was made has gone on elsewhere, and never learns that its session lives on in a copy of
-//! the store. So the first entry of a restored store ends all sessions with everything that they own. Config stays with its
-//! past, and so does what is remembered of ended ids and of answered requests.
+//! Clients that held locks at the time of the backup have moved on, and never learn that their
+//! sessions exist in a copy of the store. The first entry of a restored store therefore ends all
+//! sessions, with everything that they own. Config and its history are kept, and so are tombstones
+//! and idempotency records.
 //!
 //! ```text
-//!   rows of the backup ──▶ restore ──▶ restore ──▶ … ──▶ a store like any other, at the first revision of its history
-//!                          slices of one entry, all at that revision
+//!   rows of the backup ──▶ restore ──▶ restore ──▶ … ──▶ an ordinary store, at the first revision of its history
+//!                          batches of one entry, all at that revision
 //! ```
 //!
-//! It is applied before anybody serves the store, and all members begin with what it made: no log has it. Between two slices
-//! the invariants do not hold.
+//! The restore is applied before the store is served, and all members start from its result; it is
+//! in no log. The invariants do not hold between two batches.
 
 use std::collections::BTreeSet;
 
@@ -22,36 +23,39 @@ use crate::domain::{EndReason, Fault, Table, Tables, key, record};
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
 use crate::{NodeId, Revision};
 
-/// How far above its backup a restored store begins where the clock is behind that: what the old store gave out since then lies
-/// in between.
+/// The distance from the backup at which a restored store starts if the clock is behind. It covers
+/// the revisions that the old store issued after the backup.
 const REVISIONS_SKIPPED: u64 = 1_000_000_000;
-/// As many revisions as no store takes in a second, and as a second between two restores of one backup sets them apart.
+/// More revisions than any store issues in a second. Two restores of one backup, a second apart,
+/// start this far apart.
 const REVISIONS_PER_SECOND: u64 = 1 << 20;
 
-/// What a restored store is from its first entry on.
+/// The identity of a restored store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lineage {
-    /// The cluster that begins with it.
+    /// The id of the new cluster.
     pub cluster_id: String,
-    /// Names its line of history.
+    /// The new history id.
     pub history_id: u64,
-    /// The first revision of that, above the backup's.
+    /// The first revision of the new history, above the backup's.
     pub revision: Revision,
     /// The only member of the cluster.
     pub member: NodeId,
 }
 
 impl Revision {
-    /// Where the history of a restored store begins, so that none of its tokens was ever given out: neither by the store that
-    /// the backup is of, nor by an earlier restore of the same backup. `since_2025_ms` is the wall clock, in milliseconds since
-    /// the beginning of 2025; none when there are no revisions left.
+    /// Returns the first revision of a restored store, chosen so that none of its tokens was issued
+    /// before, by the original store or by an earlier restore of the same backup. `since_2025_ms`
+    /// is the wall clock in milliseconds since the start of 2025. Returns `None` if no revisions
+    /// are left.
     #[must_use]
     pub fn of_restore(backup: Self, since_2025_ms: u64, at_least: Self) -> Option<Self> {
         let (seconds, ms) = (since_2025_ms / 1_000, since_2025_ms % 1_000);
         let by_clock =
             seconds.saturating_mul(REVISIONS_PER_SECOND).saturating_add(ms * REVISIONS_PER_SECOND / 1_000);
-        // A clock that is behind the store is wrong. One that is right decides alone: all restores then begin in their order,
-        // also those of a backup that a restored store made a moment ago.
+        // A clock that is behind the store is wrong. A correct clock decides alone, so that
+        // restores start in chronological order, even from a backup of a store that was just
+        // restored.
         let first = if backup.as_u64().max(REVISIONS_SKIPPED) < by_clock {
             by_clock
         } else {
@@ -63,14 +67,14 @@ impl Revision {
 }
 
 impl<T: Tables> Batch<'_, T> {
-    /// Makes the rows of a backup the beginning of a history of their own, one slice in each batch. Returns whether another one
-    /// must follow.
+    /// Turns the rows of a backup into the start of a new history, one bounded step per batch.
+    /// Returns whether another step must follow.
     ///
     /// # Errors
     /// As [`Batch::apply`].
     ///
     /// # Panics
-    /// When the history begins below the backup.
+    /// If the new history starts below the backup's revision.
     pub fn restore(&mut self, lineage: &Lineage) -> Result<bool, Fault> {
         self.meta.level.check(self.machine.supported)?;
         assert!(
@@ -80,7 +84,8 @@ impl<T: Tables> Batch<'_, T> {
         self.meta.cluster_id = Some(lineage.cluster_id.clone());
         self.meta.history_id = lineage.history_id;
         self.meta.revision = lineage.revision;
-        // What the old store wrote after the backup is not here, so nobody can watch on from there, nor list what was then.
+        // The old store's writes after the backup are missing, so earlier revisions can be neither
+        // watched nor listed.
         self.meta.compacted_revision = lineage.revision;
         let more = self.entry().end_all()?;
         if !more {
@@ -91,7 +96,8 @@ impl<T: Tables> Batch<'_, T> {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Ends what does not outlive the old store, a bounded part of it. Returns whether there may be more.
+    /// Ends a bounded part of the state that does not survive a restore. Returns whether more may
+    /// be left.
     fn end_all(mut self) -> Result<bool, Fault> {
         let more = self.end_all_sessions()? || self.drop_all_events()?;
         self.rest_locks()?;
@@ -115,9 +121,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(false)
     }
 
-    /// Drops changes of locks and sessions, which nobody can watch any more. Returns whether there may be more.
+    /// Deletes a batch of lock and session events, which cannot be watched after a restore. Returns
+    /// whether more may be left.
     fn drop_all_events(&mut self) -> Result<bool, Fault> {
-        // All of those before it are dropped, and a scan would pass them one by one.
+        // Start after the rows that are already deleted, which a scan would have to skip one by
+        // one.
         let from = KeyRange::at_or_after(key::revision_prefix(self.meta.events_compacted_revision));
         let rows = record::rows(self.rows, Table::Event, &from, PAGE_ROWS_MAX)?;
         let more = rows.len() == PAGE_ROWS_MAX;
@@ -132,7 +140,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(more)
     }
 
-    /// Settles the locks that lost claims without letting anybody in: whoever waits ends, too.
+    /// Settles the locks that lost claims without granting them, because their waiters are ended
+    /// too.
     fn rest_locks(&mut self) -> Result<(), Fault> {
         while let Some(lock_ref) = self.unsettled.pop_first() {
             let mut lock = self.used_lock(&lock_ref)?;

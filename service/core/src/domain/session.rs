@@ -1,4 +1,4 @@
-//! Sessions: who owns claims, and for how long at most.
+//! Sessions: the owners of claims and ephemeral keys, with a time to live.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,21 +16,25 @@ use crate::{ConfigKey, LogTime, NamespaceName, Revision, SessionId};
 /// A live session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
-    /// What was asked for.
+    /// The session's parameters.
     pub(crate) spec: SessionSpec,
     /// The revision that created it.
     pub(crate) create_revision: Revision,
     /// When it was created.
     pub(crate) time: LogTime,
-    /// The claim that made it, if one did. Invariant: that claim is live, and its id is the session's create revision.
+    /// The claim that created it, if it is implicit. Invariant: that claim is live, and the
+    /// session's id is derived from its create revision.
     pub(crate) made_by: Option<ClaimRef>,
-    /// Claims and config keys that it owns. Invariant: as many as it has claims, and rows in the index of its keys.
+    /// Number of owned claims and config keys. Invariant: its claims plus its rows in the index of
+    /// keys.
     pub(crate) owned: u64,
     /// Its claims.
     pub(crate) claims: SessionClaims,
-    /// Tombstones that live with it. Invariant: as many as the index of its tombstones has.
+    /// Number of claim tombstones that it retains. Invariant: equals its rows in the index of
+    /// tombstones.
     pub(crate) tombstones: u64,
-    /// Where that index begins, so that nobody passes the rows that were deleted before. Invariant: none of it is older.
+    /// The low-water mark of that index, so that scans skip deleted rows. Invariant: no row is
+    /// older.
     pub(crate) tombstones_from: Revision,
 }
 
@@ -43,7 +47,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::Session, key::session(id), session);
     }
 
-    /// A reserved id is refused as taken: the store gives it to the claim of that revision, earlier or later.
+    /// Creates a session. A reserved id is rejected as taken, because it belongs to the implicit
+    /// session of that revision, past or future.
     pub(crate) fn create_session(&mut self, id: &SessionId, spec: &SessionSpec) -> Result<Outcome, Fault> {
         if id.is_reserved() {
             return Ok(Err(Rejection::SessionExists));
@@ -68,7 +73,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::Session { create_revision, spec: session.spec, created: true }))
     }
 
-    /// Why nothing is done for a session that does not live.
+    /// Returns the rejection for a session that is not live.
     pub(crate) fn refuse_dead_session(&self, id: &SessionId) -> Result<Rejection, Fault> {
         Ok(match self.session_tombstone(id)? {
             Some(tombstone) => Rejection::SessionExpired { reason: tombstone.reason },
@@ -87,7 +92,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         session.claims.add(self.rows, id, claim)
     }
 
-    /// Counts what a live session owns anew.
+    /// Updates the number of items that a live session owns.
     pub(crate) fn count_owned(
         &mut self,
         id: &SessionId,
@@ -103,13 +108,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Why the store takes no further session, if so.
+    /// Returns a rejection if the store has the maximum number of sessions.
     pub(crate) fn refuse_session(&self) -> Option<Rejection> {
         let max = self.meta.settings.sessions_max;
         (max <= self.meta.counters.sessions).then_some(Rejection::TooManySessions { max })
     }
 
-    /// A session that begins in this entry; the caller puts its row.
+    /// Creates a session in this entry. The caller writes its row.
     pub(crate) fn add_session(
         &mut self,
         id: &SessionId,
@@ -132,7 +137,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// A session that a claim makes for itself.
+    /// Creates the implicit session of a claim.
     pub(crate) fn add_own_session(
         &mut self,
         claim: &ClaimRef,
@@ -145,8 +150,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         (id, session)
     }
 
-    /// A reserved id that is not live leaves no tombstone: the store never gives the same one twice, and a tombstone made
-    /// ahead of its revision would stand in the way of the claim that gets it.
+    /// Ends a session. A reserved id that is not live gets no tombstone: the store never issues one
+    /// twice, and a tombstone for a future revision would conflict with the claim that gets that
+    /// id.
     pub(crate) fn end_session(&mut self, id: &SessionId) -> Result<Outcome, Fault> {
         if let Some(session) = self.session(id)? {
             let revision = self.take_revision();
@@ -166,7 +172,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::SessionEnded))
     }
 
-    /// Ends a session and everything that it owns. The locks that it lost are settled by the entry.
+    /// Ends a session and everything that it owns. The entry settles the affected locks afterwards.
     pub(crate) fn close_session(
         &mut self,
         id: &SessionId,
@@ -183,7 +189,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             if self.bugs().session_check_dropped && matches!(claim.standing, Standing::Queued { .. }) {
                 continue;
             }
-            // Its set takes it along.
+            // A part is removed with its set.
             if !claim.takes.is_part() {
                 claims.push((claim_ref, claim));
             }
@@ -192,7 +198,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let reason = reason_of_owned(reason, &claim);
             self.remove_claim(&claim_ref, &claim, Some(&mut session), reason, revision)?;
         }
-        // What it still owns are keys.
+        // The remaining owned items are keys.
         let keys = if session.owned == 0 { Vec::new() } else { self.keys_of(id)? };
         for (namespace, key) in keys {
             let Some(head) = self.config_head(&namespace, &key)? else {
@@ -214,7 +220,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// The claims of a session, in order; none of one that does not live.
+    /// Returns the claims of a session in order; none if it is not live.
     pub(crate) fn claims_of(&self, id: &SessionId) -> Result<BTreeSet<ClaimRef>, Fault> {
         match self.session(id)? {
             Some(session) => session.claims.all(self.rows, id),
@@ -243,8 +249,8 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 }
 
-/// Why a claim ends when its session does: a client that ends its session releases what it holds and leaves the queues
-/// that it waits in.
+/// Returns the end reason of a claim whose session ends. A client that ends its session releases
+/// its held claims and leaves its queues.
 const fn reason_of_owned(session: EndReason, claim: &Claim) -> EndReason {
     match (session, &claim.standing) {
         (EndReason::Released, Standing::Queued { .. }) => EndReason::LeftQueue,

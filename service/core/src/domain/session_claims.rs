@@ -1,8 +1,8 @@
-//! The claims of a session, kept so that none leaves a deleted row behind.
+//! The claims of a session, stored so that ended claims leave few deleted rows behind.
 //!
-//! A few stand in the session's own row, which every claim that begins or ends writes anyway. The others are spread over a
-//! fixed number of groups, each of them one row that is written again and again. So the claims of a session are read as fast
-//! after a million of them as after the first.
+//! A few are inline in the session's row, which every claim writes anyway when it starts or ends.
+//! The others are hashed into a fixed number of groups, each a single row that is overwritten.
+//! Reading a session's claims is therefore as fast after a million claims as after the first.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -12,9 +12,9 @@ use crate::domain::key::KeyRange;
 use crate::domain::overlay::Overlay;
 use crate::domain::{ClaimRef, Fault, Table, Tables, key, record};
 
-/// Claims in the session's own row: most sessions never own more at once.
+/// Number of inline claims. Most sessions never own more at once.
 const NEAR_MAX: usize = 4;
-/// Rows that the others are spread over: of the most that a session may own, each has some 64.
+/// Number of groups for the other claims. At the limit of a session, each has about 64.
 const GROUPS: u8 = 64;
 
 /// A row of claims.
@@ -23,25 +23,26 @@ type Group = BTreeSet<ClaimRef>;
 /// The claims of one session.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionClaims {
-    /// Those in the session's own row.
+    /// The inline claims.
     pub(crate) near: Group,
-    /// How many others there are. Invariant: as many as the groups have, none of which is empty.
+    /// Number of further claims. Invariant: the total of the groups, none of which is empty.
     pub(crate) far: u64,
 }
 
-/// The row in which a claim is if it is not in its session's. The number is a format, like the row's key.
+/// Returns the key of the group for a claim that is not inline. The group number is a stored
+/// format, like the key.
 pub(crate) fn group_of(id: &SessionId, claim: &ClaimRef) -> Vec<u8> {
     let [.., last] = crc32c::crc32c(&key::claim(claim)).to_be_bytes();
     key::session_claims(id, last % GROUPS)
 }
 
 impl SessionClaims {
-    /// How many there are.
+    /// Returns the number of claims.
     pub(crate) fn count(&self) -> u64 {
         self.near.len() as u64 + self.far
     }
 
-    /// Adds a claim that is not among them. `id` is their session's, here and below.
+    /// Adds a new claim. Here and below, `id` is the session's id.
     pub(crate) fn add<T: Tables>(
         &mut self,
         rows: &mut Overlay<'_, T>,
@@ -60,7 +61,7 @@ impl SessionClaims {
         Ok(())
     }
 
-    /// Takes out a claim, if it is among them.
+    /// Removes a claim if it is present.
     pub(crate) fn remove<T: Tables>(
         &mut self,
         rows: &mut Overlay<'_, T>,
@@ -92,7 +93,7 @@ impl SessionClaims {
         Ok(all)
     }
 
-    /// Takes all of them out at once.
+    /// Removes and returns all claims.
     pub(crate) fn take<T: Tables>(
         &mut self,
         rows: &mut Overlay<'_, T>,

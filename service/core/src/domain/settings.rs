@@ -1,4 +1,4 @@
-//! Limits and retention that the cluster shares: a replicated record, never configuration of a node.
+//! Cluster-wide limits and retention. They are replicated state, not node configuration.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,33 +7,38 @@ use crate::limits;
 /// The replicated settings. Apply reads them from the state, so all replicas obey the same ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Live sessions at most.
+    /// Maximum number of live sessions.
     pub sessions_max: u64,
-    /// Held and queued claims of one lock at most.
+    /// Maximum number of held and queued claims of one lock.
     pub queue_max: u64,
-    /// How long ended claims, sessions and idle locks are remembered, in replicated milliseconds.
+    /// Retention of tombstones and idle locks, in replicated milliseconds.
     pub tombstone_ms: u64,
     /// Tombstones below this age are never dropped, in replicated milliseconds.
     pub tombstone_ms_min: u64,
-    /// Tombstones of the store at most; beyond, the oldest go first, and with none old enough new ids are refused.
+    /// Maximum number of tombstones. Above it the oldest are deleted; if none is old enough, new
+    /// ids are rejected.
     pub tombstones_max: u64,
-    /// Tombstones of one live explicit session's claims at most; the oldest go first.
+    /// Maximum number of claim tombstones of one live explicit session. The oldest are deleted
+    /// first.
     pub session_tombstones_max: u64,
-    /// How long an idempotency record answers, in replicated milliseconds.
+    /// Retention of an idempotency record, in replicated milliseconds.
     pub replay_ms: u64,
-    /// Idempotency records at most; the oldest go first.
+    /// Maximum number of idempotency records. The oldest are deleted first.
     pub replay_records_max: u64,
-    /// Bytes of stored answers at most; the oldest go first.
+    /// Maximum total size of stored responses. The oldest are deleted first.
     pub replay_bytes_max: u64,
-    /// Versions of a config key, since it was created, that are kept whatever their age; at least 1 is.
+    /// Number of versions of a config key since its creation that are retained regardless of age;
+    /// at least 1.
     pub history_versions: u64,
     /// How long a superseded version, or the last one of a deleted key, is kept at least, in replicated milliseconds.
     pub history_ms: u64,
-    /// Bytes of superseded versions at most; beyond, the oldest go first, whatever their number and age.
+    /// Maximum total size of superseded versions. Above it the oldest are compacted regardless of
+    /// count and age.
     pub history_bytes_max: u64,
-    /// Changes of locks and sessions that are kept for those who watch; the oldest go first.
+    /// Maximum number of lock and session events retained for watches. The oldest are deleted
+    /// first.
     pub events_max: u64,
-    /// How long they are kept at most, in replicated milliseconds.
+    /// Maximum retention of those events, in replicated milliseconds.
     pub events_ms: u64,
 }
 

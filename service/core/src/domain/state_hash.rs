@@ -1,35 +1,40 @@
-//! A hash of the whole state, kept along with every batch: by it members notice that one of them holds something else.
+//! A hash of the whole state, updated with every batch, by which members detect that one of them
+//! has diverged.
 //!
-//! It is a sum over the rows, so that they go in and out of it one by one, in any order. What a row adds is made of its place
-//! and of the checksum that it carries anyway. So the sum costs next to nothing, and misses a difference in one row once in
-//! four thousand million times.
+//! The hash is a sum over the rows, so rows can be added and subtracted one by one in any order. A
+//! row's term is computed from its key and the checksum that it stores anyway. The sum is therefore
+//! nearly free, and misses a difference in one row with a probability of 2⁻³².
 //!
-//! Whoever takes a row out must know what it was. Rows that change in place are looked up: the batch has just read all but the
-//! ended claims that it forgets. What counts is the checksum that is found there, so that another value than was hashed stays in
-//! the sum when the row is overwritten. All other rows are written once and dropped unread. Their place counts while they are
-//! there; their value counts in a second sum, of all that was ever written, out of which nothing is taken.
+//! Subtracting a row requires its old checksum. Rows that change in place are looked up, which is
+//! cheap: the batch has just read all of them except the claim tombstones that it deletes. The
+//! stored checksum is used, so a value other than the hashed one leaves a difference in the sum
+//! even after the row is overwritten. All other rows are written once and deleted unread. Their key
+//! counts while they exist, and their value counts in a second sum over everything ever written,
+//! from which nothing is subtracted.
 //!
-//! Members may run different builds for a while: rows that one build writes in other bytes than another need a
-//! [`Level`](crate::domain::Level) of their own, or each would take the other's state for damaged.
+//! Members may run different builds for a while. A build that encodes rows differently needs a new
+//! [`Level`](crate::domain::Level), or each build would take the other's state for damaged.
 
 use crate::domain::{Changes, Fault, Table, Tables, record};
 
-/// What a state comes to. Equal on all replicas that applied the same entries, whatever the borders of their batches.
+/// The hash of a state. It is equal on all replicas that applied the same entries, regardless of
+/// batch boundaries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateHash {
-    /// The sum over all rows that are there.
+    /// The sum over all existing rows.
     pub rows: u64,
     /// The sum over all values that were ever written to tables whose rows do not change.
     pub written: u64,
 }
 
-/// What becomes of the rows of a table.
+/// The lifecycle of the rows of a table.
 enum Life {
     /// They change in place.
     Changes,
-    /// Each is written while it is not there, and deleted while it is.
+    /// Each is written only while it is absent, and deleted only while it exists.
     Once,
-    /// Each is written once, and deleted without a look whether it is there: only what was written counts.
+    /// Each is written once, and may be deleted although it is absent, so only the written value
+    /// counts.
     OnceOrGone,
 }
 
@@ -61,8 +66,9 @@ const fn life(table: Table) -> Life {
     }
 }
 
-/// What a row adds. Checksums are linear; without the mixing, the errors of two rows could make up for each other. The steps
-/// are those of SplitMix64 (Steele, Lea, Flood, "Fast Splittable Pseudorandom Number Generators", 2014).
+/// Returns a row's term of the sum. Checksums are linear, so without mixing the errors of two rows
+/// could cancel out. The steps are those of SplitMix64 (Steele, Lea, Flood, "Fast Splittable
+/// Pseudorandom Number Generators", 2014).
 const fn share(place: u32, checksum: u32) -> u64 {
     let mut mixed = (((place as u64) << 32) | checksum as u64).wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -71,7 +77,7 @@ const fn share(place: u32, checksum: u32) -> u64 {
 }
 
 impl StateHash {
-    /// Takes in a row that is written, or deleted when it has no value, unless it changes in place.
+    /// Accounts for a write, or a delete if `value` is `None`. Ignores rows that change in place.
     pub(crate) fn take_in(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let stays = match life(table) {
             Life::Changes => return,
@@ -89,8 +95,9 @@ impl StateHash {
         }
     }
 
-    /// Takes in what a batch did: what it overwrote of its own ([`Batch::hash`](crate::domain::Batch::hash)), and the changes
-    /// that it leaves. `before` has the rows as they were.
+    /// Accounts for a batch: the writes that it overwrote itself
+    /// ([`Batch::hash`](crate::domain::Batch::hash)), and its final changes. `before` has the rows
+    /// from before the batch.
     ///
     /// # Errors
     /// [`Fault`] when a row cannot be read.
@@ -114,7 +121,7 @@ impl StateHash {
     }
 }
 
-/// The same sum, made anew from all rows that are there.
+/// The sum over the rows, recomputed by a full scan.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Recount {
     rows: u64,
@@ -123,7 +130,7 @@ pub struct Recount {
 }
 
 impl Recount {
-    /// Takes in a row of the table that has this number on disk.
+    /// Adds a row of the table with this number on disk.
     pub fn add(&mut self, number: u8, key: &[u8], value: &[u8]) {
         self.newer |= record::is_newer(number, key, value);
         let Some(table) = Table::of_number(number) else {
@@ -140,7 +147,7 @@ impl Recount {
         self.rows = self.rows.wrapping_add(share);
     }
 
-    /// The hash of these rows, for a state of which none was kept.
+    /// Returns the hash of these rows, for a state without a stored hash.
     #[must_use]
     pub const fn hash(&self) -> StateHash {
         StateHash { rows: self.rows, written: 0 }
@@ -153,7 +160,7 @@ impl Recount {
         self.newer
     }
 
-    /// Whether one of them is of no known table, or carries another checksum than its own.
+    /// Returns whether a row belongs to an unknown table or has a wrong checksum.
     #[must_use]
     pub const fn is_damaged(&self) -> bool {
         0 < self.damaged
@@ -175,7 +182,7 @@ mod tests {
         ((table, key.to_vec()), Some(record::seal(table, key, &record)))
     }
 
-    /// The tables with these rows, and the hash that was kept along.
+    /// Returns the tables with these rows, and their incrementally maintained hash.
     fn kept(rows: &Changes) -> (MemoryTables, StateHash) {
         let (mut tables, mut hash) = (MemoryTables::default(), StateHash::default());
         for row in rows {

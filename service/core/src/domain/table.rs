@@ -15,19 +15,19 @@ pub enum Table {
     Namespace = 0x02,
     /// Session id → live session.
     Session = 0x03,
-    /// (session, group) → claims that a live session owns, if its own row does not have them.
+    /// (session, group) → claims of a live session that are not inline in its row.
     SessionClaim = 0x04,
     /// Session id → ended session.
     SessionTombstone = 0x05,
     /// (namespace, lock) → lock that is in use or was recently.
     Lock = 0x06,
-    /// (namespace, lock, token) → claim: who holds, if the lock's own row does not have it.
+    /// (namespace, lock, token) → claim: holders that are not inline in the lock's row.
     Holder = 0x07,
-    /// (namespace, lock, enqueue revision) → claim: who waits, in order.
+    /// (namespace, lock, enqueue revision) → claim: waiters, in order.
     Queue = 0x08,
     /// (namespace, lock, claim) → live or ended claim.
     Claim = 0x09,
-    /// (namespace, election) → what its leader published.
+    /// (namespace, election) → the leader's published value.
     ElectionValue = 0x0a,
     /// (session, revision, namespace, lock, claim) → (): tombstones that live as long as their explicit session.
     SessionClaimTombstone = 0x0b,
@@ -43,17 +43,17 @@ pub enum Table {
     Replay = 0x10,
     /// Sequence number → scope: idempotency records by age.
     ReplayAge = 0x11,
-    /// Node id → removed node, refused for ever.
+    /// Node id → permanently removed node.
     RemovedNode = 0x12,
-    /// (revision, namespace, key) → (): what config changed, for those who watch.
+    /// (revision, namespace, key) → (): config changes, for watches.
     ConfigChange = 0x13,
     /// (revision, namespace, key) → the version that this revision superseded, while that is kept.
     Superseded = 0x14,
-    /// (revision, namespace, key) → (): superseded versions that only their age still keeps.
+    /// (revision, namespace, key) → (): superseded versions that are retained only by age.
     Prunable = 0x15,
     /// (session, namespace, key) → (): the config keys that a live session owns.
     SessionKey = 0x16,
-    /// (revision, ordinal) → a change of locks or sessions, for those who watch.
+    /// (revision, ordinal) → a lock or session event, for watches.
     Event = 0x17,
 }
 
@@ -96,7 +96,7 @@ impl Table {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
-    /// The table's place in [`Table::ALL`].
+    /// The table's index in [`Table::ALL`].
     #[must_use]
     pub(crate) const fn index(self) -> usize {
         self as usize - 1
@@ -108,13 +108,13 @@ pub type Row = (Vec<u8>, Vec<u8>);
 
 /// Reads of the tables at one moment.
 pub trait Tables {
-    /// The value of a row.
+    /// Reads the value of a row.
     ///
     /// # Errors
-    /// [`Fault`] when the store cannot answer; the node stops.
+    /// [`Fault`] if the storage fails. The node then stops.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault>;
 
-    /// The checksum that a row carries, right or wrong.
+    /// Reads the checksum stored in a row, without verifying it.
     ///
     /// # Errors
     /// As [`Tables::get`].
@@ -147,32 +147,32 @@ pub trait Tables {
     ) -> Result<Vec<Row>, Fault>;
 }
 
-/// The store cannot go on: its bytes are damaged, of an unknown format, or cannot be read. Never a refusal: the node
-/// stops, and nothing of the batch is written.
+/// A fatal error: the store's data is corrupt, has an unknown format, or cannot be read. Unlike a
+/// rejection it stops the node, and nothing of the batch is written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// The store below failed.
+    /// The storage failed.
     #[error("failed to read table {table:?}: {reason}")]
     Read {
-        /// Which table.
+        /// The table.
         table: Table,
-        /// What the store said.
+        /// The storage error.
         reason: String,
     },
     /// A row's checksum or encoding is wrong.
     #[error("row {key} of table {table:?} is damaged: {what}")]
     Damaged {
-        /// Which table.
+        /// The table.
         table: Table,
         /// The row's key, escaped.
         key: String,
-        /// What is wrong.
+        /// The defect.
         what: &'static str,
     },
     /// A row is written in a newer format.
     #[error("table {table:?} format {found} is newer than {known}, the newest this build reads")]
     NewerFormat {
-        /// Which table.
+        /// The table.
         table: Table,
         /// The format found.
         found: u8,
@@ -185,14 +185,14 @@ pub enum Fault {
     /// The entry or the state is of a cluster level that this build does not support.
     #[error("cluster level {needed} is newer than {known}, the highest level that this build supports")]
     LevelTooHigh {
-        /// What it needs.
+        /// The required level.
         needed: u32,
-        /// What this build has.
+        /// The highest level of this build.
         known: u32,
     },
 }
 
-/// What a batch writes: for each row its new value, or none when it is deleted.
+/// The writes of a batch: for each row its new value, or `None` if it is deleted.
 pub type Changes = Vec<((Table, Vec<u8>), Option<Vec<u8>>)>;
 
 /// The tables in memory: for the model, simulation and tests.

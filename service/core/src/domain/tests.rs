@@ -1,4 +1,4 @@
-//! Scenarios of the whole state machine: each rule of the semantics once, as a sentence.
+//! Scenario tests of the state machine: one test for each rule of its semantics.
 
 mod claims;
 mod config;
@@ -33,7 +33,7 @@ use crate::{
     SessionId, Term,
 };
 
-/// Properties run the same cases everywhere, so that a failure is everybody's.
+/// Uses a fixed seed, so that every failure is reproducible.
 pub(crate) fn property(cases: u32) -> ProptestConfig {
     let rng_seed = RngSeed::Fixed(0x686f_6c64_6661_7374);
     ProptestConfig { cases, rng_seed, failure_persistence: None, ..ProptestConfig::default() }
@@ -100,13 +100,14 @@ impl Store {
         self.apply(command).outcome
     }
 
-    /// Applies what must be refused: it takes no revision, tells nothing and leaves nothing.
+    /// Applies a command that must be rejected, and checks that it takes no revision, emits no
+    /// event and changes no row.
     fn refusal(&mut self, command: Command) -> crate::domain::Rejection {
         let before = self.tables.clone();
         let applied = self.apply(command);
         assert_eq!(applied.events, []);
         let mut after = self.tables.clone();
-        // The clock moves, whatever becomes of the command.
+        // The clock advances regardless of the outcome.
         let meta = (crate::domain::Table::Meta, Vec::new());
         after.write([(meta, meta_row(&before))].into());
         assert_eq!(after, before);
@@ -125,7 +126,7 @@ impl Store {
         self.apply(Command::Tick)
     }
 
-    /// Lets what is due and what is old happen, whatever it is.
+    /// Applies a tick, which runs due work and deletes old rows.
     fn pass(&mut self) {
         self.tick().outcome.unwrap();
     }

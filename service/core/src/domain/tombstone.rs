@@ -1,9 +1,11 @@
-//! What is remembered of claims and sessions that ended, so that an id is used once, and what is forgotten again.
+//! Tombstones of ended claims and sessions, which ensure that an id is used only once, and their
+//! expiry.
 //!
-//! A tombstone of an explicit session's claim lives as long as that session, the newest `session_tombstones_max` of
-//! each. Every other one is in the index by age. When an explicit session ends, one row of that index stands for the
-//! tombstones of all its claims; it sorts before the session's own tombstone, so a session's claims are forgotten before
-//! the session is, and until then either tombstone refuses them.
+//! An explicit session retains the newest `session_tombstones_max` tombstones of its claims for as
+//! long as it lives. Every other tombstone is in the age index. When an explicit session ends, one
+//! row of that index stands for all its claim tombstones. That row sorts before the session's own
+//! tombstone, so the claims are forgotten before the session is, and until then either tombstone
+//! rejects them.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,23 +19,23 @@ use crate::domain::{ClaimRef, EndReason, Fault, LockRef, Rejection, Table, Table
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{FencingToken, LogTime, Revision, SessionId};
 
-/// What is remembered of a session that ended.
+/// The tombstone of an ended session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionTombstone {
-    /// Why it ended.
+    /// The end reason.
     pub(crate) reason: EndReason,
     /// The revision that ended it.
     pub(crate) revision: Revision,
     /// When it ended.
     pub(crate) time: LogTime,
-    /// Where the index of its claims' tombstones begins. Invariant: none of it is older.
+    /// The low-water mark of its claim tombstones. Invariant: none is older.
     pub(crate) claims_from: Revision,
 }
 
-/// What is remembered of a claim that ended.
+/// The tombstone of an ended claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClaimTombstone {
-    /// Why it ended.
+    /// The end reason.
     pub(crate) reason: EndReason,
     /// The token it had, if it was ever held.
     pub(crate) token: Option<FencingToken>,
@@ -43,31 +45,31 @@ pub(crate) struct ClaimTombstone {
     pub(crate) revision: Revision,
     /// When it ended.
     pub(crate) time: LogTime,
-    /// Which index has it.
+    /// The index that has it.
     pub(crate) kept_by: KeptBy,
 }
 
-/// Which index has a claim's tombstone.
+/// The index that has a claim's tombstone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum KeptBy {
-    /// The index by age.
+    /// The age index.
     Age,
     /// The index by session.
     Session,
 }
 
-/// A row of the index by age.
+/// A row of the age index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Age {
     /// When it ended or fell idle.
     pub(crate) time: LogTime,
-    /// The revision then; it only orders.
+    /// The revision at that time, used only for ordering.
     pub(crate) revision: Revision,
-    /// What did.
+    /// The indexed item.
     pub(crate) aged: Aged,
 }
 
-/// What is forgotten when it is old enough.
+/// An item that is deleted once it is old enough.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Aged {
     /// The tombstones of all claims of an explicit session that ended.
@@ -76,7 +78,7 @@ pub(crate) enum Aged {
     Claim(ClaimRef),
     /// A session's tombstone.
     Session(SessionId),
-    /// A lock that nobody holds or waits for.
+    /// An idle lock.
     Lock(LockRef),
 }
 
@@ -118,7 +120,7 @@ impl Age {
 }
 
 impl ClaimTombstone {
-    /// The answer to whoever would begin the claim again.
+    /// Returns the rejection for a request that reuses the claim's id.
     pub(crate) const fn refusal(&self) -> Rejection {
         Rejection::ClaimEnded { reason: self.reason, token: self.token }
     }
@@ -129,7 +131,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.read(Table::SessionTombstone, &key::session(id))
     }
 
-    /// Why no id may be added to those that will have to be remembered, if so.
+    /// Returns a rejection if no new id can be accepted, because there would be no capacity for its
+    /// tombstone.
     pub(crate) fn refuse_ids(&mut self) -> Result<Option<Rejection>, Fault> {
         let max = self.meta.settings.tombstones_max;
         if self.meta.counters.tombstones < max {
@@ -142,7 +145,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(full.then_some(Rejection::TooManyTombstones { max }))
     }
 
-    /// Remembers a session that ended. None of its claims' tombstones is older than `claims_from`.
+    /// Writes the tombstone of a session. None of its claim tombstones is older than `claims_from`.
     pub(crate) fn bury_session(
         &mut self,
         id: &SessionId,
@@ -156,7 +159,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.age(revision, Aged::Session(id.clone()));
     }
 
-    /// Remembers a claim that ended in the index by age.
+    /// Writes the tombstone of a claim and adds it to the age index.
     pub(crate) fn bury_claim(
         &mut self,
         claim: &ClaimRef,
@@ -169,7 +172,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.age(revision, Aged::Claim(claim.clone()));
     }
 
-    /// Remembers a claim that ended for as long as its session lives.
+    /// Writes the tombstone of a claim, retained for as long as its session lives.
     pub(crate) fn bury_claim_of_session(
         &mut self,
         claim: &ClaimRef,
@@ -208,7 +211,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::Claim, key::claim(claim), &row);
     }
 
-    /// Lets the tombstones of an explicit session's claims age, because the session ended.
+    /// Adds the claim tombstones of an ended explicit session to the age index.
     pub(crate) fn age_claims_of(&mut self, id: &SessionId, session: &Session, revision: Revision) {
         if session.tombstones != 0 {
             self.meta.counters.tombstones += session.tombstones;
@@ -216,7 +219,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Puts something that ends or falls idle in this entry into the index by age.
+    /// Adds an item that ends or becomes idle in this entry to the age index.
     pub(crate) fn age(&mut self, revision: Revision, aged: Aged) {
         let time = self.meta.time;
         let oldest = match &aged {
@@ -236,7 +239,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         .transpose()
     }
 
-    /// Drops what is too old or too much, of each kind a bounded number.
+    /// Deletes a bounded number of each kind of item that exceeds its retention.
     pub(crate) fn drop_old(&mut self) -> Result<(), Fault> {
         self.drop_replays()?;
         self.drop_tombstones()?;
@@ -282,7 +285,8 @@ impl<T: Tables> Entry<'_, '_, T> {
                 let dropped = self.forget_claims_of(id, &mut session.claims_from, limit)?;
                 self.meta.counters.tombstones -= dropped as u64;
                 if dropped == limit {
-                    // There may be more; the row stays and the next entry goes on, and finds none left at worst.
+                    // More may be left. The index row stays and the next entry continues, at worst
+                    // finding none.
                     self.rows.put(Table::SessionTombstone, key, &session);
                     return Ok(dropped);
                 }
@@ -307,7 +311,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(dropped.max(1))
     }
 
-    /// Drops the oldest tombstones of a session's claims. None is older than `from`, which moves on.
+    /// Deletes the oldest claim tombstones of a session, and advances the low-water mark `from`.
     fn forget_claims_of(
         &mut self,
         id: &SessionId,
@@ -329,7 +333,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(rows.len())
     }
 
-    /// Locks that were used since they came to the front of the index count as dropped: moving them is as much work.
+    /// Deletes old idle locks. Re-indexing a lock that was used meanwhile counts against the limit
+    /// too, because it costs as much.
     fn drop_idle_locks(&mut self) -> Result<(), Fault> {
         for _ in 0..DROPPED_PER_ENTRY_MAX {
             if !self.is_droppable(self.oldest.idle_lock, self.meta.counters.idle_locks) {

@@ -1,4 +1,4 @@
-//! Transactions: compare, and then one of two lists of operations as a whole.
+//! Transactions: evaluate conditions, and then run one of two lists of operations atomically.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::limits::TXN_ANSWER_BYTES_MAX;
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Compares, and then does one list. All of its writes share one revision, taken with the first that changes anything.
+    /// Runs a transaction. All its writes share one revision, allocated by the first that changes
+    /// anything.
     pub(crate) fn txn(&mut self, txn: &Txn) -> Result<Outcome, Fault> {
         let Txn { namespace, guard, compare, success, failure } = txn;
         if self.namespace(namespace)?.is_none() {
@@ -77,7 +78,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         View::new(&*self.rows).config_get(namespace, key)
     }
 
-    /// Why a list of operations is not done at all, if so.
+    /// Returns a rejection if any operation of the list cannot run.
     fn refuse_ops(&self, namespace: &NamespaceName, ops: &[TxnOp]) -> Result<Option<Rejection>, Fault> {
         let mut owners: BTreeMap<&SessionId, u64> = BTreeMap::new();
         let mut read_bytes = 0;

@@ -1,6 +1,7 @@
-//! Reads of the state at one moment, for answers. A view changes nothing and decides nothing.
+//! Read-only queries of the state at one moment.
 //!
-//! Whoever reads takes one handle of the tables for a whole answer, so that all of its parts are of one revision.
+//! A reader uses one handle of the tables for a whole response, so that all its parts are from the
+//! same revision.
 
 mod config;
 mod history;
@@ -30,7 +31,7 @@ use crate::{FencingToken, LockName, LogTime, NamespaceName, NodeId, Revision, Se
 #[derive(Debug)]
 pub struct View<'a, T: Tables>(&'a T);
 
-// By hand: a derive would ask the tables to be `Copy`.
+// A derive would require `T: Copy`.
 impl<T: Tables> Clone for View<'_, T> {
     fn clone(&self) -> Self {
         *self
@@ -39,12 +40,12 @@ impl<T: Tables> Clone for View<'_, T> {
 
 impl<T: Tables> Copy for View<'_, T> {}
 
-/// A part of a list.
+/// A page of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<I, K> {
     /// The items. There may be fewer than asked for, and even none, while `next` is set.
     pub items: Vec<I>,
-    /// Where to go on: what to give as `after` for the next part. None at the end of the list.
+    /// The value to pass as `after` for the next page; `None` at the end of the list.
     pub next: Option<K>,
 }
 
@@ -53,7 +54,7 @@ pub struct Page<I, K> {
 pub struct NamespaceView {
     /// Its name.
     pub name: NamespaceName,
-    /// When it was created; what is older is invisible.
+    /// The revision that created it. Older history under this name is invisible.
     pub create_revision: Revision,
     /// Config keys that exist.
     pub keys: u64,
@@ -63,14 +64,14 @@ pub struct NamespaceView {
     pub lock_delays: u64,
 }
 
-/// What is known of a session.
+/// The state of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionState {
-    /// It lives.
+    /// The session is live.
     Live(SessionView),
-    /// It is over.
+    /// The session has ended.
     Ended {
-        /// Why.
+        /// The reason.
         reason: EndReason,
         /// The revision that ended it.
         revision: Revision,
@@ -84,13 +85,13 @@ pub struct SessionView {
     pub id: SessionId,
     /// When it was created.
     pub create_revision: Revision,
-    /// What was asked for.
+    /// Its parameters.
     pub spec: SessionSpec,
-    /// The claim that made it, if one did.
+    /// The claim that created it, if any.
     pub made_by: Option<ClaimRef>,
     /// Claims that it owns.
     pub owned: u64,
-    /// How long it has lived, in replicated milliseconds.
+    /// Its age, in replicated milliseconds.
     pub age_ms: u64,
 }
 
@@ -99,13 +100,13 @@ pub struct SessionView {
 pub struct ClaimView {
     /// The claim.
     pub claim: ClaimRef,
-    /// How it takes the lock.
+    /// The lock mode.
     pub mode: LockMode,
-    /// Its label, for people.
+    /// Its label.
     pub label: String,
     /// The grant's token; none while it waits.
     pub token: Option<FencingToken>,
-    /// How long it holds or waits, in replicated milliseconds.
+    /// The time since it was granted or queued, in replicated milliseconds.
     pub since_ms: u64,
 }
 
@@ -118,7 +119,7 @@ pub struct LiveSession {
     pub create_revision: Revision,
     /// Its time to live in milliseconds.
     pub ttl_ms: u64,
-    /// The claim that made it, if one did.
+    /// The claim that created it, if any.
     pub made_by: Option<ClaimRef>,
     /// Claims that it owns.
     pub owned: u64,
@@ -133,11 +134,11 @@ pub struct QueuedWait {
     pub session: SessionId,
     /// How long a request waits for it, in milliseconds.
     pub wait_ms: u64,
-    /// Whether it waits on without a request.
+    /// Whether it stays queued while no request is waiting.
     pub keep_waiting: bool,
 }
 
-/// A wait, as its claim tells it.
+/// Builds the wait of a queued claim.
 fn queued_wait(claim_ref: ClaimRef, claim: Claim, enqueued: Revision) -> Result<QueuedWait, Fault> {
     let Standing::Queued { wait_ms, keep_waiting, .. } = claim.standing else {
         return Err(Fault::damaged(
@@ -156,10 +157,10 @@ impl<'a, T: Tables> View<'a, T> {
         Self(tables)
     }
 
-    /// Where the store stands.
+    /// Reads the store's metadata.
     ///
     /// # Errors
-    /// [`Fault`] when the tables cannot be read; so for every read.
+    /// [`Fault`] when the tables cannot be read, as for every other read.
     pub fn meta(&self) -> Result<Meta, Fault> {
         Ok(record::read(self.0, Table::Meta, key::META)?.unwrap_or_default())
     }
@@ -210,7 +211,7 @@ impl<'a, T: Tables> View<'a, T> {
         Ok(page.continued(|last| last.name.clone()))
     }
 
-    /// What is known of a session.
+    /// Reads a live session or its tombstone.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -326,7 +327,8 @@ impl<'a, T: Tables> View<'a, T> {
         claim::live(self.0, claim)?.ok_or_else(missing)
     }
 
-    /// The first rows of a range, at least one when there is one: a limit of 0 would never come to an end.
+    /// Reads the first rows of a range. The limit is at least 1, because pagination would otherwise
+    /// never end.
     fn page<I>(
         &self,
         table: Table,
@@ -362,7 +364,7 @@ impl<'a, T: Tables> View<'a, T> {
     }
 }
 
-/// A page whose continuation is not yet named.
+/// A page without its continuation key.
 struct RawPage<I> {
     items: Vec<I>,
     more: bool,

@@ -1,29 +1,31 @@
-//! Anti-entropy: two nodes compare all that they know, so that in the end everybody knows everything (Demers et al.,
-//! "Epidemic Algorithms for Replicated Database Maintenance", PODC 1987).
+//! Anti-entropy: two nodes compare their tables, so that eventually every node has every update
+//! (Demers et al., "Epidemic Algorithms for Replicated Database Maintenance", PODC 1987).
 //!
 //! ```text
-//!              one node                                    another one
-//!   push        │ ── Push: which versions I have ─────────▶ │
-//!               │ ◀─ Delta: what I want of them ─────────── │
+//!             initiator                                     partner
+//!   push        │ ── Push: digest ────────────────────────▶ │
+//!               │ ◀─ Delta: wanted versions ─────────────── │
 //!               │ ── Delta: statements ───────────────────▶ │
-//!   pull        │ ── Pull: which versions I have ─────────▶ │
-//!               │ ◀─ Delta: statements that you lack ────── │
-//!   push-pull   │ ── PushPull: which versions I have ─────▶ │
-//!               │ ◀─ Delta: statements, and what I want ─── │
+//!   pull        │ ── Pull: digest ────────────────────────▶ │
+//!               │ ◀─ Delta: statements ──────────────────── │
+//!   push-pull   │ ── PushPull: digest ────────────────────▶ │
+//!               │ ◀─ Delta: statements, wanted versions ─── │
 //!               │ ── Delta: statements ───────────────────▶ │
 //! ```
 //!
-//! A node is susceptible or infective, never removed (SI): it goes on comparing for as long as it lives. The other one may
-//! be held for dead, because that is what the two halves of a healed partition hold each other for.
+//! In epidemic terms a node is susceptible or infective, but never removed (SI): it keeps comparing
+//! for as long as it runs. The partner may be a node that is considered dead, because after a
+//! partition heals each half considers the other dead.
 
 use crate::gossip::protocol::Recipient;
 use crate::gossip::{Address, Body, Digest, Gossip, Output, ROUND_MS, SyncMode};
 
-/// One sync in so many goes to a seed, in case two halves have forgotten each other. Its name has to be resolved, so not more.
+/// One in this many syncs goes to a seed, in case two halves have forgotten each other. It is rare
+/// because it needs a DNS lookup.
 const SYNCS_PER_SEED: u64 = 10;
 
 impl Gossip {
-    /// Begins to compare with one other.
+    /// Starts an exchange with one partner.
     pub(super) fn sync(&mut self, outputs: &mut Vec<Output>) {
         let Some(mode) = self.settings.sync else { return };
         let others = self.health.len();
@@ -44,7 +46,7 @@ impl Gossip {
         self.send(to, body, outputs);
     }
 
-    /// Answers another node's digest with what differs.
+    /// Responds to another node's digest with the differences.
     pub(super) fn compare(
         &self,
         mode: SyncMode,
@@ -64,7 +66,7 @@ impl Gossip {
         }
     }
 
-    /// Sends what another node asked for.
+    /// Sends the statements that another node requested.
     pub(super) fn give(&self, wanted: &Digest, sender: Option<Recipient>, outputs: &mut Vec<Output>) {
         let statements = self.table.newer_than(wanted);
         if !statements.is_empty() {

@@ -1,5 +1,5 @@
-//! Messages as bytes. Integers are little-endian and of fixed width, so that the bytes of version 1 are what this file
-//! says and nothing else; `tests/wire_1.txt` pins an example of each kind.
+//! The wire encoding of messages. Integers are little-endian and of fixed width, so this file alone
+//! defines version 1; `tests/wire_1.txt` pins an example of each kind.
 //!
 //! ```text
 //!  0         1        5         9        17          25     26
@@ -8,12 +8,14 @@
 //!  │ version │ crc32c │ cluster │ sender │ recipient │ kind │      │
 //! ```
 //!
-//! The recipient is 0 when the sender does not know who that is.
+//! The recipient is 0 if the sender does not know its id.
 //!
-//! The CRC-32C covers everything after itself. It finds damage, not forgery: that is what the shell seals messages for.
+//! The CRC-32C covers everything after itself. It detects corruption, not forgery; the driver
+//! authenticates messages for that.
 //!
-//! Statements tell their length. What follows the fields that this version reads belongs to a newer one, and is passed on
-//! as it is: a new field needs no new version of the message, and clusters can be upgraded node by node.
+//! Statements are length-prefixed. Bytes after the known fields belong to a newer version and are
+//! forwarded unchanged, so a new field needs no new message version and clusters can be upgraded
+//! node by node.
 
 use std::sync::Arc;
 
@@ -32,8 +34,8 @@ pub(super) const RUMORS_HEADER_BYTES: usize = 28;
 /// Bytes that the CRC does not cover: the version and itself.
 const UNCHECKED_BYTES: usize = 5;
 
-/// Which cluster a message belongs to. Addresses are used again, and a node of another cluster must not be taken for one
-/// of this.
+/// Identifies the cluster of a message. Addresses are reused, so a node of another cluster must not
+/// be mistaken for a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterTag(u32);
 
@@ -45,10 +47,10 @@ impl ClusterTag {
     }
 }
 
-/// Why bytes are no message for this node.
+/// The reason why a message cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Written by software that writes another version.
+    /// The message has another format version.
     #[error("unsupported gossip message version {version}; this node supports version {VERSION}")]
     OtherVersion {
         /// The version found.
@@ -60,7 +62,7 @@ pub enum DecodeError {
     /// Sent by a node of another cluster.
     #[error("gossip message from a different cluster")]
     OtherCluster,
-    /// Intact, and not what its version prescribes.
+    /// The checksum is correct, but the content is invalid.
     #[error("malformed gossip message")]
     Malformed,
 }
@@ -76,7 +78,7 @@ impl Message {
         out
     }
 
-    /// How many bytes [`Self::encode`] makes.
+    /// Returns the length of the output of [`Self::encode`].
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
         length(|out| self.write(ClusterTag(0), out))
@@ -107,10 +109,11 @@ impl Message {
         }
     }
 
-    /// The inverse of [`Self::encode`]. No bytes make it panic, and what it allocates is in proportion to them.
+    /// The inverse of [`Self::encode`]. It never panics, and allocates only in proportion to the
+    /// input.
     ///
     /// # Errors
-    /// [`DecodeError`] says why the bytes are no message for this node. Nothing is lost by it: what matters comes again.
+    /// [`DecodeError`]. Dropping the message is harmless, because gossip repeats its information.
     pub fn decode(cluster: ClusterTag, bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Reader(bytes);
         if STREAM_BYTES_MAX < bytes.len() {
@@ -132,7 +135,7 @@ impl Message {
 }
 
 impl Statement {
-    /// How many bytes the statement takes in a message.
+    /// Returns the encoded size of the statement.
     pub(super) fn encoded_bytes(&self) -> usize {
         length(|out| out.put_statement(self))
     }
@@ -194,7 +197,8 @@ impl Role {
     }
 }
 
-/// Where encoded bytes go: to a buffer, or only into a sum, so that a message knows its size by the code that writes it.
+/// The destination of encoded bytes: a buffer or a counter, so that the same code writes a message
+/// and computes its size.
 trait Sink: Sized {
     fn put(&mut self, bytes: &[u8]);
 
@@ -255,7 +259,7 @@ impl Sink for Vec<u8> {
     }
 }
 
-/// A sum of lengths.
+/// A sink that only counts bytes.
 struct Length(usize);
 
 impl Sink for Length {
@@ -270,7 +274,7 @@ fn length(write: impl FnOnce(&mut Length)) -> usize {
     length.0
 }
 
-/// What is left of a message.
+/// The unread part of a message.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -350,7 +354,7 @@ impl<'a> Reader<'a> {
             dead: input.list(DEAD_TOLD_MAX, Reader::node)?,
             later: input.0.to_vec(),
         };
-        // The last stamp is for tombstones alone: no node could outdo it.
+        // The highest generation is reserved for tombstones, because no node could supersede it.
         if LATER_BYTES_MAX < statement.later.len() || statement.stamp.generation == u64::MAX {
             return Err(DecodeError::Malformed);
         }

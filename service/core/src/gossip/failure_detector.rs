@@ -1,22 +1,25 @@
-//! How strongly a node's silence speaks for its death (Hayashibara, Défago, Yared and Katayama, "The φ Accrual Failure
+//! The φ accrual failure detector (Hayashibara, Défago, Yared and Katayama, "The φ Accrual Failure
 //! Detector", SRDS 2004).
 //!
-//! φ is the negative decimal logarithm of the probability that a heartbeat comes even later than now: the doubt grows by one
-//! each time that the silence becomes ten times less likely. The paper keeps a window of intervals; a mean and a variance
-//! that forget say the same in three numbers.
+//! φ is the negative decimal logarithm of the probability that a heartbeat arrives even later than
+//! now, so it grows by one each time the silence becomes ten times less likely. The paper keeps a
+//! window of intervals; this uses an exponentially weighted mean and variance, which need only
+//! three numbers.
 
-/// The weight of one more interval: about the last 16 count.
+/// The weight of a new interval: about the last 16 count.
 const WEIGHT: f64 = 1.0 / 16.0;
-/// An interval that is longer than so many usual ones counts as this many: one outage must not dull the detector.
+/// An interval is capped at this multiple of the expected one, so that one outage does not
+/// desensitize the detector.
 const USUAL_INTERVALS_MAX: f64 = 5.0;
-/// The deviation is at least this part of a usual interval: rumors take several ways, and busy machines pause now and then.
+/// The minimum standard deviation, as a fraction of the expected interval. Rumors take different
+/// paths, and busy machines pause occasionally.
 const DEVIATION_MIN: f64 = 0.5;
-/// A node is suspected from here on.
+/// The threshold at which a node is suspected.
 const PHI_SUSPECT: f64 = 8.0;
-/// No silence tells more than this.
+/// The upper bound of φ.
 const PHI_MAX: f64 = 100.0;
 
-/// The heartbeats of one node as another one hears them.
+/// The heartbeat statistics of one node, as observed by another.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct FailureDetector {
     last_ms: u64,
@@ -26,21 +29,22 @@ pub(super) struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// A node that was heard of for the first time, and is expected to be heard of again in each such interval.
+    /// Creates the detector for a newly seen node whose heartbeats are expected every
+    /// `interval_ms`.
     pub(super) const fn new(now_ms: u64, interval_ms: u64) -> Self {
         let usual_ms = interval_ms as f64;
         Self { last_ms: now_ms, usual_ms, mean_ms: usual_ms, variance: 0.0 }
     }
 
-    /// Heartbeats come no more often than in each such interval from here on.
+    /// Raises the expected heartbeat interval to at least `interval_ms`.
     pub(super) const fn expect(&mut self, interval_ms: u64) {
         self.usual_ms = self.usual_ms.max(interval_ms as f64);
         self.mean_ms = self.mean_ms.max(self.usual_ms);
     }
 
-    /// A heartbeat has come.
+    /// Records a heartbeat.
     pub(super) fn beat(&mut self, now_ms: u64) {
-        // News between two heartbeats must not make the detector expect more of it.
+        // An update between two heartbeats must not shorten the expected interval.
         let interval_ms = self.silence_ms(now_ms).clamp(self.usual_ms, self.usual_ms * USUAL_INTERVALS_MAX);
         let difference = interval_ms - self.mean_ms;
         self.mean_ms += WEIGHT * difference;
@@ -48,18 +52,18 @@ impl FailureDetector {
         self.last_ms = now_ms;
     }
 
-    /// Nothing could be heard for so long, because this node itself stood still.
+    /// Discounts a period in which this node itself was stalled and could receive nothing.
     pub(super) const fn forgive(&mut self, stall_ms: u64) {
         self.last_ms = self.last_ms.saturating_add(stall_ms);
     }
 
     /// Whether the silence is too long.
     pub(super) fn is_suspicious(&self, now_ms: u64) -> bool {
-        // Most looks end here, and cost no logarithm.
+        // Most checks stop at the first comparison and compute no logarithm.
         self.mean_ms < self.silence_ms(now_ms) && PHI_SUSPECT <= self.phi(now_ms)
     }
 
-    /// The strength of the doubt, from 0 to 100.
+    /// Returns the suspicion level, from 0 to 100.
     pub(super) fn phi(&self, now_ms: u64) -> f64 {
         let deviation = self.variance.sqrt().max(self.usual_ms * DEVIATION_MIN);
         let y = (self.silence_ms(now_ms) - self.mean_ms) / deviation;
@@ -67,7 +71,7 @@ impl FailureDetector {
         // approximation to the cumulative normal distribution", JIEM 2009): P(later) = 1 / (1 + e^x). In the tail it is off
         // by a factor; the threshold was chosen with it, by simulation.
         let x = y * (1.5976 + 0.070_566 * y * y);
-        // e^x overflows for long silences, where the 1 beside it does not count.
+        // e^x overflows for long silences, where adding 1 makes no difference.
         let logarithm = if x < 30.0 { x.exp().ln_1p() } else { x };
         (logarithm / std::f64::consts::LN_10).min(PHI_MAX)
     }

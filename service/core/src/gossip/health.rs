@@ -1,15 +1,15 @@
-//! Whom a node holds for alive, and how it changes its mind.
+//! Tracks each other node as alive, suspect or dead.
 //!
 //! ```text
-//!                φ ≥ 8, if it did not say that it leaves
-//!            ┌──────────────────────────▶ suspect ──┐ asked, and asked others to ask, three times in vain
+//!                φ ≥ 8, unless it announced that it is leaving
+//!            ┌──────────────────────────▶ suspect ──┐ three failed probes, direct and indirect
 //!          alive ◀── any sign of life ────────┘     ▼
 //!            ▲                                     dead ──▶ forgotten after a day
-//!            └── its own voice, a restart, or two newer statements: one alone may have been under way for long
+//!            └── a direct message, a restart, or two newer statements (one alone may have been delayed)
 //! ```
 //!
-//! The voice of a node itself ends every doubt about it. What others tell of it counts as its heartbeat when it is newer
-//! than what was known, so that a node that only some can reach is alive for all.
+//! A direct message from a node ends any suspicion. A newer statement relayed by others counts as
+//! its heartbeat, so a node that only some can reach is alive for all.
 
 use std::net::SocketAddr;
 
@@ -17,30 +17,30 @@ use crate::NodeId;
 use crate::gossip::failure_detector::FailureDetector;
 use crate::gossip::limits::{DEAD_MS_MAX, PROBED_PER_ROUND_MAX};
 
-/// How often a suspect is asked about, and how long an answer may take.
+/// Interval between probes of a suspect, which is also the timeout of a probe.
 const PROBE_MS: u64 = 500;
-/// So many unanswered probes are a death.
+/// Number of failed probes after which a suspect is dead.
 const PROBES_MAX: u32 = 3;
 /// Newer statements that bring a dead node back.
 const BEATS_TO_REVIVE: u32 = 2;
 
-/// What a node is held for.
+/// The health of a node, as another node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Status {
-    /// It gives signs of life.
+    /// Its heartbeats arrive.
     Alive,
-    /// It is silent for unusually long, and is being asked.
+    /// It has been silent for unusually long, and is being probed.
     Suspect,
-    /// It does not answer, nor does anybody else hear it.
+    /// It does not respond to probes, and no other node relays its heartbeats.
     Dead,
 }
 
-/// What this node thinks of all others.
+/// This node's view of the health of all others.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Health {
-    /// The other nodes in their order, in which they stand in a circle.
+    /// The other nodes, sorted by id. They form a ring in this order.
     nodes: Vec<NodeId>,
-    /// What is thought of each, in the same places.
+    /// The state of each node, at the same index.
     peers: Vec<Peer>,
 }
 
@@ -57,9 +57,9 @@ struct Peer {
 enum Standing {
     Alive,
     Suspect {
-        /// How often it was asked about.
+        /// Number of probes sent.
         probes: u32,
-        /// When that is to be done again, or when it is over.
+        /// The time of the next probe, or of the timeout of the last.
         due_ms: u64,
     },
     Dead {
@@ -68,20 +68,20 @@ enum Standing {
     },
 }
 
-/// What a look at a node led to.
+/// The result of checking one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Finding {
-    /// It is held for something else from here on.
+    /// Its status changed.
     Changed(Status),
-    /// It is to be asked whether it lives.
+    /// It must be probed.
     Doubted,
-    /// It is dead for so long that it is to be forgotten.
+    /// It has been dead for so long that it must be forgotten.
     Expired,
 }
 
 impl Health {
-    /// A node is heard of for the first time: alive until its silence says otherwise. The more nodes there are, the less often
-    /// each of them makes a heartbeat.
+    /// Adds a newly seen node as alive. The heartbeat interval grows with the number of nodes, so
+    /// it is raised for all.
     pub(super) fn meet(&mut self, node: NodeId, now_ms: u64, heartbeat_ms: u64) {
         for peer in &mut self.peers {
             peer.detector.expect(heartbeat_ms);
@@ -110,7 +110,8 @@ impl Health {
         self.peers.get_mut(place)
     }
 
-    /// A newer statement of a node has come. Returns what the node is held for if that changes, as the next two do.
+    /// Records a newer statement of a node. Like the next two methods, returns the new status if it
+    /// changed.
     pub(super) fn beat(&mut self, node: NodeId, now_ms: u64) -> Option<Status> {
         let peer = self.get_mut(node)?;
         peer.detector.beat(now_ms);
@@ -124,14 +125,14 @@ impl Health {
         }
     }
 
-    /// A node was restarted: its past says nothing about its future.
+    /// Records a restart of a node, and discards its heartbeat statistics.
     pub(super) fn restart(&mut self, node: NodeId, now_ms: u64, heartbeat_ms: u64) -> Option<Status> {
         let peer = self.get_mut(node)?;
         peer.detector = FailureDetector::new(now_ms, heartbeat_ms);
         peer.revive(now_ms)
     }
 
-    /// A node has spoken itself, from this address if it was by datagram.
+    /// Records a direct message from a node, with its source address if it was a datagram.
     pub(super) fn hear(&mut self, node: NodeId, at: Option<SocketAddr>, now_ms: u64) -> Option<Status> {
         let peer = self.get_mut(node)?;
         peer.heard_at = at.or(peer.heard_at);
@@ -144,7 +145,7 @@ impl Health {
         }
     }
 
-    /// Looks at all nodes. `is_leaving` says whether a node told that it stops.
+    /// Checks all nodes. `is_leaving` returns whether a node announced its shutdown.
     pub(super) fn look(
         &mut self,
         now_ms: u64,
@@ -160,7 +161,7 @@ impl Health {
         found
     }
 
-    /// This node itself stood still for so long, and heard nobody.
+    /// Discounts a period in which this node itself was stalled and received nothing.
     pub(super) fn forgive(&mut self, stall_ms: u64) {
         for peer in &mut self.peers {
             peer.detector.forgive(stall_ms);
@@ -178,38 +179,39 @@ impl Health {
         }
     }
 
-    /// How many others there are.
+    /// Returns the number of other nodes.
     pub(super) fn len(&self) -> usize {
         self.peers.len()
     }
 
-    /// One of the others, by its place in their order.
+    /// Returns the node at an index of the ring.
     pub(super) fn nth(&self, place: usize) -> Option<NodeId> {
         self.nodes.get(place).copied()
     }
 
-    /// The place of the first one after this node in their order, the node itself left out. It may be behind the last place.
+    /// Returns the index of the first node with a higher id than `node`, which may be one past the
+    /// end.
     pub(super) fn next_after(&self, node: NodeId) -> usize {
         self.nodes.partition_point(|other| *other <= node)
     }
 
-    /// What a node is held for.
+    /// Returns the status of a node.
     pub(super) fn status(&self, node: NodeId) -> Option<Status> {
         self.get(node).map(|peer| peer.standing.status())
     }
 
-    /// Where a node was last heard from.
+    /// Returns the source address of a node's last datagram.
     pub(super) fn heard_at(&self, node: NodeId) -> Option<SocketAddr> {
         self.get(node)?.heard_at
     }
 
-    /// The strength of the doubt about a node, and since when it is held for what it is.
+    /// Returns the φ of a node and the time of its last status change.
     pub(super) fn doubt(&self, node: NodeId, now_ms: u64) -> Option<(f64, u64)> {
         let peer = self.get(node)?;
         Some((peer.detector.phi(now_ms), peer.since_ms))
     }
 
-    /// Everybody who may hear what is said to them, in a circle that begins at this place.
+    /// Iterates once around the ring from `index`, over the nodes that are not dead.
     pub(super) fn reachable_from(&self, place: usize) -> impl Iterator<Item = NodeId> {
         let circle = (place..self.nodes.len()).chain(0..place);
         circle
@@ -217,12 +219,12 @@ impl Health {
             .map(|place| self.nodes[place])
     }
 
-    /// The dead.
+    /// Returns the dead nodes.
     pub(super) fn dead(&self) -> impl Iterator<Item = NodeId> {
         self.dead_since().map(|(_, node)| node)
     }
 
-    /// The node that is dead for longest, if any is.
+    /// Returns the node that has been dead for longest, if any.
     pub(super) fn longest_dead(&self) -> Option<NodeId> {
         self.dead_since().min().map(|(_, node)| node)
     }

@@ -1,26 +1,31 @@
-//! Every hard bound of gossip, with its reason. None is a setting: all nodes of a cluster must agree on them.
+//! All hard limits of gossip, with their reasons. None is configurable, because all nodes of a
+//! cluster must agree on them.
 
-/// A packet on the wire, sealed: it passes every path that carries IPv6 in one piece (RFC 8200 asks for 1,280 bytes).
+/// Maximum size of a sealed packet. It is not fragmented on any path that carries IPv6 (RFC 8200
+/// requires 1,280 bytes).
 pub const PACKET_BYTES_MAX: usize = 1_200;
-/// What sealing a message may add: the key's name, the nonce, the counter against replays and the tag.
+/// Maximum overhead of sealing a message: the format, the nonce, the replay counter and the tag.
 pub const SEAL_BYTES_MAX: usize = 64;
-/// A message that goes as a datagram. A longer one goes over a stream.
+/// Maximum size of a message sent as a datagram. Larger ones use a stream.
 pub const DATAGRAM_BYTES_MAX: usize = PACKET_BYTES_MAX - SEAL_BYTES_MAX;
-/// A message that goes over a stream: everything that a full table holds, in one piece.
+/// Maximum size of a message sent over a stream. A full table fits.
 pub const STREAM_BYTES_MAX: usize = 2 << 20;
-/// Nodes that a node knows, itself included. A newcomer takes the place of the one that is dead for longest.
+/// Maximum number of known nodes, including this one. A new node evicts the one that has been dead
+/// for longest.
 pub const NODES_MAX: usize = 1_024;
-/// Each text of a record: an address of the longest host name, in brackets and with its port.
+/// Maximum length of each string of a record: the longest hostname, with brackets and a port.
 pub const TEXT_BYTES_MAX: usize = 261;
-/// Dead nodes that a node names to others, so that its record stays below a packet.
+/// Maximum number of dead nodes listed in a statement, so that it fits a packet.
 pub const DEAD_TOLD_MAX: usize = 32;
-/// What records of a newer version may hold beyond what this version reads.
+/// Maximum size of the unknown fields that a newer version may append to a statement.
 pub const LATER_BYTES_MAX: usize = 256;
-/// Addresses to begin with, besides those that gossip itself tells.
+/// Maximum number of seed addresses.
 pub const SEEDS_MAX: usize = 64;
-/// Removed and forgotten nodes that are remembered, so that nobody brings their old records back.
+/// Maximum number of tombstones of removed and forgotten nodes. They keep old records from being
+/// reintroduced.
 pub const TOMBSTONES_MAX: usize = 4_096;
 /// How long a dead node is shown before it is forgotten, unless it comes back: 24 h.
 pub const DEAD_MS_MAX: u64 = 86_400_000;
-/// Suspects that are asked about in one round: when half of a large cluster is cut off, the others take turns.
+/// Maximum number of suspects probed per round. If half of a large cluster is partitioned, the
+/// probes are spread over several rounds.
 pub const PROBED_PER_ROUND_MAX: usize = 16;

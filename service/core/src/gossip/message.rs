@@ -1,4 +1,4 @@
-//! What nodes say to each other.
+//! The messages of the gossip protocol.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,46 +10,48 @@ use crate::gossip::{Stamp, Statement};
 /// A message with its sender and its recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Who sent it.
+    /// The sender.
     pub from: NodeId,
-    /// Whom it is for; none if it goes to an address of which the sender does not know whose it is. Such a message may have
-    /// been passed on by anybody: where it comes from says nothing about where its sender is, or whether that lives. To
-    /// the answer of a seed, which comes from where it was asked, the shell adds the recipient.
+    /// The recipient; `None` if the sender does not know which node has the address. Anyone could
+    /// have relayed such a message, so its source address proves neither the sender's location nor
+    /// that it is alive. The driver fills in the recipient for a seed's response that comes from
+    /// the queried address.
     pub to: Option<NodeId>,
-    /// What it says.
+    /// The content.
     pub body: Body,
 }
 
-/// What a message says.
+/// The content of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
-    /// Anti-entropy, push: "I have these; ask me for what you lack." After a rumor, the same of that one.
+    /// Anti-entropy, push: the sender's versions, so that the recipient can request those it lacks.
+    /// Also used to confirm that a rumor arrived.
     Push(Digest),
-    /// Anti-entropy, pull: "I have these; send me what I lack."
+    /// Anti-entropy, pull: the sender's versions, so that the recipient can send newer ones.
     Pull(Digest),
     /// Anti-entropy, both at once.
     PushPull(Digest),
-    /// What the other side lacks, and which versions the sender has of what it wants in return.
+    /// The statements that the recipient lacks, and a request for those that the sender lacks.
     Delta {
         /// Statements that are newer than the other side's.
         statements: Vec<Arc<Statement>>,
-        /// What the sender has of those in which the other side is ahead.
+        /// The sender's versions of the records for which the recipient has newer ones.
         wanted: Digest,
     },
-    /// Rumor mongering: statements that are news to the sender too.
+    /// Rumor mongering: statements that the sender recently learned.
     Rumors(Vec<Arc<Statement>>),
-    /// "Does this node live?" Whoever is asked and is another one asks that node itself.
+    /// A liveness probe. A recipient other than the subject forwards it to the subject.
     Probe {
-        /// Whose life is in doubt.
+        /// The suspected node.
         subject: NodeId,
-        /// Who doubts it.
+        /// The node that suspects it.
         asker: NodeId,
     },
-    /// The sign of life that a probe asked for.
+    /// The response to a probe.
     Answer {
-        /// Who doubted.
+        /// The node that sent the probe.
         asker: NodeId,
-        /// The newest that the node in doubt says of itself.
+        /// The newest statement of the suspected node.
         statement: Arc<Statement>,
     },
 }
@@ -94,7 +96,7 @@ impl Kind {
 }
 
 impl Body {
-    /// What it says that its sender has.
+    /// Returns the sender's digest, if the message has one.
     pub(super) const fn digest(&self) -> Option<&Digest> {
         match self {
             Self::Push(digest) | Self::Pull(digest) | Self::PushPull(digest) => Some(digest),
@@ -103,7 +105,7 @@ impl Body {
         }
     }
 
-    /// Which kind it is.
+    /// Returns the kind of the message.
     #[must_use]
     pub const fn kind(&self) -> Kind {
         match self {
@@ -118,12 +120,12 @@ impl Body {
     }
 }
 
-/// Which version of each record a node has, in the order of the nodes.
+/// The version of each record that a node has, sorted by node id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Digest(Vec<(NodeId, Stamp)>);
 
 impl Digest {
-    /// A digest of these; none unless each node comes after the one before it.
+    /// Creates a digest. Returns `None` unless the node ids are strictly increasing.
     #[must_use]
     pub fn new(known: Vec<(NodeId, Stamp)>) -> Option<Self> {
         let ascends = known.windows(2).all(|pair| pair[0].0 < pair[1].0);
@@ -141,19 +143,20 @@ impl Digest {
         self.0.get(place).map(|(_, stamp)| *stamp)
     }
 
-    /// Whether it names nobody.
+    /// Returns whether the digest has no nodes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// Where a message goes.
+/// The destination of a message.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Address {
-    /// Where the node was last heard from.
+    /// The source address of the node's last datagram.
     Socket(SocketAddr),
-    /// `host:port`, of a node that was never heard, or of a seed: its name is to be resolved.
+    /// The `host:port` of a seed, or of a node that never sent a datagram here. It must be
+    /// resolved.
     Name(String),
 }
 

@@ -1,4 +1,4 @@
-//! Gossip: how each node learns how all others do, without asking a leader.
+//! The gossip protocol, by which each node learns the health of all others without a leader.
 //!
 //! ```text
 //!                        ┌─────────────────────── Gossip ───────────────────────┐
@@ -12,32 +12,38 @@
 //!                                     view, leader
 //! ```
 //!
-//! Every node makes a new version of its record once a second, and at once when its role or term changes: that is its
-//! heartbeat. New versions travel as rumors, which reach nearly everybody within O(log n) rounds, and anti-entropy finds
-//! what they miss. Whose versions stop coming is suspected, asked directly and through others, and then held for dead.
+//! Every node publishes a new version of its record once a second, and immediately when its role or
+//! term changes. This is its heartbeat. New versions spread as rumors, which reach nearly all nodes
+//! within O(log n) rounds, and anti-entropy covers the rest. A node whose versions stop arriving is
+//! suspected, probed directly and through others, and then considered dead.
 //!
-//! What is known here is a hint. It is shown to people and to the operator, and names the leader to a node that has lost
-//! its own. It never ends a session, frees a lock or changes the membership.
+//! The gossip view is only a hint. It is shown to administrators and to the operator, and
+//! identifies the leader for a node that has lost contact with it. It never ends a session,
+//! releases a lock or changes the membership.
 //!
-//! # What the shell does
+//! # The driver
 //!
-//! Nothing in here has a clock, a socket or a source of randomness. The shell that owns a [`Gossip`]
+//! This module has no clock, socket or source of randomness. The driver that owns a [`Gossip`]
+//! must:
 //!
-//! 1. makes one when its node belongs to a cluster, with [`Random`](crate::Random) of a random seed, and names
-//!    [`seeds`](Gossip::set_seeds): configured ones and the gossip addresses of the members;
-//! 2. calls [`tick`](Gossip::tick) every [`ROUND_MS`], with a monotonic clock in milliseconds. A late call is no harm: after
-//!    a longer pause the node blames itself and not the others;
-//! 3. listens on one port for datagrams and for streams, and sends datagrams from that port, because nodes answer to where
-//!    they were last heard from. A stream carries one message and no answer;
-//! 4. opens what it receives, gives it to [`Message::decode`], and what that makes to [`handle`](Gossip::handle) or
-//!    [`handle_stream`](Gossip::handle_stream). Messages must be authentic: a node believes what it is told. What does not
-//!    decode is counted and dropped;
-//! 5. does what each [`Output`] says. It encodes and seals messages, resolves the name of an [`Address::Name`], and may lose
-//!    whatever it cannot send: all that matters is said again. Sealing may add [`limits::SEAL_BYTES_MAX`] bytes;
-//! 6. calls [`publish`](Gossip::publish) whenever it has looked at its node, [`remove`](Gossip::remove) for each id that the
-//!    cluster removed, and [`leave`](Gossip::leave) when it begins to shut down, going on with the rounds to the end.
+//! 1. Create it with a randomly seeded [`Random`](crate::Random) once its node belongs to a
+//!    cluster, and set the [`seeds`](Gossip::set_seeds): the configured ones and the gossip
+//!    addresses of the members.
+//! 2. Call [`tick`](Gossip::tick) every [`ROUND_MS`], with a monotonic clock in milliseconds. A
+//!    late call is harmless: the node attributes a long pause to itself, not to the others.
+//! 3. Listen on one port for datagrams and streams, and send datagrams from that port, because
+//!    nodes reply to the source address. A stream carries one message and no response.
+//! 4. Decrypt received bytes, decode them with [`Message::decode`], and pass the message to
+//!    [`handle`](Gossip::handle) or [`handle_stream`](Gossip::handle_stream). Messages must be
+//!    authenticated, because the protocol trusts them. Undecodable ones are counted and dropped.
+//! 5. Execute each [`Output`]: encode and seal messages, and resolve an [`Address::Name`]. It may
+//!    drop a message that it cannot send, because gossip repeats its information. Sealing may add
+//!    [`limits::SEAL_BYTES_MAX`] bytes.
+//! 6. Call [`publish`](Gossip::publish) with the node's current record, [`remove`](Gossip::remove)
+//!    for each id that the cluster removed, and [`leave`](Gossip::leave) when it starts to shut
+//!    down, continuing to tick until it exits.
 //!
-//! [`simulation`] runs whole clusters of these state machines, and measures them.
+//! [`simulation`] runs and measures whole clusters of these state machines.
 
 pub mod limits;
 

@@ -1,11 +1,12 @@
-//! Who turns to whom in a round.
+//! Selects the partners of a round.
 //!
-//! When each node picks another one at random, some are picked by several and some by nobody, and the last ones who lack a
-//! change wait long for somebody who has it (Pittel, "On Spreading a Rumor", 1987). So the nodes stand in a circle, in the
-//! order of their ids, and in one round all of them turn equally far: each finds one partner, and is found by exactly one.
+//! If each node picked a partner independently, some would be picked several times and others not
+//! at all, and the last nodes without an update would wait long for it (Pittel, "On Spreading a
+//! Rumor", 1987). Instead the nodes form a ring in id order, and in each round all use the same
+//! offset on it, so each is picked by exactly one other.
 //!
-//! How far they turn is random, and follows from the time of day, so that they need not agree on it. Nodes whose clocks differ,
-//! or who do not know the same others, find partners as random as if each had picked its own.
+//! The offset is pseudorandom and derived from the wall clock, so it needs no coordination. If
+//! clocks or node lists differ, the selection degrades to independent random choice.
 
 use std::iter::repeat_with;
 
@@ -13,8 +14,8 @@ use crate::Random;
 use crate::gossip::Gossip;
 
 impl Gossip {
-    /// The partners of this node in the current round of this length: their places among the others, without an end. When it
-    /// knows nobody, the places are empty.
+    /// Returns an endless sequence of ring indexes of this node's partners in the current round of
+    /// length `round_ms`. If no other node is known, the indexes refer to no node.
     pub(super) fn partners(&self, round_ms: u64) -> impl Iterator<Item = usize> {
         let others = self.health.len();
         let next = self.health.next_after(self.node);

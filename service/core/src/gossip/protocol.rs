@@ -1,4 +1,4 @@
-//! The state machine of one node: what it is told, what it does each round, and what it asks the shell to do.
+//! The gossip state machine of one node: its inputs, its rounds, and its outputs to the driver.
 
 use std::cmp::Ordering;
 use std::net::SocketAddr;
@@ -11,30 +11,32 @@ use crate::gossip::table::{Merged, Table};
 use crate::gossip::{Address, Body, Digest, Message, Record, Stamp, Statement, Status};
 use crate::{NodeId, Random};
 
-/// How often the shell calls [`Gossip::tick`].
+/// The interval at which the driver calls [`Gossip::tick`].
 pub const ROUND_MS: u64 = 200;
-/// A node that did nothing for this long beyond a round stood still itself, and blames nobody for the silence.
+/// A tick that is late by this much means that this node was stalled, so the silence does not count
+/// against the others.
 const STALL_MS: u64 = 1_000;
-/// Each node adds this much to the time between two heartbeats, so that one node's share of the work is bounded. It makes a
-/// difference from a hundred nodes on.
+/// The heartbeat interval is at least one round per this many nodes, which bounds each node's load.
+/// It takes effect above a hundred nodes.
 const HEARTBEAT_NODES_PER_ROUND: usize = 20;
-/// Others that are asked to ask a suspect.
+/// Number of other nodes that probe a suspect indirectly.
 const PROBE_HELPERS: usize = 3;
 
-/// How a node gossips.
+/// The parameters of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// How many others are told a rumor each round; 0 leaves all to anti-entropy.
+    /// Number of nodes to which a rumor is sent each round; 0 disables rumors.
     pub fanout: usize,
-    /// Which way anti-entropy goes; none leaves all to rumors.
+    /// The direction of anti-entropy; `None` disables it.
     pub sync: Option<SyncMode>,
     /// Rounds from one sync to the next.
     pub sync_rounds: u64,
-    /// Rounds from one heartbeat to the next, in clusters of up to a hundred nodes; none if nobody's health is judged.
+    /// Rounds from one heartbeat to the next, in clusters of up to a hundred nodes; `None` disables
+    /// failure detection.
     pub heartbeat_rounds: Option<u64>,
 }
 
-/// Which way statements go in anti-entropy, seen from the node that begins.
+/// The direction in which anti-entropy transfers statements, as seen by the initiator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncMode {
     /// To the other node.
@@ -51,33 +53,33 @@ impl Default for Settings {
     }
 }
 
-/// What the shell is to do.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send the message as one datagram.
     Datagram {
-        /// To whom.
+        /// The destination.
         to: Address,
-        /// What.
+        /// The message.
         message: Message,
     },
     /// Send the message over a stream, because it is too long for a datagram.
     Stream {
-        /// To whom.
+        /// The destination.
         to: Address,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// A node is new here, or is held for something else from here on.
+    /// A node was discovered, or its status changed.
     Status {
         /// The node.
         node: NodeId,
-        /// What it is held for.
+        /// Its new status.
         status: Status,
     },
 }
 
-/// Gossip as one node takes part in it.
+/// The gossip state machine of one node.
 #[derive(Debug, Clone)]
 pub struct Gossip {
     pub(super) node: NodeId,
@@ -87,12 +89,12 @@ pub struct Gossip {
     pub(super) random: Random,
     pub(super) seeds: Vec<String>,
     pub(super) started_ms: u64,
-    /// The time of day at that moment.
+    /// The wall clock at `started_ms`.
     born_ms: u64,
     rumors: Rumors,
-    /// What the shell told last; measurements go out with the next heartbeat.
+    /// The last published record. Its measurements are sent with the next heartbeat.
     record: Record,
-    /// The newest statement about this node itself.
+    /// The stamp of this node's newest statement.
     stamp: Stamp,
     round: u64,
     heartbeat_round: u64,
@@ -100,7 +102,7 @@ pub struct Gossip {
     woken_ms: u64,
 }
 
-/// Whom a message is for, if that is known, and where it goes.
+/// The destination of a message, and its node id if known.
 #[derive(Debug, Clone)]
 pub(super) struct Recipient {
     pub(super) node: Option<NodeId>,
@@ -108,9 +110,9 @@ pub(super) struct Recipient {
 }
 
 impl Gossip {
-    /// A node that begins to gossip. `generation` must be higher than that of any process of this node before: the time in
-    /// milliseconds since 1970 is, by which nodes also turn to their partners together. Should a clock have gone back, the node
-    /// finds out from the others and corrects itself.
+    /// Creates the state machine. `generation` must exceed that of every earlier process of this
+    /// node. Use the Unix time in milliseconds, which also synchronizes partner selection. If the
+    /// clock went back, the node learns that from the others and raises its generation.
     #[must_use]
     pub fn new(
         node: NodeId,
@@ -141,23 +143,24 @@ impl Gossip {
         gossip
     }
 
-    /// That of this process: a higher one than it began with once it was told that the clock had gone back.
+    /// Returns the generation of this process. It rises if the node learns that its clock went
+    /// back.
     #[must_use]
     pub const fn generation(&self) -> u64 {
         self.stamp.generation
     }
 
-    /// Names addresses to begin with, `host:port`: configured ones, and those of the cluster's members. They are also what
-    /// brings two halves together again that have forgotten each other.
+    /// Sets the seed addresses, as `host:port`: the configured ones and those of the members. Seeds
+    /// also reconnect two halves of a cluster that have forgotten each other.
     pub fn set_seeds(&mut self, seeds: impl IntoIterator<Item = String>) {
         self.seeds = seeds.into_iter().take(SEEDS_MAX).collect();
     }
 
-    /// Takes what this node tells of itself. Others hear at once of a new role, term or address; all else waits for the next
-    /// heartbeat. So it may be called as often as one likes.
+    /// Updates this node's record. A new role, term or address is sent immediately, and other
+    /// changes with the next heartbeat, so this may be called at any rate.
     #[must_use]
     pub fn publish(&mut self, record: Record) -> Vec<Output> {
-        // Who has said that it leaves does not take that back.
+        // Leaving cannot be revoked.
         let record = Record { leaving: record.leaving || self.record.leaving, ..record };
         let is_news = record.is_news_to(&self.record);
         self.record = record;
@@ -169,13 +172,14 @@ impl Gossip {
         outputs
     }
 
-    /// Tells others that this node is shutting down. Go on with the rounds until the process ends, so that all hear of it.
+    /// Announces that this node is shutting down. Keep ticking until the process exits, so that all
+    /// nodes learn of it.
     #[must_use]
     pub fn leave(&mut self) -> Vec<Output> {
         self.publish(Record { leaving: true, ..self.record.clone() })
     }
 
-    /// Removes a node that left the cluster for ever. Whatever is still told of it is ignored.
+    /// Removes a node that left the cluster permanently. Further statements about it are ignored.
     pub fn remove(&mut self, node: NodeId) {
         if node != self.node {
             self.table.remove(node);
@@ -184,7 +188,8 @@ impl Gossip {
         }
     }
 
-    /// One round: time for heartbeats, doubts, rumors and a sync. To be called every [`ROUND_MS`].
+    /// Runs one round: heartbeat, failure detection, rumors and anti-entropy. Call it every
+    /// [`ROUND_MS`].
     #[must_use]
     pub fn tick(&mut self, now_ms: u64) -> Vec<Output> {
         self.wake(now_ms);
@@ -197,7 +202,7 @@ impl Gossip {
             self.look(now_ms, &mut outputs);
         }
         self.tell_rumors(&mut outputs);
-        // A node that knows nobody has no time to lose.
+        // A node that knows no others syncs every round.
         if self.sync_round <= self.round || self.health.len() == 0 {
             self.sync_round = self.round.saturating_add(self.settings.sync_rounds);
             self.sync(&mut outputs);
@@ -205,13 +210,14 @@ impl Gossip {
         outputs
     }
 
-    /// A message that came as a datagram from this address, after [`Message::decode`].
+    /// Handles a message that arrived as a datagram from this address, after [`Message::decode`].
     #[must_use]
     pub fn handle(&mut self, message: Message, from: SocketAddr, now_ms: u64) -> Vec<Output> {
         self.receive(message, Some(from), now_ms)
     }
 
-    /// A message that came over a stream. Where that came from is nowhere to answer to.
+    /// Handles a message that arrived over a stream, whose source address cannot be used for
+    /// replies.
     #[must_use]
     pub fn handle_stream(&mut self, message: Message, now_ms: u64) -> Vec<Output> {
         self.receive(message, None, now_ms)
@@ -225,7 +231,7 @@ impl Gossip {
             return outputs;
         }
         self.wake(now_ms);
-        // Whoever asks nobody in particular is answered in the same way: the answer may be passed on, too.
+        // An unaddressed request gets an unaddressed response, because that may be relayed too.
         let asker = to.map(|_| from);
         let sender = at.map(|at| Recipient { node: asker, at: Address::Socket(at) });
         let sender = sender.or_else(|| self.recipient(from));
@@ -238,7 +244,8 @@ impl Gossip {
             Body::PushPull(digest) => self.compare(SyncMode::PushPull, &digest, sender, &mut outputs),
             Body::Delta { statements, wanted } => {
                 for statement in &statements {
-                    // Whoever joins learns of everybody; that is news to itself alone.
+                    // A joining node learns of all nodes at once. That is new only to itself, so it
+                    // starts no rumors.
                     if self.learn(statement, from, now_ms, &mut outputs).is_newer() {
                         self.infect(statement.node, from);
                     }
@@ -258,13 +265,13 @@ impl Gossip {
                 if self.learn(&statement, from, now_ms, &mut outputs).is_newer() {
                     self.infect(statement.node, from);
                 }
-                // Only one step further, so that no answer travels for ever.
+                // Forward at most one hop, so that responses cannot loop.
                 if asker != self.node && statement.node == from {
                     self.send(self.recipient(asker), Body::Answer { asker, statement }, &mut outputs);
                 }
             }
         }
-        // Last, because the message may be what the sender is known by.
+        // Done last, because this message may have introduced the sender.
         if to.is_some() {
             let status = self.health.hear(from, at, now_ms);
             outputs.extend(status.map(|status| Output::Status { node: from, status }));
@@ -272,7 +279,7 @@ impl Gossip {
         outputs
     }
 
-    /// Takes a statement that another node passed on.
+    /// Merges a statement received from another node.
     fn learn(
         &mut self,
         statement: &Arc<Statement>,
@@ -309,12 +316,13 @@ impl Gossip {
         merged
     }
 
-    /// What is known of a node has just changed: that is a rumor from here on, whichever way it came.
+    /// Starts a rumor about a node whose statement just changed, however the change arrived.
     fn infect(&mut self, node: NodeId, from: NodeId) {
         self.rumors.begin(node, from, self.rumor_rounds());
     }
 
-    /// Others know this node's own statements too. One that it has not made yet is from its past, when its clock was ahead.
+    /// Handles a statement about this node. A newer one than its own is from an earlier process
+    /// whose clock was ahead.
     fn hear_of_itself(&mut self, stamp: Stamp, from: NodeId) -> Merged {
         match stamp.cmp(&self.stamp) {
             Ordering::Less => Merged::Older,
@@ -329,16 +337,17 @@ impl Gossip {
         }
     }
 
-    /// Begins a generation after that of a past process, so that the next process is told of this one.
+    /// Moves to a generation above that of an earlier process, so that the next process learns of
+    /// this one.
     fn outdo(&mut self, past: Stamp) {
-        // Nobody has the last generation, whoever says so.
+        // The highest generation is reserved, whatever a message claims.
         if self.stamp < past && past.generation < Stamp::LAST.generation {
             self.stamp = past.next_generation();
             self.state();
         }
     }
 
-    /// Makes a new statement of what this node is now: that is its heartbeat.
+    /// Publishes a new statement of this node's current record, which is its heartbeat.
     fn state(&mut self) {
         self.stamp = self.stamp.next();
         let statement = Statement {
@@ -359,8 +368,9 @@ impl Gossip {
         self.settings.heartbeat_rounds.map_or(u64::MAX, |rounds| rounds.max(share as u64))
     }
 
-    /// How long a rumor is told: until this node has told it to a few more than the logarithm of all, which is what it takes
-    /// that hardly anybody is left out. Whoever tells all at once needs another round, to ask whether it arrived.
+    /// Returns the number of rounds for which a rumor is spread: until it was sent to slightly more
+    /// than log₂ n nodes, so that very few are missed. At least two, because a node that reaches
+    /// all others at once needs another round to confirm receipt.
     fn rumor_rounds(&self) -> usize {
         let told = ceil_log2(self.table.len()) + 2;
         told.div_ceil(self.settings.fanout.max(1)).max(2)
@@ -386,7 +396,7 @@ impl Gossip {
         }
     }
 
-    /// The time of day as this node's process knew it when it started, and the milliseconds since.
+    /// Returns the wall clock at process start plus the monotonic time since.
     pub(super) fn time_ms(&self) -> u64 {
         self.born_ms.saturating_add(self.woken_ms.saturating_sub(self.started_ms))
     }
@@ -403,8 +413,8 @@ impl Gossip {
         }
     }
 
-    /// Asks a suspect whether it lives, and some others to ask it too: the way from here may be what is broken (Das, Gupta
-    /// and Motivala, "SWIM", DSN 2002).
+    /// Probes a suspect directly and through some other nodes, because the path from this node may
+    /// be the broken part (Das, Gupta and Motivala, "SWIM", DSN 2002).
     fn ask(&mut self, subject: NodeId, outputs: &mut Vec<Output>) {
         let probe = Body::Probe { subject, asker: self.node };
         self.send(self.recipient(subject), probe.clone(), outputs);
@@ -415,7 +425,8 @@ impl Gossip {
         }
     }
 
-    /// Somebody asks whether a node lives: this one answers, of another one it asks itself.
+    /// Handles a probe: responds if this node is the subject, and forwards it to the subject
+    /// otherwise.
     fn asked(
         &self,
         subject: NodeId,
@@ -425,7 +436,7 @@ impl Gossip {
         outputs: &mut Vec<Output>,
     ) {
         if subject != self.node {
-            // Only one step further, so that no question travels for ever.
+            // Forward at most one hop, so that probes cannot loop.
             if asker == from {
                 self.send(self.recipient(subject), Body::Probe { subject, asker }, outputs);
             }
@@ -440,7 +451,7 @@ impl Gossip {
         self.rumors.end(node);
     }
 
-    /// Notices that this node stood still, as a suspended machine does.
+    /// Detects that this node was stalled, for example on a suspended machine.
     fn wake(&mut self, now_ms: u64) {
         let late_ms = now_ms.saturating_sub(self.woken_ms.saturating_add(ROUND_MS));
         if STALL_MS <= late_ms {
@@ -449,14 +460,16 @@ impl Gossip {
         self.woken_ms = self.woken_ms.max(now_ms);
     }
 
-    /// Where to reach a node: where it was last heard from, else where it says it is.
+    /// Returns the destination for a node: the source of its last datagram, or else its advertised
+    /// address.
     pub(super) fn recipient(&self, node: NodeId) -> Option<Recipient> {
         let heard_at = self.health.heard_at(node).map(Address::Socket);
         let at = heard_at.or_else(|| Some(Address::Name(self.table.get(node)?.record.gossip.clone())))?;
         Some(Recipient { node: Some(node), at })
     }
 
-    /// Sends a message by the way that its length needs, unless nobody knows where to.
+    /// Sends a message as a datagram or over a stream, depending on its size. Does nothing without
+    /// a destination.
     pub(super) fn send(&self, to: Option<Recipient>, body: Body, outputs: &mut Vec<Output>) {
         let Some(Recipient { node, at: to }) = to else { return };
         let message = Message { from: self.node, to: node, body };

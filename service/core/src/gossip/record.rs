@@ -1,11 +1,11 @@
-//! What a node tells of itself, and which of two versions of it is the newer one.
+//! The record that a node publishes about itself, and the ordering of its versions.
 
 use crate::{LeaderId, NodeId, Term};
 
-/// What a node tells of itself. The shell fills it in; gossip carries it and decides nothing by it.
+/// The record that a node publishes about itself. The driver fills it in; gossip only carries it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// A label for people, such as the pod's name.
+    /// A human-readable name, such as the pod's name.
     pub name: String,
     /// `host:port` of the REST API.
     pub api: String,
@@ -13,7 +13,7 @@ pub struct Record {
     pub peer: String,
     /// `host:port` of gossip, for datagrams and streams alike.
     pub gossip: String,
-    /// The node's part in the consensus.
+    /// The node's Raft role.
     pub role: Role,
     /// The Raft term that it is in.
     pub term: Term,
@@ -23,17 +23,17 @@ pub struct Record {
     pub lag: u64,
     /// The 99th percentile of its last fsyncs of the log; none before the first.
     pub fsync_p99_us: Option<u64>,
-    /// What is free on the disk of its data; none when the system does not say.
+    /// Free bytes on its data disk; `None` if unknown.
     pub disk_free_bytes: Option<u64>,
     /// On a leader: milliseconds since a majority acknowledged it.
     pub quorum_ack_ms: Option<u64>,
     /// The software's version.
     pub software: String,
-    /// Whether it is shutting down: its silence alarms nobody.
+    /// Whether it is shutting down, so that its silence is expected.
     pub leaving: bool,
 }
 
-/// A node's part in the consensus.
+/// A node's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// It leads.
@@ -44,13 +44,13 @@ pub enum Role {
     Candidate,
     /// It copies the log and does not vote.
     Learner,
-    /// It takes no part yet, or no longer.
+    /// It has not joined a cluster, or has left it.
     Idle,
 }
 
 impl Record {
-    /// Whether others should hear of the difference at once. Measurements change all the time and wait for the next
-    /// heartbeat.
+    /// Returns whether the change must be sent immediately. Measurements change constantly and wait
+    /// for the next heartbeat.
     pub(super) fn is_news_to(&self, told: &Self) -> bool {
         self.news() != told.news()
     }
@@ -75,8 +75,8 @@ impl Record {
     }
 }
 
-/// Who leads, as far as records tell: the leader of the highest term that anybody is in. While that term has no leader an
-/// election is under way, and whoever led before has lost.
+/// Returns the leader of the highest term in any record. If that term has no leader, an election is
+/// in progress and the previous leader is deposed.
 #[must_use]
 pub fn leader<'a>(records: impl IntoIterator<Item = (NodeId, &'a Record)>) -> Option<LeaderId> {
     let claims = records.into_iter().map(|(node, record)| {
@@ -86,20 +86,21 @@ pub fn leader<'a>(records: impl IntoIterator<Item = (NodeId, &'a Record)>) -> Op
     claims.max().filter(|(_, leads, _)| *leads).map(|(term, _, node)| LeaderId { term, node })
 }
 
-/// Which version of a node's record it is. Versions count up from 1 while the process lives; a restarted process takes a
-/// higher generation, and so beats whatever is still told of its past.
+/// The version of a node's record. Versions count up from 1 within a process. A restarted process
+/// has a higher generation, so it supersedes all records of earlier ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// The process: the time of its start, in milliseconds since 1970, is higher than that of any before.
+    /// Identifies the process: its start as Unix time in milliseconds, which exceeds that of
+    /// earlier processes.
     pub generation: u64,
     /// The version within that process.
     pub version: u64,
 }
 
 impl Stamp {
-    /// Older than every record: for a node of which nothing is known.
+    /// Older than every record. Stands for an unknown node.
     pub const NONE: Self = Self { generation: 0, version: 0 };
-    /// Newer than every record: for a node that must never be heard of again.
+    /// Newer than every record. Marks a permanently removed node.
     pub(super) const LAST: Self = Self { generation: u64::MAX, version: u64::MAX };
 
     /// The version after this one.
@@ -107,24 +108,26 @@ impl Stamp {
         Self { generation: self.generation, version: self.version.saturating_add(1) }
     }
 
-    /// Before the first version of the generation after this one. The last generation is nobody's: then it is this one still.
+    /// Returns the stamp before the first version of the next generation. The highest generation is
+    /// reserved, so at the limit the stamp is unchanged.
     pub(super) const fn next_generation(self) -> Self {
         let generation = self.generation.saturating_add(1);
         if generation < Self::LAST.generation { Self { generation, version: 0 } } else { self }
     }
 }
 
-/// One version of a node's record as it travels from node to node, unchanged.
+/// One version of a node's record, which is forwarded unchanged from node to node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statement {
-    /// Whose it is.
+    /// The node that published it.
     pub node: NodeId,
-    /// Which version.
+    /// Its version.
     pub stamp: Stamp,
-    /// What the node tells of itself.
+    /// The record.
     pub record: Record,
-    /// Whom it holds for dead, at most [`super::limits::DEAD_TOLD_MAX`] of them.
+    /// The nodes that it considers dead, at most [`super::limits::DEAD_TOLD_MAX`].
     pub dead: Vec<NodeId>,
-    /// What a newer version of the software adds: passed on unread, so that clusters are upgraded node by node.
+    /// Fields added by a newer version. They are forwarded unread, so that clusters can be upgraded
+    /// node by node.
     pub later: Vec<u8>,
 }

@@ -1,11 +1,13 @@
-//! Rumor mongering: news travels fast, and is forgotten as a topic once it was told often enough.
+//! Rumor mongering: an update spreads quickly, and each node stops forwarding it after a few
+//! rounds.
 //!
-//! A node that hears something new is infected by it: each round it tells `fanout` others, and after its rounds it is
-//! removed, as the epidemic model calls it (SIR: susceptible, infective, removed). Rumors reach nearly everybody within
-//! O(log n) rounds; whom they miss, anti-entropy finds.
+//! In epidemic terms (SIR: susceptible, infective, removed), a node that learns an update is
+//! infected. It sends the update to `fanout` others each round, and is removed after its rounds.
+//! Rumors reach nearly all nodes within O(log n) rounds, and anti-entropy covers the rest.
 //!
-//! Among a few nodes everybody is soon told, and nobody is left to repeat what got lost. There a node that has told all before
-//! its rounds are over asks, in the next one, those who never told it the same whether they lack it.
+//! In a small cluster all nodes are reached quickly, so no node is left to repeat a lost message. A
+//! node that runs out of recipients early therefore uses its next round to ask those that have not
+//! sent it the same update whether they lack it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,40 +23,40 @@ pub(super) struct Rumors {
     hot: BTreeMap<NodeId, Rumor>,
 }
 
-/// One statement that is still talked about.
+/// A statement that is still being spread.
 #[derive(Debug, Clone)]
 struct Rumor {
-    /// Who has it for certain: whom it is about, and who told it.
+    /// The nodes that certainly have it: its subject, and those that sent it here.
     known_to: BTreeSet<NodeId>,
-    /// Whom this node told it. It may have been lost.
+    /// The nodes to which this node sent it. The messages may have been lost.
     told: BTreeSet<NodeId>,
     rounds_left: usize,
 }
 
 impl Rumor {
-    /// Nobody is told a rumor twice, or what it told itself.
+    /// A rumor is never sent twice to a node, or back to one that has it.
     fn is_for(&self, node: NodeId) -> bool {
         !self.known_to.contains(&node) && !self.told.contains(&node)
     }
 }
 
-/// What one other node is to hear in a round, each rumor by the node that it is about, in their order.
+/// The rumors for one recipient in one round, each identified by its subject, in id order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Telling {
-    /// These rumors.
+    /// The rumors to send.
     pub(super) news: Vec<NodeId>,
-    /// The question whether it lacks these, which it was told before.
+    /// Rumors sent earlier whose receipt is to be confirmed.
     pub(super) asked: Vec<NodeId>,
 }
 
 impl Rumors {
-    /// Something new was said about a node by `from`, the node itself if nobody told it.
+    /// Starts a rumor about `subject`. `from` is its sender, or this node for its own statement.
     pub(super) fn begin(&mut self, subject: NodeId, from: NodeId, rounds: usize) {
         let known_to = BTreeSet::from([subject, from]);
         self.hot.insert(subject, Rumor { known_to, told: BTreeSet::new(), rounds_left: rounds });
     }
 
-    /// Somebody else told the same: then that one has it too.
+    /// Records that `node` has the rumor, because it sent the same statement.
     pub(super) fn is_known_to(&mut self, subject: NodeId, node: NodeId) {
         if let Some(rumor) = self.hot.get_mut(&subject) {
             rumor.known_to.insert(node);
@@ -66,15 +68,15 @@ impl Rumors {
         self.hot.remove(&subject);
     }
 
-    /// Whether there is nothing to tell.
+    /// Returns whether there are no hot rumors.
     pub(super) fn is_empty(&self) -> bool {
         self.hot.is_empty()
     }
 
-    /// The next round: whom to tell what.
+    /// Runs one round and returns the rumors for each recipient.
     ///
-    /// Each rumor goes once around the circle from each of these places, to the first node that it is for. That all rumors
-    /// begin at the same places puts many of them into one packet.
+    /// From each start index, a rumor goes to the first node on the ring that should get it. All
+    /// rumors use the same start indexes, so many of them share a packet.
     pub(super) fn round<C: Iterator<Item = NodeId>>(
         &mut self,
         places: &[usize],
@@ -119,7 +121,7 @@ pub(super) fn packets(statements: impl Iterator<Item = Arc<Statement>>) -> Vec<V
     packets
 }
 
-/// The rounds in which a rumor can reach so many nodes at best, if each that has it tells one other.
+/// Returns the minimum number of rounds in which a rumor reaches `nodes` nodes at a fanout of 1.
 pub(super) const fn ceil_log2(nodes: usize) -> usize {
     match nodes {
         0 | 1 => 0,

@@ -1,7 +1,8 @@
-//! What a node knows: the newest statement of every node, its own included, and whom it must not hear of again.
+//! The gossip table: the newest statement of every node including this one, and tombstones of
+//! removed nodes.
 //!
-//! Invariant: the version that is known of a node never goes back until the node is buried, and then nothing as old as its
-//! last statement is taken from anybody.
+//! Invariant: the known version of a node never decreases. Once the node has a tombstone, no
+//! statement as old as its last one is accepted.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -14,59 +15,59 @@ use crate::gossip::{Digest, Stamp, Statement};
 /// The statements of all nodes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
-    /// Who is known, and which version: the index of the statements, and what other nodes are told of them.
+    /// The version of each known node. It indexes `statements` and is sent as the digest.
     known: Vec<(NodeId, Stamp)>,
-    /// The statements, each in the place that `known` has for it.
+    /// The statements, at the same indexes as in `known`.
     statements: Vec<Arc<Statement>>,
     tombstones: BTreeMap<NodeId, Tombstone>,
 }
 
-/// What is left of a node that was removed or forgotten.
+/// The tombstone of a removed or forgotten node.
 #[derive(Debug, Clone, Copy)]
 struct Tombstone {
-    /// Nothing up to this is taken.
+    /// Statements up to this stamp are rejected.
     stamp: Stamp,
-    /// When it may be dropped: nobody tells of the node any more.
+    /// The time after which no node still spreads the statement, so the tombstone can be dropped.
     until_ms: u64,
 }
 
-/// What became of a statement that was heard.
+/// The result of merging a received statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Merged {
     /// The node was unknown.
     Unknown,
-    /// It is newer than what was known, of the same process.
+    /// It is newer than the known one, from the same process.
     Newer,
-    /// It is the first that was heard of a restarted process.
+    /// It is the first statement from a restarted process.
     Restarted,
-    /// It is what was known.
+    /// It equals the known one.
     Same,
-    /// It is older than what was known.
+    /// It is older than the known one.
     Older,
-    /// It comes from the past of a node that is gone.
+    /// A tombstone rejects it.
     Buried,
-    /// The node is unknown, and there is no room for one more.
+    /// The node is unknown, and the table is full.
     Full,
 }
 
 impl Merged {
-    /// Whether something else was known of the node before.
+    /// Returns whether the statement replaced an older one.
     pub(super) const fn is_newer(self) -> bool {
         matches!(self, Self::Newer | Self::Restarted)
     }
 }
 
-/// How two nodes' knowledge differs, from the side of one of them.
+/// The difference between this node's table and another node's digest.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Difference {
-    /// What the other side lacks.
+    /// The statements that the other node lacks.
     pub(super) newer_here: Vec<Arc<Statement>>,
-    /// In what the other side is ahead, with the versions that are known here.
+    /// The local versions of the records for which the other node has newer ones.
     pub(super) newer_there: Vec<(NodeId, Stamp)>,
 }
 
 impl Table {
-    /// Takes a statement if it is newer than what is known.
+    /// Stores a statement if it is newer than the known one.
     pub(super) fn merge(&mut self, statement: &Arc<Statement>) -> Merged {
         let (node, stamp) = (statement.node, statement.stamp);
         if self.is_buried(node, stamp) {
@@ -97,30 +98,30 @@ impl Table {
         self.known.binary_search_by_key(&node, |(known, _)| *known)
     }
 
-    /// What a node last said.
+    /// Returns the newest statement of a node.
     pub(super) fn get(&self, node: NodeId) -> Option<&Arc<Statement>> {
         self.statements.get(self.place(node).ok()?)
     }
 
-    /// Everything that is known, in the order of the nodes.
+    /// Iterates over all statements, in id order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Statement>> {
         self.statements.iter()
     }
 
-    /// How many nodes are known.
+    /// Returns the number of known nodes.
     pub(super) fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// Which version is known of each node.
+    /// Returns the known version of each node.
     pub(super) fn digest(&self) -> Digest {
         Digest::new(self.known.clone()).expect("the index is in order")
     }
 
-    /// Compares with what another node knows: both are in the order of the nodes, so one walk along both is enough.
+    /// Compares with another node's digest. Both are sorted, so one merge pass suffices.
     pub(super) fn difference(&self, theirs: &Digest) -> Difference {
         let mut difference = Difference::default();
-        // Most of it is the same most of the time.
+        // Skip the common prefix, which is usually most of it.
         let same = self.known.iter().zip(theirs.iter()).take_while(|(ours, theirs)| *ours == theirs).count();
         let mut ours = self.known.iter().zip(&self.statements).skip(same).peekable();
         for (node, stamp) in theirs.iter().skip(same) {
@@ -140,23 +141,24 @@ impl Table {
         difference
     }
 
-    /// What another node asked for, as far as it is newer than what it has.
+    /// Returns the statements that are newer than the versions in a request.
     pub(super) fn newer_than(&self, theirs: &Digest) -> Vec<Arc<Statement>> {
         let known = theirs.iter().filter_map(|(node, stamp)| Some((self.get(node)?, stamp)));
         known.filter(|(known, stamp)| *stamp < known.stamp).map(|(known, _)| Arc::clone(known)).collect()
     }
 
-    /// Forgets a node that was dead for long. It may come back, but nobody can bring back what it said before.
+    /// Forgets a node that has been dead for long. It may return, but its old statements are
+    /// rejected.
     pub(super) fn forget(&mut self, node: NodeId, now_ms: u64) {
         self.tombstones.retain(|_, tombstone| now_ms < tombstone.until_ms);
         if let Some(statement) = self.drop_statement(node) {
-            // Others forget it at about the same time; the tombstone outlives all that they still tell.
+            // The others forget it at about the same time, so the tombstone outlives their copies.
             let until_ms = now_ms.saturating_add(DEAD_MS_MAX);
             self.bury(node, Tombstone { stamp: statement.stamp, until_ms });
         }
     }
 
-    /// Removes a node for ever: ids are never used again.
+    /// Removes a node permanently. Ids are never reused.
     pub(super) fn remove(&mut self, node: NodeId) {
         self.drop_statement(node);
         self.bury(node, Tombstone { stamp: Stamp::LAST, until_ms: u64::MAX });
@@ -178,12 +180,12 @@ impl Table {
         }
     }
 
-    /// Whether a statement of this version comes from the past of a node that is gone.
+    /// Returns whether a tombstone rejects this version.
     fn is_buried(&self, node: NodeId, stamp: Stamp) -> bool {
         self.tombstones.get(&node).is_some_and(|tombstone| stamp <= tombstone.stamp)
     }
 
-    /// Whether a node was removed for ever.
+    /// Returns whether a node was removed permanently.
     pub(super) fn is_removed(&self, node: NodeId) -> bool {
         self.is_buried(node, Stamp::LAST)
     }

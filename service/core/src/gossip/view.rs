@@ -1,4 +1,4 @@
-//! What a node tells people and programs of the others.
+//! The health view that a node reports to administrators and programs.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,17 +11,18 @@ use crate::{LeaderId, NodeId};
 pub struct NodeHealth<'a> {
     /// The node.
     pub node: NodeId,
-    /// What it is held for here.
+    /// Its status on this node.
     pub status: Status,
-    /// The strength of the doubt that it lives, from 0 to 100.
+    /// The suspicion level, from 0 to 100.
     pub phi: f64,
-    /// How many nodes hold it for dead, this one included. Only nodes count that are alive here.
+    /// Number of nodes that consider it dead, including this one. Only nodes that are alive here
+    /// count.
     pub dead_by: usize,
-    /// How many do not. Nobody counts for itself.
+    /// Number of those nodes that do not. A node does not count for itself.
     pub alive_by: usize,
-    /// For how many milliseconds it has been held for what it is.
+    /// Milliseconds since its status last changed.
     pub since_ms: u64,
-    /// What it last told of itself.
+    /// Its newest record.
     pub record: &'a Record,
 }
 
@@ -50,19 +51,20 @@ impl Gossip {
         nodes.collect()
     }
 
-    /// What a node last told of itself; none of one that is unknown.
+    /// Returns the newest record of a node, if it is known.
     #[must_use]
     pub fn record(&self, node: NodeId) -> Option<&Record> {
         self.table.get(node).map(|statement| &statement.record)
     }
 
-    /// Where the others are: from which address each last spoke to this node. None of those that never did, or are dead.
+    /// Returns the source address of each node's last datagram to this one. Omits dead nodes and
+    /// those that never sent one.
     pub fn heard_at(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
         let living = self.health.reachable_from(0);
         living.filter_map(|node| Some((node, self.health.heard_at(node)?)))
     }
 
-    /// Who leads, as far as this node has heard from those that it does not hold for dead. A hint where to ask, and no more.
+    /// Returns the leader according to the nodes that are not considered dead. It is only a hint.
     #[must_use]
     pub fn leader(&self) -> Option<LeaderId> {
         let heard = self.table.iter().filter(|statement| self.status(statement.node) != Status::Dead);
@@ -79,10 +81,10 @@ impl Gossip {
         nodes.filter(|node| self.status(*node) == Status::Alive)
     }
 
-    /// How many of these nodes hold each node for dead.
+    /// Counts for each node how many of `observers` consider it dead.
     fn counted_dead(&self, observers: &[NodeId]) -> BTreeMap<NodeId, usize> {
         let mut counted = BTreeMap::new();
-        // What this node last told of the others is older than what it thinks.
+        // For this node, use its current view instead of its last statement.
         let told =
             observers.iter().filter(|node| **node != self.node).filter_map(|node| self.table.get(*node));
         let named = told.flat_map(|statement| statement.dead.iter().copied());

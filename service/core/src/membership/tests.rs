@@ -1,4 +1,5 @@
-//! Each rule by an example, all small clusters against a naive judgement, and random lives of a cluster.
+//! Tests of the membership rules: an example of each, all small clusters against a naive model, and
+//! random cluster histories.
 
 use std::collections::BTreeSet;
 
@@ -73,7 +74,7 @@ fn a_removal_that_the_remaining_voters_could_not_carry_is_refused() {
     assert_eq!(permit(Step::Remove(id(3)), &members), Ok(()), "the dead one may go");
     let refusal = StepRefusal::WouldLoseQuorum { ready: 1, voters: 2, needed: 2 };
     assert_eq!(permit(Step::Remove(id(2)), &members), Err(refusal.clone()), "a live one may not");
-    // One that answers and lacks the log commits no more than a dead one does.
+    // A voter that responds but lags commits no more than a dead one.
     members.live.insert(id(3));
     assert_eq!(permit(Step::Remove(id(2)), &members), Ok(()));
     members.matched.insert(id(3), 3_999);
@@ -118,14 +119,14 @@ fn decides(voters: &BTreeSet<NodeId>, nodes: &BTreeSet<NodeId>) -> bool {
     })
 }
 
-/// Those that answer and lack at most what is allowed.
+/// Returns the members that respond and are caught up.
 fn ready(members: &Members) -> BTreeSet<NodeId> {
     let has_log = |node: &NodeId| members.last_index <= members.matched[node] + CAUGHT_UP_LAG_MAX;
     let others = members.live.iter().copied().filter(|node| members.nodes.contains(node) && has_log(node));
     others.chain([members.leader]).collect()
 }
 
-/// Everything that speaks against a step in a settled cluster, each reason looked for by itself.
+/// Returns all reasons to reject a step in a stable cluster, each checked independently.
 fn objections(step: Step, members: &Members) -> Vec<StepRefusal> {
     let voters = &members.voter_sets[0];
     let live: BTreeSet<NodeId> = members.live.iter().copied().chain([members.leader]).collect();
@@ -172,7 +173,8 @@ fn objections(step: Step, members: &Members) -> Vec<StepRefusal> {
     found
 }
 
-/// A step is permitted if and only if nothing speaks against it, and what it is refused for is true.
+/// Checks that a step is permitted exactly if there is no reason against it, and that a rejection
+/// gives a true reason.
 fn judge(step: Step, members: &Members) -> bool {
     let objections = objections(step, members);
     match permit(step, members) {
@@ -188,7 +190,8 @@ fn steps(node: NodeId) -> [Step; 4] {
     [Step::AddLearner(node), Step::Promote(node), Step::Remove(node), Step::Transfer(node)]
 }
 
-/// What a node can be: no member, removed, or a learner, observer or voter that is live or not, and caught up or not.
+/// The states of a node: not a member, removed, or a learner, observer or voter that is live or
+/// not, and caught up or not.
 const STANDINGS: usize = 14;
 
 fn stand(members: &mut Members, node: NodeId, standing: usize) {
@@ -227,7 +230,7 @@ fn every_step_of_every_small_cluster_is_judged_as_a_naive_model_judges_it() {
     assert!(10_000 < permitted && 10_000 < refused, "{permitted} permitted, {refused} refused");
 }
 
-/// A cluster whose nodes die, return and lag as they like.
+/// A cluster whose nodes stop, return and lag at random.
 struct World {
     members: Members,
     /// The processes that run.
@@ -239,7 +242,8 @@ impl World {
         Self { members: cluster(1, 0), up: (1..=NODES).map(id).collect() }
     }
 
-    /// Whether somebody leads: a leader that lost its majority still takes requests, and must refuse them.
+    /// Returns whether there is a leader. One that lost its quorum still receives requests, and
+    /// must reject them.
     fn elects(&mut self) -> bool {
         let voters = &self.members.voter_sets[0];
         if !self.up.contains(&self.members.leader) && decides(voters, &self.up) {
@@ -270,7 +274,8 @@ impl World {
             Step::Transfer(node) => self.members.leader = node,
             Step::Remove(node) => {
                 if node == self.members.leader {
-                    // It hands over first, and stays while nobody is fit to take over.
+                    // The leader transfers leadership first, and stays while no voter can take
+                    // over.
                     let Some(next) = successors(&self.members).first().copied() else { return };
                     self.members.leader = next;
                 }
@@ -292,7 +297,7 @@ impl World {
     }
 }
 
-/// Nodes of a random life.
+/// Number of nodes in a random history.
 const NODES: u64 = 7;
 
 proptest! {

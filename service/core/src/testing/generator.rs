@@ -1,7 +1,8 @@
-//! Random histories: logs that a cluster could have written, in a world so small that everything collides.
+//! Generates random logs that a cluster could have written, with so few names that they collide
+//! constantly.
 //!
-//! The generator runs the model beside itself, so that it knows which tokens, revisions and claims exist and can name
-//! the right ones as often as stale and invented ones. What it makes depends on the seed alone.
+//! The generator runs the model alongside, so it knows which tokens, revisions and claims exist and
+//! can use valid ones as often as stale and invented ones. Its output depends only on the seed.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,14 +33,14 @@ pub const KEYS: [&str; 4] = ["app", "app/db", "app-2", "ä"];
 /// Longer than an idempotency record keeps.
 const LARGE_TEXT_BYTES: usize = limits::REPLAY_ANSWER_BYTES_MAX + 1_000;
 
-/// How one history differs from another beside its seed.
+/// The parameters of a history, apart from its seed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Profile {
     /// The limits and retentions of the store.
     pub settings: Settings,
-    /// In how many of 100 entries time jumps far ahead.
+    /// The percentage of entries at which time jumps far ahead.
     pub jump_percent: u64,
-    /// In how many of 100 entries there is an idempotency key.
+    /// The percentage of entries with an idempotency key.
     pub keyed_percent: u64,
 }
 
@@ -82,7 +83,8 @@ pub fn history_of(profile: &Profile, seed: u64, len: usize) -> Vec<(LeaderId, Pr
     (0..len).map(|at| generator.entry(at)).collect()
 }
 
-/// The membership that is noted after the entry at this place of a history; none for most places.
+/// Returns the membership to record after the entry at index `at` of a history; `None` for most
+/// entries.
 #[must_use]
 pub fn members(seed: u64, at: usize) -> Option<BTreeSet<NodeId>> {
     let mut random = Random::new(seed.rotate_left(17) ^ at as u64);
@@ -121,7 +123,7 @@ impl Generator {
         if self.random.percent(3) {
             self.change_leader();
         }
-        // Some histories begin with entries that come too early.
+        // Some histories start with entries before the bootstrap.
         let found = self.model.identity.is_none() && (at == 2 || self.random.percent(80));
         let command = if found || self.random.percent(1) { self.found() } else { self.command() };
         let time = self.time();
@@ -161,8 +163,8 @@ impl Generator {
         LogTime::from_ms(ms)
     }
 
-    /// The very millisecond, or the one before, at which a delay ends or something becomes old: off-by-one errors live
-    /// nowhere else, and a random time hardly ever meets it.
+    /// Returns the exact millisecond, or the one before, at which a delay or a retention ends.
+    /// Off-by-one errors show only there, and a random time rarely hits it.
     fn moment_that_matters(&mut self) -> Option<LogTime> {
         let Settings { tombstone_ms, tombstone_ms_min, replay_ms, history_ms, events_ms, .. } =
             self.profile.settings;
@@ -240,7 +242,7 @@ impl Generator {
         self.name(&NAMESPACES, NamespaceName::new)
     }
 
-    /// Mostly one that exists, and mostly the same one, so that claims meet.
+    /// Usually picks the default namespace, so that claims contend.
     fn namespace(&mut self) -> NamespaceName {
         if self.random.percent(80) { NamespaceName::default_namespace() } else { self.any_namespace() }
     }
@@ -269,7 +271,7 @@ impl Generator {
         ClaimRef::lock_set(self.namespace(), self.name(&CLAIMS, ClaimId::new))
     }
 
-    /// Mostly one that the lock can take now, so that claims meet.
+    /// Usually picks a mode that is compatible with the lock's kind, so that claims contend.
     fn mode(&mut self, lock: &LockRef) -> LockMode {
         let used = self.model.claims.iter().find(|c| c.claim.lock == *lock).map(|c| c.mode);
         let of_kind = used.filter(|_| self.random.percent(90));
@@ -339,7 +341,8 @@ impl Generator {
         }
     }
 
-    /// An id is used once, so with few ids most of them are used up: look a little for one that is not.
+    /// Retries a few times to find an unused id, because ids are used once and there are few of
+    /// them.
     fn mostly_fresh_claim(&mut self) -> ClaimRef {
         let tries = if self.random.percent(70) { 6 } else { 1 };
         let mut claim = self.any_claim();
@@ -630,7 +633,7 @@ impl Generator {
         Command::Txn(Txn { namespace, guard, compare, success, failure })
     }
 
-    /// Mostly what a leader would propose, and in slices so small that they do not do all at once.
+    /// Usually the compaction that a leader would propose, in batches too small to finish at once.
     fn compact(&mut self) -> Command {
         let Settings { history_ms, history_bytes_max, .. } = self.profile.settings;
         let now = self.model.clock.as_ms();
@@ -644,7 +647,8 @@ impl Generator {
     }
 
     fn delete_config(&mut self) -> Command {
-        // Namespaces come and go only when their keys do.
+        // Delete the keys of other namespaces often, because only an empty namespace can be
+        // deleted.
         let default = NamespaceName::default_namespace();
         let there: Vec<_> = self.model.config_now().into_keys().filter(|(n, _)| *n != default).collect();
         if self.random.percent(50)

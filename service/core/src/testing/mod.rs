@@ -1,8 +1,10 @@
-//! What tests of the state machine share, here and in the crates around it: an independent model, and random histories.
+//! Test support for the state machine, shared with other crates: an independent model and random
+//! histories.
 //!
-//! Behind the feature `testing`, which no shipped binary turns on. [`Model`] is a second, naive state machine written
-//! from the rules rather than from the first one: plain lists, searched from end to end. [`history`] makes a reproducible
-//! log from a seed, in a world so small that ids collide, sessions expire and limits are reached all the time.
+//! It is behind the feature `testing`, which no shipped binary enables. [`Model`] is a second,
+//! naive state machine written from the rules rather than from the implementation, with plain lists
+//! and linear searches. [`history`] generates a reproducible log from a seed, with so few names and
+//! such low limits that ids collide, sessions expire and limits are reached constantly.
 
 mod generator;
 mod model;

@@ -1,4 +1,5 @@
-//! Where batches begin and end, and whether a replica wrote its rows itself or was given them, changes no byte.
+//! The state does not depend on batch boundaries, or on whether a replica wrote its rows or
+//! received them in a snapshot.
 
 use holdfast_core::domain::{Applied, Machine, MemoryTables};
 use holdfast_core::testing::{Random, members};
@@ -11,7 +12,7 @@ fn steps(seed: u64, log: &History) -> Vec<Step<'_>> {
     steps.map(|(at, (leader, proposal))| (leader, proposal, members(seed, at))).collect()
 }
 
-/// Applies a log in batches of these lengths, again and again from the first.
+/// Applies a log in batches, cycling through these lengths.
 fn run(replica: &mut Replica, steps: &[Step<'_>], lengths: &[usize]) -> Result<Vec<Applied>, String> {
     let mut answers = Vec::new();
     let mut rest = steps;

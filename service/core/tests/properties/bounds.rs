@@ -1,4 +1,5 @@
-//! Bounds that no small world reaches: thousands of namespaces, claims of one session, or due delays.
+//! Limits that the small random histories do not reach: thousands of namespaces, claims of one
+//! session, or due delays.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ fn leader() -> LeaderId {
     LeaderId { term: Term(1), node: NodeId::new(1).expect("1 is a node id") }
 }
 
-/// A founded store, the clock that its proposals carry, and the entries that wait to be applied as one batch.
+/// A bootstrapped store and the clock that its proposals carry.
 struct Store {
     replica: Replica,
     time: LogTime,
@@ -128,7 +129,7 @@ fn an_expire_entry_ends_a_bounded_number_of_sessions() {
     let mut store = Store::founded();
     let count = EXPIRE_SESSIONS_MAX as u64 + 5;
     store.apply_all((0..count).map(|number| create_session(number, 0)));
-    // The founding took revision 1, so session n was created at n + 2.
+    // The bootstrap took revision 1, so session n was created at n + 2.
     let due = |number| SessionRef { id: session(number), create_revision: Revision::new(number + 2) };
     let all: Vec<_> = (0..count).map(due).collect();
     let most = EXPIRE_SESSIONS_MAX as u64;
@@ -179,7 +180,8 @@ fn due_delays_beyond_what_one_entry_ends_wait_for_the_next() {
     store.check();
 }
 
-/// Sessions that end with as many tombstones as one entry may drop, more and fewer, all at once too old.
+/// Sessions end with more, fewer and exactly as many tombstones as one entry may delete, and all
+/// expire together.
 #[test]
 fn what_is_too_old_is_dropped_over_several_entries() {
     let settings = Settings { tombstone_ms: 60_000, replay_ms: 60_000, ..Settings::default() };

@@ -1,4 +1,4 @@
-//! How many histories a property tries, and how a failing one is made small enough to read.
+//! Runs a property over many histories, and shrinks a failing one.
 
 use holdfast_core::LeaderId;
 use holdfast_core::domain::Proposal;
@@ -23,7 +23,8 @@ pub(crate) fn for_each_history(property: impl Fn(u64, &History) -> Result<(), St
     for_each_of(cases(), |seed| history(seed, HISTORY_LENGTH), property);
 }
 
-/// Checks a property of what the first seeds make. The first history that fails is made small, and shown.
+/// Checks a property on the histories of the first `seeds` seeds. The first failing history is
+/// shrunk and printed.
 pub(crate) fn for_each_of(
     seeds: u64,
     history: impl Fn(u64) -> History,
@@ -44,7 +45,7 @@ pub(crate) fn fails_within(seeds: u64, property: impl Fn(u64, &History) -> Resul
     (0..seeds).any(|seed| property(seed, &history(seed, HISTORY_LENGTH)).is_err())
 }
 
-/// Leaves out entries, in ever smaller pieces, as long as the history still fails.
+/// Shrinks a history by removing ever smaller runs of entries while it still fails.
 fn smallest_failing(log: &History, fails: impl Fn(&History) -> bool) -> History {
     let mut small = log.clone();
     let mut piece = small.len() / 2;

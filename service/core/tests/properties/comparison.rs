@@ -1,4 +1,4 @@
-//! The real machine and the naive model agree on every answer, every event and everything a reader can see.
+//! The real machine and the naive model agree on every outcome, event and read.
 
 use holdfast_core::domain::{Applied, Success, invariants};
 use holdfast_core::testing::{Model, members};
@@ -7,7 +7,8 @@ use crate::cases::{History, for_each_history};
 use crate::replica::Replica;
 use crate::sights;
 
-/// Answers, events and views of the real machine equal the model's after every entry.
+/// Checks that the outcomes, events and views of the real machine equal the model's after every
+/// entry.
 pub(crate) fn equals_model(mut replica: Replica, seed: u64, log: &History) -> Result<(), String> {
     let mut model = Model::default();
     for (at, (leader, proposal)) in log.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Promises of the lock service, checked on the events of the real machine alone: no model takes part.
+//! The guarantees of the lock service, checked on the events of the real machine without a model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use holdfast_core::{ConfigKey, FencingToken, NamespaceName, Revision, SessionId}
 use crate::cases::{History, for_each_history};
 use crate::replica::Replica;
 
-/// What a reader of the events alone knows.
+/// The state that can be derived from the events alone.
 #[derive(Debug, Default)]
 struct Witness {
     last_revision: Revision,
@@ -51,7 +51,7 @@ impl Witness {
                 self.sees_grant(event.revision, claim, session, (*token, *mode))?;
             }
             Change::SetGranted { claim, session } => {
-                // One that was granted at once was not told of before.
+                // A claim that was granted immediately had no earlier event.
                 self.owners.insert(claim.clone(), session.clone());
             }
             Change::Proclaimed { claim, token, .. } => {
@@ -159,8 +159,9 @@ fn may_hold_together(modes: impl Iterator<Item = LockMode>) -> bool {
             && modes.iter().all(|mode| matches!(mode, LockMode::Permits { .. }))
 }
 
-/// The promises hold over the events of a history: tokens strictly increase and each is the revision of one grant, one
-/// holder a lock, first in first out, nothing is granted to a session that is over, and a session ends with its claims.
+/// Checks the guarantees on the events of a history: tokens strictly increase and each is the
+/// revision of one grant, holders are compatible, queues are FIFO, nothing is granted to an ended
+/// session, and a session's claims end with it.
 pub(crate) fn promises_hold(mut replica: Replica, log: &History) -> Result<(), String> {
     let mut witness = Witness::default();
     for (at, (leader, proposal)) in log.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The random histories are worth something: every answer that a small world can give occurs in them.
+//! Coverage of the random histories: every outcome that they can reach occurs in them.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,12 @@ use holdfast_core::testing::{Model, history};
 
 use crate::cases::HISTORY_LENGTH;
 
-/// Seeds over which every reachable answer must occur: fixed, so that the test cannot pass or fail by chance.
+/// Seeds within which every reachable outcome must occur. They are fixed, so the result does not
+/// depend on chance.
 const SEEDS: u64 = 60;
 
-/// An answer's name. The matches are exhaustive, so that a new answer must be named here, and thereby be generated.
+/// Names an outcome. The matches are exhaustive, so a new outcome must be named here, and then be
+/// generated.
 fn name_of(outcome: &Outcome) -> &'static str {
     match outcome {
         Ok(success) => name_of_success(success),
@@ -192,7 +194,7 @@ fn the_histories_grant_from_queues_for_every_reason() {
         let mut model = Model::default();
         for (leader, proposal) in history(seed, HISTORY_LENGTH) {
             let applied = model.apply(leader, &proposal);
-            // A stored answer may tell of a grant, too; only an event is one.
+            // A stored response may report a grant too, so only events count.
             let own = match applied.outcome {
                 Ok(Success::Held { granted: true, token, .. }) => Some(token),
                 _ => None,

@@ -1,5 +1,5 @@
-//! Locks and sessions with more claims than their own rows have room for. The small worlds of the other histories never get
-//! there.
+//! Locks and sessions with more claims than fit inline in their rows. The other histories are too
+//! small for that.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ use crate::cases::{History, cases, for_each_of};
 use crate::comparison::{equals_model, rows_stay_sound};
 use crate::replica::Replica;
 
-/// Long enough for two crowds to gather and to leave again.
+/// Long enough for the contention to rise and fall twice.
 const LENGTH: u64 = 400;
-/// Entries in which a crowd gathers or leaves.
+/// Number of entries in which the contention rises or falls.
 const TIDE: u64 = 100;
 const SESSIONS: u64 = 6;
 
-/// What a crowd wants of the lock that most of them want.
+/// Picks a mode for the most contended lock.
 fn mode(random: &mut Random, seed: u64) -> LockMode {
     match seed % 3 {
         0 => LockMode::Permits { permits: 1 + random.u32_below(2), of: 30 },
@@ -31,7 +31,8 @@ fn mode(random: &mut Random, seed: u64) -> LockMode {
     }
 }
 
-/// A crowd that gathers and leaves. Every claim has an id of its own, most are of one lock and of few sessions.
+/// Generates a history whose contention rises and falls. Every claim has its own id, and most are
+/// on one lock and of few sessions.
 fn crowd(seed: u64) -> History {
     let mut random = Random::new(seed ^ 0x0063_726f_7764);
     let settings = Settings {
@@ -111,7 +112,7 @@ fn crowds_equal_the_model_and_leave_sound_rows_whatever_the_borders() {
     });
 }
 
-/// The crowds are what they are for: more holders, waits and claims of a session than any own row has.
+/// The histories must reach more holders, waiters and claims per session than fit inline.
 #[test]
 fn crowds_are_large() {
     let (mut holders, mut queued, mut owned) = (0, 0, 0);

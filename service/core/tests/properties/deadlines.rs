@@ -1,7 +1,8 @@
-//! The leader's deadlines: what they name is never named early, and they watch exactly what lives.
+//! The leader's deadlines never expire anything early, and track exactly the live sessions and
+//! waits.
 //!
-//! The real machine makes the events, a random leader keeps time, renews, waits and proposes what is due; a plain list of
-//! times says what may be named.
+//! The real machine produces the events. A random leader advances time, renews, waits and proposes
+//! what is due, and a plain list of times is the oracle.
 
 use std::collections::BTreeMap;
 
@@ -14,17 +15,17 @@ use holdfast_core::{LeaderId, Revision, SessionId};
 use crate::cases::{History, for_each_history};
 use crate::replica::Replica;
 
-/// A session as a plain list of times knows it.
+/// A session in the oracle.
 #[derive(Debug)]
 struct KnownSession {
     created: Revision,
     ttl_ms: u64,
     made_by: Option<ClaimRef>,
-    /// The last receipt that was acknowledged, or what else gave it its full time.
+    /// The last acknowledged receipt, or the last other event that gave it its full TTL.
     renewed_ms: u64,
 }
 
-/// A queued claim as a plain list of times knows it.
+/// A queued claim in the oracle.
 #[derive(Debug)]
 struct KnownWait {
     enqueued: Revision,
@@ -35,7 +36,7 @@ struct KnownWait {
     alone_ms: u64,
 }
 
-/// A leader: the deadlines under test, what they may name, and the proposals that have no outcome yet.
+/// A leader: the deadlines under test, the oracle, and the proposals without an outcome.
 struct Leader {
     replica: Replica,
     deadlines: Deadlines,
@@ -45,7 +46,7 @@ struct Leader {
     sessions: BTreeMap<SessionId, KnownSession>,
     waits: BTreeMap<ClaimRef, KnownWait>,
     proposed: Vec<Expire>,
-    /// How many sessions and waits were named, and how many keepalives met a session that was expiring.
+    /// Counts the expired sessions, the expired waits, and the keepalives of expiring sessions.
     named: [u64; 3],
 }
 
@@ -114,7 +115,7 @@ impl Leader {
         }
     }
 
-    /// Another leadership begins here: full times for everything, and nothing is known of who waits.
+    /// Starts a new leadership: all deadlines get their full time, and no waiting request is known.
     fn lead(&mut self, id: LeaderId) -> Result<(), String> {
         self.id = id;
         self.proposed.clear();
@@ -130,7 +131,7 @@ impl Leader {
         Ok(())
     }
 
-    /// What happens on a leader between two entries.
+    /// Simulates the leader's activity between two entries.
     fn live_on(&mut self) -> Result<(), String> {
         self.now_ms += self.random.below(400);
         if self.random.percent(3) {
@@ -163,7 +164,8 @@ impl Leader {
     fn renew(&mut self) -> Result<(), String> {
         let stranger = SessionId::new("stranger").expect("a valid id");
         let id = self.any_session().unwrap_or(stranger);
-        // A keepalive is renewed only after a round, so its receipt lies a little back, and they may overtake each other.
+        // A renewal follows a leadership check, so its receipt is slightly in the past, and
+        // keepalives may be reordered.
         let receipt_ms = self.now_ms - self.random.below(150);
         let expiring = self.is_proposed(&id);
         let renewal = self.deadlines.renew(&id, receipt_ms);
@@ -210,7 +212,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Takes what is due and checks that each of it is, and that nothing else is.
+    /// Takes the due sessions and waits, and checks them against the oracle.
     fn propose(&mut self) -> Result<(), String> {
         let now_ms = self.now_ms;
         let due_session = |id: &SessionId, known: &KnownSession| {
@@ -265,7 +267,7 @@ impl Leader {
         Ok(())
     }
 
-    /// The deadlines watch exactly the live sessions, and say of each how long it has.
+    /// Checks that the deadlines track exactly the live sessions, with the correct remaining times.
     fn check(&self) -> Result<(), String> {
         let view = self.replica.view();
         let live = view.live_sessions().map_err(|fault| fault.to_string())?;

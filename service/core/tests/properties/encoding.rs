@@ -39,7 +39,7 @@ fn a_cut_or_longer_proposal_is_refused() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(512) })]
 
-    /// Whatever decodes is what its own encoding decodes to, and nothing panics.
+    /// Decoding never panics, and a decoded proposal survives another round trip.
     #[test]
     fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), body in any::<bool>()) {
         let bytes = if body { [&[1][..], &bytes].concat() } else { bytes };

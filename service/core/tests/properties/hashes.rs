@@ -1,4 +1,4 @@
-//! The hash that is kept along with the batches is that of the rows, and the same on every replica.
+//! The incrementally maintained hash equals that of the rows, and is the same on every replica.
 
 use holdfast_core::LeaderId;
 use holdfast_core::domain::{Machine, MemoryTables, Proposal, Recount, StateHash};

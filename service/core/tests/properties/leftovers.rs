@@ -1,6 +1,6 @@
-//! What was deleted costs nothing later. A database keeps a deleted row for a while, marked, and every scan passes the marks in
-//! its range. Here they are kept for ever and counted with all that is read, so that a history of thousands of entries shows
-//! whether the work of an entry grows.
+//! Deleted rows do not slow down later entries. A database keeps a deletion marker for a while, and
+//! every scan has to skip the markers in its range. Here they are kept forever and counted as
+//! reads, so a history of thousands of entries shows whether the cost of an entry grows.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -21,7 +21,7 @@ const ROUNDS: u64 = 4_000;
 /// The rows of a table; none for a deleted one.
 type Marked = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// Tables that never forget a deleted row.
+/// Tables that keep all deletion markers.
 #[derive(Debug, Default)]
 struct Unforgetting {
     tables: BTreeMap<Table, Marked>,
@@ -95,7 +95,7 @@ struct Store {
     tables: Unforgetting,
     machine: Machine,
     now_ms: u64,
-    /// What the entries of this round cost: rows read or passed, and rows written.
+    /// The cost of this round's entries: rows read or skipped, and rows written.
     cost: u64,
 }
 
@@ -133,7 +133,7 @@ impl Store {
         View::new(&self.tables)
     }
 
-    /// Plays many rounds and holds the last quarter against the second one.
+    /// Runs many rounds and compares the cost of the last quarter with that of the second.
     fn assert_steady(mut self, mut round: impl FnMut(&mut Self, u64)) {
         let mut costs = Vec::new();
         for number in 0..ROUNDS {
@@ -152,7 +152,7 @@ impl Store {
     }
 }
 
-/// Settings under which everything that is remembered is soon dropped again, so that dropping is a part of each round.
+/// Settings with short retentions, so that every round also deletes old rows.
 fn forgetful() -> Settings {
     Settings {
         tombstone_ms: 300,
@@ -192,7 +192,7 @@ fn release(claim: ClaimRef) -> Command {
     Command::Release { claim }
 }
 
-/// One lock goes from claim to claim; whoever had it queues again.
+/// Passes one lock from claim to claim. The previous holder queues again.
 fn hand_over(waiters: u64) {
     let mut store = Store::founded(forgetful());
     let mut queue = VecDeque::new();
@@ -244,8 +244,8 @@ fn shared_holders_that_come_and_go_cost_the_same_for_ever() {
     });
 }
 
-/// Queues for a lock that is held and leaves again: the queue never moves, and each time the whole session is looked at for a
-/// deadlock.
+/// Queues for a held lock and leaves again. The queue never advances, and each time the deadlock
+/// check reads the whole session.
 fn wait_in_vain(store: &mut Store, number: u64, session: u64) {
     let wait = claim("held", number);
     let _ = store.apply(acquire(wait.clone(), session, LockMode::Exclusive));
@@ -254,7 +254,8 @@ fn wait_in_vain(store: &mut Store, number: u64, session: u64) {
 
 #[test]
 fn a_session_that_takes_and_releases_claims_costs_the_same_for_ever() {
-    // So many claims it has at a time, beside those that it keeps: as many as its row has, or many more.
+    // The number of claims that the session keeps, and that it holds at a time in addition: few
+    // enough to be inline, or many more.
     for (kept, at_a_time) in [(0, 1), (30, 1), (0, 60)] {
         let mut store = Store::founded(forgetful());
         let _ = store.apply(create_session(0, 0));
@@ -276,7 +277,7 @@ fn a_session_that_takes_and_releases_claims_costs_the_same_for_ever() {
             let taken = claim(&format!("lock{}", number % (at_a_time + 5)), number);
             let _ = store.apply(acquire(taken.clone(), 1, LockMode::Exclusive));
             held.push_back(taken);
-            // What every keepalive answers.
+            // Every keepalive response reads these.
             store.tables.passed.set(0);
             let claims = store.view().session_claims(&session(1)).expect("sound tables");
             assert_eq!(claims.len() as u64, kept + at_a_time);
@@ -295,7 +296,7 @@ fn what_grows_old_costs_the_same_for_ever() {
         let _ = store.apply(acquire(claim(&format!("lock{round}"), 0), round, LockMode::Exclusive));
         let sessions = vec![SessionRef { id: session(round), create_revision }];
         let _ = store.apply(Command::Expire(Expire { leader: leader(), sessions, waits: Vec::new() }));
-        // A keyed write of one of a few keys, and what compaction does with those before it.
+        // An idempotent write of one of a few keys, and the compaction of earlier versions.
         let mut scope = [0; 32];
         scope[..8].copy_from_slice(&round.to_be_bytes());
         let put = Command::PutConfig(PutConfig {
@@ -315,7 +316,7 @@ fn what_grows_old_costs_the_same_for_ever() {
     });
 }
 
-/// What a lock and its release write, each in an entry of its own.
+/// Counts the rows that an acquisition and its release write, each in its own entry.
 #[test]
 fn a_lock_of_ones_own_changes_few_rows() {
     let mut store = Store::founded(Settings::default());

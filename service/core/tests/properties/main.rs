@@ -1,5 +1,5 @@
-//! Properties of the state machine over random histories: it does what the naive model does, whatever the borders of its
-//! batches, and keeps the promises of the lock service that can be read from its events alone.
+//! Properties of the state machine over random histories: it matches the naive model regardless of
+//! batch boundaries, and its events satisfy the guarantees of the lock service.
 //!
 //! `HOLDFAST_PROPERTY_CASES` sets how many histories each property tries (default 120).
 

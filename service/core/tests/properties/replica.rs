@@ -1,4 +1,4 @@
-//! The real machine with its tables in memory, applied to in whatever batches a test wants.
+//! The real machine with in-memory tables, to which a test applies arbitrary batches.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub(crate) struct Replica {
     pub(crate) machine: Machine,
 }
 
-/// What a log entry of a history is, with the membership that is noted after it.
+/// An entry of a history, with the membership that is recorded after it.
 pub(crate) type Step<'s> = (&'s LeaderId, &'s Proposal, Option<BTreeSet<NodeId>>);
 
 impl Replica {
@@ -55,7 +55,7 @@ impl Replica {
         Ok(answers.pop().expect("one entry has one answer"))
     }
 
-    /// What readers see.
+    /// Returns a read view.
     pub(crate) fn view(&self) -> View<'_, MemoryTables> {
         View::new(&self.tables)
     }

@@ -1,4 +1,4 @@
-//! A restored backup is what the model says, breaks no invariant, and goes on like any other store.
+//! A restored backup matches the model, breaks no invariant, and continues like any other store.
 
 use holdfast_core::domain::{Lineage, invariants};
 use holdfast_core::testing::{Model, Random};
@@ -8,7 +8,7 @@ use crate::cases::{History, for_each_history};
 use crate::replica::Replica;
 use crate::sights;
 
-/// Restores in as many slices as it takes.
+/// Restores in as many batches as needed.
 fn restore(replica: &mut Replica, lineage: &Lineage) -> Result<(), String> {
     loop {
         let mut batch = replica.machine.batch(&replica.tables);

@@ -1,4 +1,4 @@
-//! What readers see of the real machine equals what the model knows.
+//! Compares the read views of the real machine with the model.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -64,7 +64,7 @@ fn locks() -> Vec<LockRef> {
     namespaces().into_iter().flat_map(of).collect()
 }
 
-/// Everything that can be seen at the newest revision.
+/// Compares all views at the newest revision.
 pub(crate) fn equal_now(replica: &Replica, model: &Model) -> Seen {
     let view = replica.view();
     equal_meta(replica, &view, model)?;
@@ -85,7 +85,8 @@ pub(crate) fn equal_now(replica: &Replica, model: &Model) -> Seen {
     equal_due(&view, model)
 }
 
-/// The config at every revision that there was, the versions of every key, and what can be watched from every revision.
+/// Compares the config at every revision, the versions of every key, and the events after every
+/// revision.
 pub(crate) fn equal_history(replica: &Replica, model: &Model) -> Seen {
     let view = replica.view();
     for at in (0..=model.revision.as_u64()).map(Revision::new) {
@@ -103,7 +104,7 @@ pub(crate) fn equal_history(replica: &Replica, model: &Model) -> Seen {
     Ok(())
 }
 
-/// What a leader finds due: something exactly while a compaction without a limit of rows would drop something.
+/// Checks that compaction is due exactly when an unlimited one would delete something.
 fn equal_due(view: &View<'_, MemoryTables>, model: &Model) -> Seen {
     for later_ms in [0, 1, 1_000] {
         let now = model.clock.after_ms(later_ms);
@@ -135,7 +136,7 @@ fn equal_versions(
     same(|| format!("versions of {namespace}/{key}"), Ok(real), &model.config_versions(namespace, key))
 }
 
-/// Everything after a revision that a watch reads back, page by page.
+/// Reads all events after a revision page by page, as a watch does.
 fn watched(
     mut page: impl FnMut(Revision) -> Result<EventPage, Fault>,
     after: Revision,
@@ -229,7 +230,7 @@ fn equal_meta(replica: &Replica, view: &View<'_, MemoryTables>, model: &Model) -
         idle_locks: model.locks.iter().filter(|l| l.idle.is_some()).count() as u64,
         replay_records: model.replays.len() as u64,
         replay_bytes: model.replay_bytes(),
-        // A number that only the rows need.
+        // The model has no such counter.
         replay_next: meta.counters.replay_next,
         superseded,
         history_bytes,
@@ -375,7 +376,7 @@ fn equal_lock(view: &View<'_, MemoryTables>, model: &Model, lock: &LockRef) -> S
     same(|| format!("{lock:?} with one waiter"), view.lock(lock, 1), &first)
 }
 
-/// How a lock is held, with the permits of all holders together.
+/// Returns the mode in which a lock is held, with the permits of all holders summed.
 fn mode_of_all(holders: &[ModelClaim]) -> Option<LockMode> {
     holders.iter().map(|holder| holder.mode).reduce(|all, one| match (all, one) {
         (LockMode::Permits { permits, of }, LockMode::Permits { permits: more, of: _ }) => {
@@ -385,7 +386,7 @@ fn mode_of_all(holders: &[ModelClaim]) -> Option<LockMode> {
     })
 }
 
-/// What is known of every lock set, and what every election's leader published.
+/// Compares the state of every lock set and the value of every election.
 fn equal_sets_and_values(view: &View<'_, MemoryTables>, model: &Model) -> Seen {
     for namespace in namespaces() {
         for claim in names(&CLAIMS, ClaimId::new) {

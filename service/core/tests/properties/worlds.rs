@@ -1,6 +1,6 @@
-//! Locks of every kind in worlds so small that everything can be tried: every state of three sessions and two locks within
-//! eight steps, and random ones of up to six sessions. A world knows only who came when and wants what; it finds out by
-//! trying whether a wait can end.
+//! Exhaustive tests of all lock kinds: every state of three sessions and two locks within eight
+//! steps, and random states of up to six sessions. The oracle knows only the order and the wishes
+//! of the claims, and searches all continuations to decide whether a wait can end.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,7 +13,7 @@ use holdfast_core::{ClaimId, LeaderId, LockName, LogTime, NamespaceName, NodeId,
 
 use crate::replica::Replica;
 
-/// How a small world's claims take a lock.
+/// The lock modes that claims use.
 const MODES: [LockMode; 4] = [
     LockMode::Exclusive,
     LockMode::Shared,
@@ -30,8 +30,8 @@ struct Want {
     id: u64,
 }
 
-/// What a world is whatever its sessions, locks and claims are called: for each claim its session, its locks, and whether it
-/// holds them.
+/// The canonical form of an oracle state, independent of names: for each claim its session, its
+/// locks, and whether it holds them.
 type Shape = Vec<(usize, Vec<(usize, LockMode)>, bool)>;
 
 /// All claims in the order in which they came.
@@ -92,8 +92,8 @@ impl World {
         self.0.iter().any(|want| want.session == session && !want.held)
     }
 
-    /// Whether a claim is granted in any course of events in which sessions that wait do nothing, and the others let go
-    /// of one thing after another.
+    /// Returns whether a claim is granted in some continuation in which waiting sessions do nothing
+    /// and the others release their claims one by one.
     fn can_end(&self, id: u64) -> bool {
         let (mut seen, mut next) = (BTreeSet::new(), vec![self.clone()]);
         while let Some(world) = next.pop() {
@@ -115,7 +115,7 @@ impl World {
         self.0.iter().any(|want| want.parts.get(&lock).is_some_and(|used| used.kind() != mode.kind()))
     }
 
-    /// Adds a claim. Says what the answer must be.
+    /// Adds a claim and returns the expected outcome.
     fn add(&mut self, want: Want) -> Answer {
         if want.parts.iter().any(|(lock, mode)| self.conflicts(*lock, *mode)) {
             return Answer::OtherKind;
@@ -134,14 +134,15 @@ impl World {
         }
     }
 
-    /// Who holds and who waits for a lock, by the ids of their claims.
+    /// Returns the claim ids of a lock's holders and waiters.
     fn lock(&self, lock: usize) -> (BTreeSet<u64>, Vec<u64>) {
         let of_lock = || self.0.iter().filter(|want| want.parts.contains_key(&lock));
         let held = of_lock().filter(|want| want.held).map(|want| want.id).collect();
         (held, of_lock().filter(|want| !want.held).map(|want| want.id).collect())
     }
 
-    /// The same for worlds that differ in nothing but the names of sessions, locks and claims.
+    /// Returns the same value for states that differ only in the names of sessions, locks and
+    /// claims.
     fn shape(&self, sessions: usize) -> Shape {
         let orders = permutations(sessions);
         let swaps = [[0, 1], [1, 0]];
@@ -153,7 +154,7 @@ impl World {
                     parts.sort_unstable();
                     (order[want.session], parts, want.held)
                 };
-                // In which order holders came does not matter any more.
+                // The order of the holders is irrelevant.
                 let mut held: Vec<_> = self.0.iter().filter(|want| want.held).map(one).collect();
                 held.sort_unstable();
                 held.extend(self.0.iter().filter(|want| !want.held).map(one));
@@ -182,7 +183,7 @@ fn permutations(of: usize) -> Vec<Vec<usize>> {
     }
 }
 
-/// What a request must answer.
+/// The expected outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Answer {
     Held,
@@ -201,7 +202,7 @@ fn answer(outcome: &Outcome) -> Answer {
     }
 }
 
-/// A real machine and what it must have done.
+/// A real machine and its oracle.
 #[derive(Clone)]
 struct Pair {
     tables: MemoryTables,
@@ -211,7 +212,7 @@ struct Pair {
 
 impl Pair {
     fn founded(sessions: usize) -> Self {
-        // Nothing that is over is kept, so that equal worlds are equal states.
+        // Retain no history, so that equal oracle states have equal rows.
         let settings = Settings {
             tombstone_ms: 0,
             tombstone_ms_min: 0,
@@ -241,7 +242,7 @@ impl Pair {
         applied.outcome
     }
 
-    /// Asks for locks. Returns whether anything changed.
+    /// Requests locks and returns the outcome.
     fn ask(&mut self, session: usize, parts: &BTreeMap<usize, LockMode>, as_set: bool) -> Answer {
         let id = self.steps as u64;
         let want = Want { session, parts: parts.clone(), held: false, id };
@@ -325,7 +326,8 @@ fn request(
 const SESSIONS: usize = 3;
 const DEPTH: usize = 8;
 
-/// Everything that a session can ask for in a small world: one lock, or both as a set, if it has none of them yet.
+/// Returns all possible requests: one lock or both as a set, by a session that has none of them
+/// yet.
 fn asks(world: &World) -> Vec<(usize, BTreeMap<usize, LockMode>)> {
     let mut asks = Vec::new();
     for session in 0..SESSIONS {
@@ -343,8 +345,9 @@ fn asks(world: &World) -> Vec<(usize, BTreeMap<usize, LockMode>)> {
     asks
 }
 
-/// Every state that three sessions can bring two locks into within eight steps, in all modes, alone and in sets: who holds
-/// and who waits is as the world has it, and exactly those waits are refused that could never end.
+/// In every state that three sessions and two locks can reach within eight steps, in all modes and
+/// with sets, holders and waiters match the oracle, and exactly the waits that could never end are
+/// rejected.
 #[test]
 fn every_small_world_goes_as_it_should() {
     let first = Pair::founded(SESSIONS);
@@ -378,7 +381,8 @@ fn every_small_world_goes_as_it_should() {
     assert!(6_000 < seen.len() && answers.len() == 4, "{} worlds, {answers:?}", seen.len());
 }
 
-/// Random worlds of up to six sessions and four locks, with several claims of one session at one lock: the same.
+/// The same check on random states of up to six sessions and four locks, with several claims of one
+/// session on one lock.
 #[test]
 fn random_worlds_go_as_they_should() {
     let mut answers: BTreeMap<Answer, u64> = BTreeMap::new();
@@ -394,7 +398,7 @@ fn random_worlds_go_as_they_should() {
             } else {
                 let as_set = random.percent(25);
                 let many = if as_set { 1 + random.index(3) } else { 1 };
-                // One kind for each lock most of the time, so that claims meet.
+                // Usually use one kind per lock, so that claims contend.
                 let mut mode = |lock: usize| {
                     let permits = if random.percent(90) { lock % 3 == 2 } else { lock % 3 != 2 };
                     MODES[random.index(2) + if permits { 2 } else { 0 }]

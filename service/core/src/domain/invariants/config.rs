@@ -1,4 +1,4 @@
-//! Config keys, their versions, and the indexes of what is kept of them.
+//! Invariants of config keys, their versions and the history indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,7 @@ fn check_chain(compacted: Revision, config: &ConfigRef, versions: &Versions, fin
     }
 }
 
-/// What the kept versions say that they superseded.
+/// Derives the expected `Superseded` rows from the retained versions.
 fn superseded_by(state: &State) -> BTreeMap<(Revision, ConfigRef), Superseded> {
     let mut found = BTreeMap::new();
     for (config, versions) in &state.versions {
@@ -137,7 +137,8 @@ fn check_prunable(state: &State, findings: &mut Findings) {
         let head = state.heads.get(config).filter(|head| head.create_revision < *by);
         let right = match head {
             Some(head) => prunable == (*by <= head.window),
-            // Of a life that is over, what its window left out depends on what the settings were then.
+            // For a deleted key, the versions that left its window depend on the settings at that
+            // time.
             None => prunable || !superseded.by_delete,
         };
         findings

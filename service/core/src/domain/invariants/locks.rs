@@ -1,4 +1,4 @@
-//! Locks, their places and their claims.
+//! Invariants of locks, their holders and queues, and their claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -148,7 +148,7 @@ fn check_reach(state: &State, findings: &mut Findings) {
     }
 }
 
-/// The claim that is the first of a lock's queue, with its mode, if it fits beside the holders.
+/// Returns the head of a lock's queue if it is compatible with the holders.
 fn head_that_fits<'s>(state: &'s State, lock_ref: &LockRef) -> Option<(ClaimRef, &'s Claim)> {
     let lock = state.locks.get(lock_ref)?;
     let from = (lock_ref.clone(), Revision::ZERO);
@@ -233,7 +233,7 @@ fn check_tokens(state: &State, findings: &mut Findings) {
         findings.expect(token.revision() <= state.meta.revision, Invariant::TokenWithinRevision, || {
             format!("{claim_ref:?} has token {token}, the store is at {}", state.meta.revision)
         });
-        // A tombstone and a live claim of one id are another finding.
+        // A tombstone and a live claim with the same id are a different violation.
         let other = seen.insert(token, claim_ref).filter(|other| *other != claim_ref);
         findings.expect(other.is_none(), Invariant::TokenUnique, || {
             format!("{claim_ref:?} and {other:?} have token {token}")

@@ -1,4 +1,4 @@
-//! Sessions, what they own, and what is remembered of the ended.
+//! Invariants of sessions, the items that they own, and tombstones.
 
 use std::collections::BTreeSet;
 
@@ -72,7 +72,7 @@ fn check_own_sessions(state: &State, findings: &mut Findings) {
         });
     }
     for (claim_ref, claim) in &state.claims {
-        // A session that is not live is another finding.
+        // A session that is not live is a different violation.
         let Some(session) = state.sessions.get(&claim.session) else { continue };
         let made_it = session.made_by.as_ref() == Some(claim_ref);
         findings.expect(claim.own_ttl_ms.is_none() || made_it, Invariant::OwnSession, || {
@@ -156,7 +156,7 @@ fn check_ages(state: &State, findings: &mut Findings) {
     }
 }
 
-/// What should age and does not.
+/// Describes the items that are missing from the age index.
 fn unaged(state: &State) -> Vec<String> {
     let mut session_claims: BTreeSet<&SessionId> = BTreeSet::new();
     let mut claims: BTreeSet<&ClaimRef> = BTreeSet::new();

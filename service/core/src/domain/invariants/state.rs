@@ -30,12 +30,12 @@ pub(super) struct State {
     pub(super) meta: Meta,
     pub(super) namespaces: BTreeMap<NamespaceName, Namespace>,
     pub(super) sessions: BTreeMap<SessionId, Session>,
-    /// Those of the sessions' own rows and of the groups.
+    /// The claims of sessions, both inline and in groups.
     pub(super) session_claims: BTreeSet<(SessionId, ClaimRef)>,
     pub(super) session_groups: Vec<SessionGroup>,
     pub(super) session_tombstones: BTreeMap<SessionId, SessionTombstone>,
     pub(super) locks: BTreeMap<LockRef, Lock>,
-    /// Those of the locks' own rows and those with rows of their own.
+    /// The holders of locks, both inline and in rows of their own.
     pub(super) holders: BTreeMap<(LockRef, FencingToken), ClaimId>,
     pub(super) holder_rows: BTreeSet<(LockRef, FencingToken)>,
     pub(super) queues: BTreeMap<(LockRef, Revision), ClaimId>,
@@ -66,7 +66,7 @@ pub(super) struct SessionGroup {
 }
 
 impl State {
-    /// Reads everything; rows that cannot be read are findings and left out.
+    /// Reads all tables. An unreadable row is recorded as a violation and skipped.
     pub(super) fn read(tables: &impl Tables, findings: &mut Findings) -> Self {
         let mut state = Self::default();
         for table in Table::ALL {
@@ -183,13 +183,13 @@ impl State {
         Ok(())
     }
 
-    /// How many rows of a place table a lock has.
+    /// Counts the holder or queue rows of a lock.
     pub(super) fn rows_of<N: Ord>(places: &BTreeMap<(LockRef, N), ClaimId>, lock: &LockRef) -> u64 {
         places.keys().filter(|(of, _)| of == lock).count() as u64
     }
 }
 
-/// A row with its place.
+/// An undecoded row with its table and key.
 struct Opened<'r> {
     table: Table,
     key: &'r [u8],

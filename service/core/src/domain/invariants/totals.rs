@@ -1,4 +1,4 @@
-//! Counters, bounds, and what every row has in common.
+//! Invariants of counters and limits, and those that apply to every row.
 
 use std::collections::BTreeMap;
 
@@ -120,7 +120,7 @@ fn check_bounds(state: &State, findings: &mut Findings) {
     }
 }
 
-/// Every revision in the state that is no token.
+/// Returns every revision in the state, except tokens.
 fn revisions(state: &State) -> Vec<(Revision, String)> {
     let mut found = Vec::new();
     for (name, namespace) in &state.namespaces {
@@ -169,7 +169,7 @@ fn revisions(state: &State) -> Vec<(Revision, String)> {
     found
 }
 
-/// Every time in the state that is in the past.
+/// Returns every timestamp in the state that must not be in the future.
 fn times(state: &State) -> Vec<(LogTime, String)> {
     let mut found = Vec::new();
     for (id, session) in &state.sessions {

@@ -1,4 +1,4 @@
-//! Claims: taken, replayed, released, forced, and what each leaves behind.
+//! Tests of acquiring, retrying, releasing and force-releasing claims, and of their tombstones.
 
 use super::{
     QUEUE, Store, acquire, claim_ref, create, default_ns, end, grants, id, lock_ref, ns, queue, queue_own,

@@ -1,4 +1,4 @@
-//! What an `Expire` entry ends, and when it is void.
+//! Tests of `Expire` entries, including void ones.
 
 use super::{
     Store, create, create_delayed, expire, grants, id, leader, queue, queue_own, rev, session_ref, try_lock,

@@ -1,5 +1,5 @@
-//! The bytes that disks and logs hold, pinned in `format_1.txt`. Whoever changes a line there decides to change a format,
-//! and then owes a new format number and a reader of this one.
+//! The stored and logged bytes, pinned in `format_1.txt`. Changing a line there changes a format,
+//! which needs a new format number and a reader for the old one.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -539,7 +539,7 @@ fn add_records(lines: &mut Lines) {
     lines.record("removed-node", Table::RemovedNode, &RemovedNode { revision: rev(300) });
 }
 
-/// What the log of events keeps.
+/// The changes that the event log stores.
 fn logged_changes() -> [(&'static str, Change); 8] {
     let (claim, session) = (claim_ref("a/lock", "x"), id("s"));
     [

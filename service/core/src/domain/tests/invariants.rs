@@ -27,7 +27,7 @@ use crate::domain::{
 };
 use crate::{LockName, LogTime, NodeId};
 
-/// Rows that a test writes as it likes.
+/// Tables whose rows a test writes directly.
 struct Rows(MemoryTables);
 
 impl Rows {

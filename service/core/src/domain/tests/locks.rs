@@ -1,4 +1,4 @@
-//! Locks: queues, lock delays and what an idle lock remembers.
+//! Tests of lock queues, lock delays and idle locks.
 
 use super::{
     Store, claim_ref, create_delayed, end, expire, grants, lock_ref, queue, release, rev, token, try_lock,

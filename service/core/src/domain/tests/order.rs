@@ -1,4 +1,5 @@
-//! What the order of entries alone decides: not batch borders, not restarts, not what a machine had cached.
+//! Tests that results depend only on the order of entries, not on batch boundaries, restarts or
+//! caches.
 
 use proptest::prelude::*;
 
@@ -21,7 +22,7 @@ struct Step {
     reloads: bool,
 }
 
-/// Settings so small that every bound is met.
+/// Settings so small that every limit is reached.
 fn tight() -> Settings {
     Settings {
         sessions_max: 6,
@@ -87,7 +88,8 @@ fn commands() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// A command, or one that is made of what the state holds when its turn comes: random names and revisions seldom meet.
+/// A fixed command, or one that is derived from the state when it is applied, because random names
+/// and revisions seldom match.
 #[derive(Debug, Clone)]
 enum Plan {
     Given(Command),
@@ -257,12 +259,13 @@ fn a_config_write_reads_and_writes_few_rows() {
     let proposal = store.proposal(super::put("k", "two"), None);
     let mut batch = store.machine.batch(&counted);
     assert!(batch.apply(leader(), &proposal).unwrap().outcome.is_ok());
-    // Where the store stands, the key's head, the version, the change for those who watch, and what it superseded.
+    // The metadata, the key's head, the version, the change row for watches, and the superseded
+    // row.
     assert_eq!(batch.finish().len(), 5);
     assert_eq!((counted.gets.get(), counted.scans.get()), (2, 0));
 }
 
-/// Counts what is read.
+/// Tables that count their reads.
 struct Counted<'a> {
     tables: &'a MemoryTables,
     gets: std::cell::Cell<u32>,

@@ -1,4 +1,4 @@
-//! What is kept of the past, what goes, and what belongs to sessions.
+//! Tests of history retention, compaction, and keys that belong to sessions.
 
 use super::{Store, config_key, default_ns, end, expire, id, ns, put, rev, try_own};
 use crate::domain::{
@@ -7,7 +7,7 @@ use crate::domain::{
 };
 use crate::{LogTime, Revision};
 
-/// Two versions of a key whatever their age, and everything for a second.
+/// Retains two versions of a key regardless of age, and all versions for a second.
 fn small() -> Settings {
     Settings { history_versions: 2, history_ms: 1_000, ..Settings::default() }
 }
@@ -33,7 +33,8 @@ fn rollback(key: &str, to: u64) -> Command {
     })
 }
 
-/// What a leader would compact now, in one slice of so many rows: how many went, and whether more is left.
+/// Runs one due compaction batch of at most `rows` rows. Returns the deleted rows, the compacted
+/// revision, and whether more is left.
 fn compact(store: &mut Store, rows: u64) -> (u64, u64, bool) {
     let due = store.view().compaction_due(LogTime::from_ms(store.now_ms)).unwrap();
     let Some(due) = due else { return (0, compacted(store), false) };

@@ -1,4 +1,4 @@
-//! Idempotency records: answered, refused, and dropped within their bounds.
+//! Tests of idempotency records: retries, key reuse and retention.
 
 use super::{Store, create, end, put, put_if, rev, scope, try_lock};
 use crate::domain::{
@@ -121,7 +121,7 @@ fn an_answer_that_is_too_large_is_not_kept() {
         token: super::token(1),
         held_ms: 0,
     };
-    // No answer of this version is that large, so the record is made by the step itself.
+    // No outcome of this version is that large, so the test stores the record directly.
     let tables = store.tables.clone();
     let mut batch = store.machine.batch(&tables);
     {

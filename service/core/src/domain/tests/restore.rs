@@ -1,4 +1,4 @@
-//! What a restore ends, and what it keeps.
+//! Tests of the state that a restore ends and keeps.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ fn lineage() -> Lineage {
     Lineage { cluster_id: "restored".to_owned(), history_id: 8, revision: rev(FIRST), member }
 }
 
-/// Restores the store where it is, and returns how many slices that took.
+/// Restores the store in place, and returns the number of batches.
 fn restore(store: &mut Store) -> usize {
     for slice in 1.. {
         let mut batch = store.machine.batch(&store.tables);

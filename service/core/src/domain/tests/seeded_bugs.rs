@@ -1,4 +1,5 @@
-//! Each planted defect does what it says, so that the checkers have something to find.
+//! Tests that each seeded bug has its documented effect, so that the checkers have something to
+//! find.
 
 use super::{
     Store, claim_ref, create, expire, grants, id, leader, put, queue, release, rev, scope, session_ref,

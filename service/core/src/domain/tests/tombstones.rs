@@ -1,4 +1,4 @@
-//! Ended ids: remembered, and forgotten within their bounds.
+//! Tests of tombstones and their retention limits.
 
 use super::{Store, claim_ref, create, end, id, put, release, rev, try_lock, try_own};
 use crate::domain::{ClaimState, EndReason, Rejection, Settings, Success};

@@ -1,4 +1,4 @@
-//! Views: what answers read from the tables.
+//! Tests of the read views.
 
 use std::collections::BTreeSet;
 

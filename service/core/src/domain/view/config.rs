@@ -10,7 +10,7 @@ use crate::domain::{Fault, Table, Tables, key, record};
 use crate::limits::{PAGE_ROWS_MAX, PAGE_VALUE_BYTES_MAX};
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
 
-/// A config value with what is known of it.
+/// A config value with its metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigItem {
     /// Its key.
@@ -19,7 +19,7 @@ pub struct ConfigItem {
     pub value: Bytes,
     /// Their media type.
     pub content_type: String,
-    /// When the key was created, this time.
+    /// The revision at which the key was last created.
     pub create_revision: Revision,
     /// This version's write.
     pub mod_revision: Revision,
@@ -27,18 +27,18 @@ pub struct ConfigItem {
     pub version: u64,
     /// The session whose end deletes the key; none for a key that stays.
     pub session: Option<SessionId>,
-    /// Who manages the key; empty for nobody.
+    /// The manager of the key; empty if it has none.
     pub managed_by: String,
 }
 
-/// What a key had at a revision.
+/// The state of a key at a revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigAt {
     /// This value.
     Item(ConfigItem),
-    /// None: it did not exist, or only in an earlier namespace of that name.
+    /// The key did not exist, or only in an earlier namespace of that name.
     Absent,
-    /// That is not known any more.
+    /// The revision is compacted.
     Compacted,
 }
 
@@ -49,11 +49,11 @@ pub struct ConfigEntry {
     pub key: ConfigKey,
     /// The bytes, when the list has values.
     pub value: Option<Bytes>,
-    /// How many bytes the value has.
+    /// The size of the value.
     pub value_bytes: u64,
     /// Their media type.
     pub content_type: String,
-    /// When the key was created, this time.
+    /// The revision at which the key was last created.
     pub create_revision: Revision,
     /// This version's write.
     pub mod_revision: Revision,
@@ -61,24 +61,24 @@ pub struct ConfigEntry {
     pub version: u64,
     /// The session whose end deletes the key; none for a key that stays.
     pub session: Option<SessionId>,
-    /// Who manages the key; empty for nobody.
+    /// The manager of the key; empty if it has none.
     pub managed_by: String,
 }
 
-/// What a list of config keys shall have.
+/// The parameters of a listing of config keys.
 #[derive(Debug, Clone, Copy)]
 pub struct ConfigQuery<'q> {
     /// The namespace.
     pub namespace: &'q NamespaceName,
-    /// What the keys begin with; may be empty.
+    /// The key prefix; may be empty.
     pub prefix: &'q str,
-    /// The last key of the part before.
+    /// The last key of the previous page.
     pub after: Option<&'q ConfigKey>,
-    /// Keys at most.
+    /// Maximum number of keys.
     pub limit: usize,
     /// The revision to read at; none for the newest.
     pub at: Option<Revision>,
-    /// Whether the values come along.
+    /// Whether to include the values.
     pub with_values: bool,
 }
 
@@ -99,10 +99,11 @@ impl<T: Tables> View<'_, T> {
         }
     }
 
-    /// What a key had at a revision, which is not in the future. `compacted` is the store's `compacted_revision`.
+    /// Reads a key at a revision that is not in the future. `compacted` is the store's
+    /// `compacted_revision`.
     ///
-    /// What is left of a key is its newest part without holes, so a version that is found is the right one even below that
-    /// revision; only where none is found there, one may have been dropped.
+    /// The retained versions of a key are its newest ones, without gaps, so a version that is found
+    /// is correct even below `compacted`. Only if none is found there may one have been compacted.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -163,8 +164,9 @@ impl<T: Tables> View<'_, T> {
         }
     }
 
-    /// The keys of a namespace, by key; `at` must not be below the store's `compacted_revision`. A part ends early when its values are too large together or when too many keys
-    /// that did not exist at the revision lie in the way; `next` says where to go on.
+    /// Lists the keys of a namespace in order. `at` must not be below the store's
+    /// `compacted_revision`. A page ends early if its values are too large in total, or if it had
+    /// to skip too many keys that did not exist at the revision; `next` continues it.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -224,7 +226,8 @@ impl<T: Tables> View<'_, T> {
         Ok(Page { items: page.entries, next: None })
     }
 
-    /// Two seeks a key: one to find it, one to its version at the revision.
+    /// Lists at an earlier revision, with two seeks per key: one to find the key, and one for its
+    /// version.
     fn config_list_at(
         &self,
         query: &ConfigQuery<'_>,
@@ -307,12 +310,12 @@ pub(super) fn item_of(key: &ConfigKey, mod_revision: Revision, version: ConfigVe
     }
 }
 
-/// A page of keys that grows.
+/// Accumulates a page of keys.
 #[derive(Debug, Default)]
 struct EntryPage {
     entries: Vec<ConfigEntry>,
     value_bytes: usize,
-    /// The last key that was looked at, listed or not.
+    /// The last scanned key, whether or not it was listed.
     passed: Option<ConfigKey>,
 }
 

@@ -1,4 +1,4 @@
-//! The versions of one config key, and what of all versions may go.
+//! Reads of a config key's versions, and the check whether compaction is due.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ use crate::{ConfigKey, LogTime, NamespaceName, Revision};
 pub enum ConfigVersionView {
     /// A write.
     Put {
-        /// What was written.
+        /// The written item.
         item: ConfigItem,
         /// How long ago, in replicated milliseconds.
         age_ms: u64,
@@ -32,12 +32,12 @@ pub enum ConfigVersionView {
     },
 }
 
-/// A part of the versions of a key.
+/// A page of the versions of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigHistory {
     /// The versions, the newest first.
     pub versions: Vec<ConfigVersionView>,
-    /// Where to go on: what to give as `before` for the next part. None at the end.
+    /// The value to pass as `before` for the next page; `None` at the end.
     pub next: Option<Revision>,
 }
 
@@ -103,7 +103,8 @@ impl<T: Tables> View<'_, T> {
         .transpose()
     }
 
-    /// What a leader whose replicated clock shows `now` should compact; none while nothing may go.
+    /// Returns the compaction that a leader should propose at the replicated time `now`, if one is
+    /// due.
     ///
     /// # Errors
     /// As [`View::meta`].

@@ -18,48 +18,48 @@ use crate::domain::{
 use crate::limits::{HOLDERS_SHOWN_MAX, PAGE_ROWS_MAX};
 use crate::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId};
 
-/// What is known of a claim.
+/// The state of a claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimState {
     /// It holds its lock.
     Held {
         /// Its session.
         session: SessionId,
-        /// How it takes the lock.
+        /// The lock mode.
         mode: LockMode,
-        /// Its label, for people.
+        /// Its label.
         label: String,
         /// The grant's token.
         token: FencingToken,
-        /// How long it holds, in replicated milliseconds.
+        /// The time since the grant, in replicated milliseconds.
         held_ms: u64,
     },
     /// It waits.
     Queued {
         /// Its session.
         session: SessionId,
-        /// How it takes the lock.
+        /// The lock mode.
         mode: LockMode,
-        /// Its label, for people.
+        /// Its label.
         label: String,
         /// The revision that queued it.
         enqueued: Revision,
         /// Claims before it in the queue, not counting holders.
         position: u64,
-        /// Who holds the lock, the first few.
+        /// The first few holders of the lock.
         holders: Vec<Holder>,
-        /// How long it waits, in replicated milliseconds.
+        /// The time since it was queued, in replicated milliseconds.
         waited_ms: u64,
         /// How long a request waits for it, in milliseconds.
         wait_ms: u64,
-        /// Whether it waits on without a request.
+        /// Whether it stays queued while no request is waiting.
         keep_waiting: bool,
     },
-    /// It is over.
+    /// It has ended.
     Ended {
         /// Its session; none when it was never seen.
         session: Option<SessionId>,
-        /// Why.
+        /// The reason.
         reason: EndReason,
         /// The token it had, if it was ever held.
         token: Option<FencingToken>,
@@ -68,16 +68,16 @@ pub enum ClaimState {
     },
 }
 
-/// What is known of a lock set.
+/// The state of a lock set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockSetState {
     /// It holds all its locks.
     Held {
         /// Its session.
         session: SessionId,
-        /// Its label, for people.
+        /// Its label.
         label: String,
-        /// Its locks, and how it takes each.
+        /// Its locks, each with its mode.
         locks: BTreeMap<LockName, LockMode>,
         /// The token of each lock's grant.
         tokens: BTreeMap<LockName, FencingToken>,
@@ -86,23 +86,23 @@ pub enum LockSetState {
     Queued {
         /// Its session.
         session: SessionId,
-        /// Its label, for people.
+        /// Its label.
         label: String,
-        /// Its locks, and how it takes each.
+        /// Its locks, each with its mode.
         locks: BTreeMap<LockName, LockMode>,
         /// The revision that queued it.
         enqueued: Revision,
         /// Claims before it in the queue of each lock, not counting holders.
         positions: BTreeMap<LockName, u64>,
     },
-    /// It is over.
+    /// It has ended.
     Ended {
-        /// Why.
+        /// The reason.
         reason: EndReason,
     },
 }
 
-/// What the leader of an election published.
+/// The value that the leader of an election published.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectionValueView {
     /// The leader's token.
@@ -115,20 +115,21 @@ pub struct ElectionValueView {
     pub revision: Revision,
 }
 
-/// A lock with those who use it. A lock that was never used is free, with nobody in it and a token of 0.
+/// A lock with its holders and waiters. A lock that was never used is free and has token 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockView {
-    /// How it is held, with the permits of all holders together; none while nobody holds it.
+    /// The mode in which it is held, with the permits of all holders summed; `None` without
+    /// holders.
     pub mode: Option<LockMode>,
-    /// Who holds it.
+    /// The holders.
     pub holders: Vec<Holder>,
-    /// How many wait.
+    /// Number of waiters.
     pub queued: u64,
-    /// The first who wait.
+    /// The first waiters.
     pub queue: Vec<Waiter>,
     /// The newest grant since the namespace was created; 0 when it was never granted or is forgotten.
     pub last_token: FencingToken,
-    /// How long a lock delay keeps it closed, in replicated milliseconds; 0 when none does.
+    /// The remaining lock delay, in replicated milliseconds; 0 without one.
     pub delay_remaining_ms: u64,
 }
 
@@ -139,15 +140,15 @@ pub struct Waiter {
     pub claim: ClaimId,
     /// Its session.
     pub session: SessionId,
-    /// The session's name, for people.
+    /// The session's name.
     pub session_name: String,
-    /// How it takes the lock.
+    /// The lock mode.
     pub mode: LockMode,
-    /// The claim's label, for people.
+    /// The claim's label.
     pub label: String,
     /// The revision that queued it.
     pub enqueued: Revision,
-    /// How long it waits, in replicated milliseconds.
+    /// The time since it was queued, in replicated milliseconds.
     pub waited_ms: u64,
 }
 
@@ -156,18 +157,18 @@ pub struct Waiter {
 pub struct LockSummary {
     /// Its name.
     pub lock: LockName,
-    /// How many hold it.
+    /// Number of holders.
     pub holders: u64,
-    /// How many wait.
+    /// Number of waiters.
     pub queued: u64,
     /// The newest grant; 0 when there was none.
     pub last_token: FencingToken,
-    /// How long a lock delay keeps it closed, in replicated milliseconds; 0 when none does.
+    /// The remaining lock delay, in replicated milliseconds; 0 without one.
     pub delay_remaining_ms: u64,
 }
 
 impl<T: Tables> View<'_, T> {
-    /// What is known of a claim. What ended is known longer than its namespace.
+    /// Reads a live claim or its tombstone. A tombstone outlives its namespace.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -204,7 +205,7 @@ impl<T: Tables> View<'_, T> {
         }))
     }
 
-    /// What is known of a lock set.
+    /// Reads a live lock set or its tombstone.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -251,7 +252,7 @@ impl<T: Tables> View<'_, T> {
         }))
     }
 
-    /// What the leader of an election published; none when nobody leads it, or its leader published nothing.
+    /// Reads the value of an election; `None` if it has no leader or the leader published none.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -265,7 +266,7 @@ impl<T: Tables> View<'_, T> {
         }))
     }
 
-    /// A lock, with up to `queue_limit` of those who wait.
+    /// Reads a lock with up to `queue_limit` waiters.
     ///
     /// # Errors
     /// As [`View::meta`].
@@ -301,7 +302,8 @@ impl<T: Tables> View<'_, T> {
         limit: usize,
         meta: &Meta,
     ) -> Result<Vec<Waiter>, Fault> {
-        // No scan looks for more than there are, and so passes no rows that were deleted behind the last.
+        // Limit the scan to the known number of rows, so that it need not skip deleted rows after
+        // the last.
         let limit = usize::try_from(lock.queued).unwrap_or(limit).min(limit);
         let mut queue = Vec::new();
         for (key, value) in record::rows(self.0, Table::Queue, &lock.queue_range(lock_ref), limit)? {

@@ -1,4 +1,4 @@
-//! What happened since a revision, read back from the tables for those who watch.
+//! Reads the events after a revision from the tables, for watches.
 
 use super::View;
 use super::config::item_of;
@@ -9,12 +9,12 @@ use crate::domain::{Change, Event, Fault, Table, Tables, key, record};
 use crate::limits::{WATCH_BYTES_MAX, WATCH_ROWS_MAX};
 use crate::{ConfigKey, NamespaceName, Revision};
 
-/// A part of what happened, whole revisions only.
+/// A page of events, in whole revisions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventPage {
-    /// What happened, in the order of revisions.
+    /// The events, in revision order.
     pub events: Vec<Event>,
-    /// Everything up to this revision was looked at. At the end of what there is, the store's revision.
+    /// The revision up to which the tables were scanned; the store's revision on the last page.
     pub seen: Revision,
 }
 
@@ -68,7 +68,8 @@ impl<T: Tables> View<'_, T> {
         })
     }
 
-    /// Rows of a table that is ordered by revision, up to the bounds and then to the end of the revision that they fall in.
+    /// Scans a table that is ordered by revision until the page limits are reached, and then to the
+    /// end of that revision.
     fn event_page(
         &self,
         table: Table,

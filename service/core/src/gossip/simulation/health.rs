@@ -1,50 +1,52 @@
-//! How well nodes judge each other's health, in quiet times and when hosts stop, restart and are cut off.
+//! Measures failure detection: without faults, and when hosts stop, restart and are partitioned.
 
 use crate::Random;
 use crate::gossip::simulation::network::{Happening, Network};
 use crate::gossip::{ROUND_MS, Settings, Status};
 
-/// Time to get acquainted, and to learn what is usual.
+/// Time for the nodes to discover each other and learn the heartbeat intervals.
 const WARM_UP_MS: u64 = 30_000;
-/// Time without faults before each round of them, summed over all nodes: in it every suspicion is a false one.
+/// Fault-free time before each round of faults, summed over all nodes. Every suspicion in it is
+/// false.
 const QUIET_NODE_MS: u64 = 3_600_000;
-/// How long a network stays cut in halves: each holds the other for dead long before.
+/// Duration of a partition, long enough for each half to consider the other dead.
 const CUT_MS: u64 = 30_000;
-/// Nothing takes longer; what does has failed.
+/// Time after which a detection counts as failed.
 const PATIENCE_MS: u64 = 120_000;
 
-/// What is simulated.
+/// The parameters of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HealthCase {
-    /// How many nodes, which at first know only the address of one of them.
+    /// Number of nodes. At first they know only the address of one.
     pub nodes: usize,
-    /// How many of a hundred datagrams are lost.
+    /// The percentage of lost datagrams.
     pub loss_percent: u64,
-    /// How often a host stops and restarts, and half of them are cut off and come back.
+    /// Number of fault rounds. In each, a host stops and restarts, and the network is partitioned
+    /// and healed.
     pub faults: usize,
-    /// What decides about all that is random.
+    /// The seed of all randomness.
     pub seed: u64,
 }
 
-/// How nodes judged each other.
+/// The measured accuracy and speed of failure detection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HealthReport {
     /// Time without faults, summed over all nodes.
     pub quiet_node_ms: u64,
-    /// How often a node suspected another one in them.
+    /// Number of suspicions during that time.
     pub false_suspicions: usize,
-    /// How often it held another one for dead.
+    /// Number of times that a node was considered dead during that time.
     pub false_deaths: usize,
-    /// How long it took from a host's stop until all others held its node for dead, each time in milliseconds.
+    /// For each stop of a host, the milliseconds until all others considered it dead.
     pub stops_ms: Vec<u64>,
-    /// From a host's restart until all others held its node for alive, and it them.
+    /// For each restart, the milliseconds until it and all others considered each other alive.
     pub restarts_ms: Vec<u64>,
-    /// From the end of a partition in two halves until all held all for alive.
+    /// For each healed partition, the milliseconds until all nodes considered each other alive.
     pub healings_ms: Vec<u64>,
 }
 
 impl HealthReport {
-    /// False suspicions in an hour of one node.
+    /// Returns the false suspicions per node-hour.
     #[must_use]
     pub fn false_suspicions_per_node_hour(&self) -> f64 {
         self.false_suspicions as f64 * 3_600_000.0 / self.quiet_node_ms as f64
@@ -76,7 +78,7 @@ pub fn observe(case: &HealthCase) -> HealthReport {
     report
 }
 
-/// Lets time pass without faults, and counts whoever is suspected nevertheless.
+/// Runs without faults, and counts the false suspicions and deaths.
 fn rest(network: &mut Network, report: &mut HealthReport) {
     let nodes = network.hosts().len() as u64;
     let quiet_ms = QUIET_NODE_MS / nodes;
@@ -90,7 +92,7 @@ fn rest(network: &mut Network, report: &mut HealthReport) {
     report.quiet_node_ms += nodes * quiet_ms;
 }
 
-/// Waits for this, and says how long that took.
+/// Runs until `seen` holds, and returns the elapsed time.
 fn wait(network: &mut Network, seen: impl Fn(&Network) -> bool) -> Option<u64> {
     let begun_ms = network.now_ms();
     while !seen(network) {

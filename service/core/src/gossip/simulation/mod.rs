@@ -1,8 +1,8 @@
-//! Whole clusters of [`Gossip`](crate::gossip::Gossip) in one thread, measured: how news spreads, and how well nodes judge
-//! each other's health.
+//! Simulates whole clusters of [`Gossip`](crate::gossip::Gossip) in one thread, to measure
+//! dissemination and failure detection.
 //!
-//! The state machines are those of real nodes. Clock, network and randomness are made here, so that a seed means the same
-//! run everywhere, and an hour takes seconds.
+//! The state machines are the production ones. Clock, network and randomness are simulated, so a
+//! seed gives the same run everywhere and an hour takes seconds.
 
 mod health;
 mod network;

@@ -1,4 +1,4 @@
-//! A network that loses, delays and cuts, and the hosts on it.
+//! A simulated network with loss, latency and partitions, and the hosts on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,13 +10,14 @@ use crate::gossip::{
 };
 use crate::{NodeId, Random, Term};
 
-/// The longest way of a datagram, in milliseconds: between zones of one region.
+/// The highest one-way latency in milliseconds, as between the zones of one region.
 const LATENCY_MS_MAX: u64 = 10;
-/// A stream is opened first, and so takes more than one way.
+/// A stream takes this many one-way trips, because of the TCP handshake.
 const STREAM_WAYS: u64 = 3;
-/// A packet of a stream is not lost, but comes this much later (RFC 6298, with the timer that Linux uses).
+/// A lost packet of a stream is retransmitted after this delay (RFC 6298, with the timer that Linux
+/// uses).
 const RETRANSMISSION_MS: u64 = 200;
-/// Where every host gossips.
+/// The gossip port of every host.
 const PORT: u16 = 7702;
 /// The first host's address, 10.0.0.0.
 const FIRST_ADDRESS: u32 = 0x0a00_0000;
@@ -25,13 +26,13 @@ const FIRST_ADDRESS: u32 = 0x0a00_0000;
 #[derive(Debug)]
 pub struct Network {
     hosts: Vec<Host>,
-    /// The ways, from one host to another, on which nothing arrives.
+    /// The blocked directed links, as (from, to).
     cuts: BTreeSet<(usize, usize)>,
     settings: Settings,
     loss_percent: u64,
     random: Random,
     now_ms: u64,
-    /// What is to happen, in order; the second number keeps what happens at the same time apart.
+    /// The scheduled events, by time and then by a sequence number.
     agenda: BTreeMap<(u64, u64), Event>,
     planned: u64,
 }
@@ -40,7 +41,7 @@ pub struct Network {
 struct Host {
     gossip: Gossip,
     is_up: bool,
-    /// How often it was started: a round of an earlier life is void.
+    /// Number of restarts. Rounds scheduled by an earlier process are ignored.
     life: u64,
 }
 
@@ -56,34 +57,34 @@ enum Way {
     Stream,
 }
 
-/// What an observer of the network sees.
+/// An event that an observer of the network sees.
 #[derive(Debug)]
 pub enum Happening<'a> {
     /// A message left its sender, whether or not it will arrive.
     Sent {
         /// The sender.
         from: usize,
-        /// Whom it is for.
+        /// The recipient.
         to: usize,
-        /// What it says.
+        /// The message.
         message: &'a Message,
     },
     /// A message reached a running node.
     Arrived {
         /// The sender.
         from: usize,
-        /// Whom it reached.
+        /// The recipient.
         to: usize,
-        /// What it says.
+        /// The message.
         message: &'a Message,
     },
-    /// A node holds another one for something else from here on.
+    /// A node's view of another node's status changed.
     Judged {
-        /// Who judges.
+        /// The observing host.
         observer: usize,
-        /// Whom.
+        /// The observed host.
         subject: usize,
-        /// As what.
+        /// The new status.
         status: Status,
     },
 }
@@ -120,7 +121,7 @@ impl Network {
         for (host, its) in network.hosts.iter_mut().enumerate() {
             let body = Body::Delta { statements: statements.clone(), wanted: Digest::default() };
             let from = node((host + 1) % nodes);
-            // It meets everybody, and has nothing to send.
+            // The node learns of all others, and has nothing to send.
             let _ = its.gossip.handle_stream(Message { from, to: Some(node(host)), body }, 0);
             its.gossip.set_seeds([]);
         }
@@ -129,7 +130,7 @@ impl Network {
 
     fn new_node(&mut self, host: usize) -> Gossip {
         let random = Random::new(self.random.next_u64());
-        // The first life must have a generation too.
+        // A generation must be above 0, also at time 0.
         let generation = self.now_ms + 1;
         let record = record(host, Term(0));
         let mut gossip = Gossip::new(node(host), generation, record, self.settings, random, self.now_ms);
@@ -205,7 +206,7 @@ impl Network {
         }
     }
 
-    /// How long a message is under way; none if it is lost.
+    /// Returns the latency of a message, or `None` if it is lost.
     fn delay_ms(&mut self, way: Way) -> Option<u64> {
         let latency_ms = 1 + self.random.below(LATENCY_MS_MAX);
         match way {
@@ -220,13 +221,13 @@ impl Network {
         }
     }
 
-    /// Lets a node enter a term: that is news for all others.
+    /// Moves a node to a new term, which is an update for all others.
     pub fn enter_term(&mut self, host: usize, term: Term, observe: &mut impl FnMut(&Happening<'_>)) {
         let outputs = self.hosts[host].gossip.publish(record(host, term));
         self.act(host, outputs, observe);
     }
 
-    /// Stops a host without a word.
+    /// Stops a host abruptly.
     pub fn stop(&mut self, host: usize) {
         self.hosts[host].is_up = false;
     }
@@ -239,13 +240,13 @@ impl Network {
         self.plan_first_round(host);
     }
 
-    /// Cuts the ways from one host to another for which this holds. Each way is cut alone.
+    /// Blocks the directed links for which `is_cut(from, to)` holds.
     pub fn cut(&mut self, is_cut: impl Fn(usize, usize) -> bool) {
         let ways = self.hosts().flat_map(|from| self.hosts().map(move |to| (from, to)));
         self.cuts = ways.filter(|(from, to)| is_cut(*from, *to)).collect();
     }
 
-    /// Lets everything arrive again.
+    /// Unblocks all links.
     pub fn heal(&mut self) {
         self.cuts.clear();
     }
@@ -273,14 +274,14 @@ impl Network {
         &self.hosts[host].gossip
     }
 
-    /// Whether the nodes of all other running hosts hold the node of this one for that.
+    /// Returns whether all other running hosts see `subject` with this status.
     #[must_use]
     pub fn all_say(&self, subject: usize, status: Status) -> bool {
         let mut observers = self.hosts.iter().enumerate().filter(|(host, its)| its.is_up && *host != subject);
         observers.all(|(_, its)| its.gossip.health.status(node(subject)) == Some(status))
     }
 
-    /// Whether all nodes hold all others for alive.
+    /// Returns whether all nodes consider all others alive.
     #[must_use]
     pub fn all_are_alive(&self) -> bool {
         self.hosts().all(|host| self.all_say(host, Status::Alive))

@@ -1,48 +1,49 @@
-//! How a change of one node's record reaches all others, by each way of gossip.
+//! Measures how an update of one node's record reaches all others, for each dissemination strategy.
 
 use crate::Term;
 use crate::gossip::rumor_mongering::ceil_log2;
 use crate::gossip::simulation::network::{Happening, Network, node};
 use crate::gossip::{Body, ROUND_MS, Settings, Statement, SyncMode};
 
-/// No change is followed for longer: whom it has not reached by then, it misses.
+/// Maximum number of rounds for which an update is followed. Nodes not reached by then count as
+/// missed.
 const ROUNDS_MAX: usize = 60;
 
-/// What is simulated.
+/// The parameters of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpreadCase {
-    /// How many nodes; all know each other.
+    /// Number of nodes. All know each other.
     pub nodes: usize,
-    /// By which way.
+    /// The dissemination strategy.
     pub mode: Mode,
-    /// How many of a hundred datagrams are lost.
+    /// The percentage of lost datagrams.
     pub loss_percent: u64,
-    /// How many changes, one after the other, each of a random node.
+    /// Number of consecutive updates, each by a random node.
     pub changes: usize,
-    /// What decides about all that is random.
+    /// The seed of all randomness.
     pub seed: u64,
 }
 
-/// The ways of gossip.
+/// A dissemination strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// Anti-entropy alone: each node compares with another one in each round.
     AntiEntropy(SyncMode),
     /// Rumors alone.
     Rumors {
-        /// How many others a node tells each round.
+        /// Number of nodes to which a rumor is sent each round.
         fanout: usize,
     },
     /// Rumors, and anti-entropy once a second, as nodes do it.
     Both {
-        /// How many others a node tells each round.
+        /// Number of nodes to which a rumor is sent each round.
         fanout: usize,
     },
 }
 
 impl Mode {
     fn settings(self) -> Settings {
-        // Nothing else than the changes is to be told.
+        // Without heartbeats, only the measured updates are sent.
         let quiet = Settings { heartbeat_rounds: None, ..Settings::default() };
         match self {
             Self::AntiEntropy(sync) => Settings { fanout: 0, sync: Some(sync), sync_rounds: 1, ..quiet },
@@ -52,26 +53,27 @@ impl Mode {
     }
 }
 
-/// How changes spread.
+/// The measured spread of several updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spread {
-    /// How many nodes there were.
+    /// Number of nodes.
     pub nodes: usize,
     /// Each change.
     pub changes: Vec<Change>,
 }
 
-/// How one change spread.
+/// The measured spread of one update.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Change {
-    /// How many nodes knew it after each round.
+    /// Number of nodes that had it after each round.
     pub reached: Vec<usize>,
-    /// How often it was sent from one node to another.
+    /// Number of copies sent.
     pub copies: usize,
 }
 
 impl Spread {
-    /// In how many rounds a change reached all, in the median and at worst; none when it did not.
+    /// Returns the median and the worst number of rounds in which an update reached all nodes;
+    /// `None` if it never did.
     #[must_use]
     pub fn rounds(&self) -> (Option<usize>, Option<usize>) {
         let rounds_of = |change: &Change| change.reached.iter().position(|reached| *reached == self.nodes);
@@ -82,13 +84,13 @@ impl Spread {
         (known(rounds.get(rounds.len() / 2)), known(rounds.last()))
     }
 
-    /// Which part of the nodes the changes reached in the end.
+    /// Returns the fraction of the nodes that the updates finally reached.
     #[must_use]
     pub fn reach(&self) -> f64 {
         self.reach_after(ROUNDS_MAX)
     }
 
-    /// Which part of the nodes the changes had reached after so many rounds.
+    /// Returns the fraction of the nodes that the updates had reached after `rounds` rounds.
     #[must_use]
     pub fn reach_after(&self, rounds: usize) -> f64 {
         let reached = |change: &Change| {
@@ -100,7 +102,7 @@ impl Spread {
         reached as f64 / (self.nodes * self.changes.len()) as f64
     }
 
-    /// How often a change was sent, for each node.
+    /// Returns the copies sent per update and node.
     #[must_use]
     pub fn copies_per_node(&self) -> f64 {
         let copies: usize = self.changes.iter().map(|change| change.copies).sum();
@@ -108,7 +110,7 @@ impl Spread {
     }
 }
 
-/// The rounds in which a change can reach so many nodes at best, if each that knows it tells one other.
+/// Returns the minimum number of rounds in which an update reaches `nodes` nodes at a fanout of 1.
 #[must_use]
 pub const fn rounds_at_best(nodes: usize) -> usize {
     ceil_log2(nodes)
@@ -125,7 +127,7 @@ pub fn spread(case: &SpreadCase) -> Spread {
     Spread { nodes, changes }
 }
 
-/// Follows one change, which is that a node enters this term, until nobody tells it any more.
+/// Moves a random node to `term`, and follows that update until no node sends it any more.
 fn follow(network: &mut Network, term: Term, mode: Mode) -> Change {
     let origin = network.any_host();
     let is_it = |statement: &&Statement| statement.node == node(origin) && statement.record.term == term;
@@ -144,7 +146,8 @@ fn follow(network: &mut Network, term: Term, mode: Mode) -> Change {
         let reached = network.hosts().filter(|host| knows(network, *host)).count();
         change.reached.push(reached);
         change.copies += copies;
-        // Anti-entropy has silent rounds at the beginning; when rumors fall silent, they are over.
+        // Anti-entropy has silent rounds at the start, whereas rumors have ended after one silent
+        // round.
         let is_over = reached == network.hosts().len() || matches!(mode, Mode::Rumors { .. });
         if copies == 0 && is_over {
             break;

@@ -1,4 +1,4 @@
-//! Anti-entropy between two nodes, in each of its ways.
+//! Tests of anti-entropy between two nodes, in each mode.
 
 use super::{acquainted, node, rumors, socket, statement};
 use crate::gossip::{Address, Body, Gossip, Kind, Message, Output, ROUND_MS, Settings, SyncMode};
@@ -13,7 +13,8 @@ fn version(gossip: &Gossip, id: u64) -> Option<u64> {
     gossip.table.get(node(id)).map(|statement| statement.stamp.version)
 }
 
-/// Lets node 1 compare with node 2, of which each knows something that the other one lacks, and tells what they say.
+/// Syncs node 1 with node 2, where each has a statement that the other lacks. Returns both nodes
+/// and the exchanged messages.
 fn compare(sync: SyncMode) -> (Gossip, Gossip, Vec<(NodeId, Kind)>) {
     let mut first = acquainted(comparing(sync), [2]);
     let mut second = Gossip::new(node(2), 1, super::record(2), comparing(sync), Random::new(2), 0);
@@ -26,7 +27,7 @@ fn compare(sync: SyncMode) -> (Gossip, Gossip, Vec<(NodeId, Kind)>) {
         Output::Datagram { to, .. } => *to == Address::Socket(socket(2)),
         Output::Stream { .. } | Output::Status { .. } => false,
     };
-    // It may turn to others first.
+    // Node 1 may pick other partners first.
     let rounds = (0..100).map(|round| first.tick(round * ROUND_MS));
     let rounds = rounds.map(|outputs| outputs.into_iter().filter(is_for_second).collect::<Vec<_>>());
     let mut outputs = rounds.into_iter().find(|outputs| !outputs.is_empty()).unwrap();

@@ -9,14 +9,15 @@ fn watching() -> Settings {
     Settings { fanout: 0, sync: None, ..Settings::default() }
 }
 
-/// Lets a time pass in which each second these nodes give a sign of life, and returns what the node did.
+/// Runs from `from_ms` to `to_ms` with a heartbeat of each `living` node every second, and returns
+/// the outputs.
 fn pass(gossip: &mut Gossip, from_ms: u64, to_ms: u64, living: &[u64]) -> Vec<(u64, Output)> {
     let mut outputs = Vec::new();
     for now_ms in (from_ms..to_ms).step_by(200) {
         if now_ms % 1_000 == 0 {
             for id in living {
                 let heartbeat = statement(*id, 1, now_ms + 2);
-                // Somebody else tells of it, so that its own voice plays no part.
+                // Another node relays the heartbeat, so that no direct message is involved.
                 outputs.extend(
                     gossip
                         .handle(rumors(9, &[heartbeat]), socket(9), now_ms)
@@ -30,7 +31,7 @@ fn pass(gossip: &mut Gossip, from_ms: u64, to_ms: u64, living: &[u64]) -> Vec<(u
     outputs
 }
 
-/// What a node was held for, and since when.
+/// Returns the status changes of a node, with their times.
 fn statuses(outputs: &[(u64, Output)], id: u64) -> Vec<(u64, Status)> {
     let of_node = outputs.iter().filter_map(|(at_ms, output)| match output {
         Output::Status { node: whose, status } => (*whose == node(id)).then_some((*at_ms, *status)),
@@ -65,7 +66,7 @@ fn a_suspect_that_answers_is_alive_again() {
     let mut gossip = acquainted(watching(), 2..=3);
     let outputs = pass(&mut gossip, 0, 4_000, &[3]);
     assert_eq!(statuses(&outputs, 2).last().map(|(_, status)| *status), Some(Status::Suspect));
-    // By another node's mouth, because the way from here is broken.
+    // Another node relays the response, because the direct path is broken.
     let answer = Body::Answer { asker: node(1), statement: statement(2, 1, 4) };
     let outputs = gossip.handle(Message { from: node(3), to: Some(node(1)), body: answer }, socket(3), 4_000);
     assert_eq!(outputs, [Output::Status { node: node(2), status: Status::Alive }]);
@@ -79,15 +80,15 @@ fn questions_and_answers_are_passed_on_once() {
     };
     let to = |id| Address::Socket(socket(id));
 
-    // Node 2 asks about this one: it answers.
+    // Node 2 probes this node, which responds.
     let answers = hear(2, probe(1, 2));
     let [(address, Body::Answer { asker, statement: own })] = &answers[..] else { panic!("{answers:?}") };
     assert_eq!((address, *asker, own.node), (&to(2), node(2), node(1)));
-    // Node 2 asks about node 3: this one asks that, and brings back what it answers.
+    // Node 2 probes node 3 through this node, which forwards the probe and the response.
     assert_eq!(hear(2, probe(3, 2)), [(to(3), probe(3, 2))]);
     let answer = Body::Answer { asker: node(2), statement: statement(3, 1, 2) };
     assert_eq!(hear(3, answer.clone()), [(to(2), answer.clone())]);
-    // Neither goes further when it comes from somebody in between.
+    // Neither is forwarded if it was already relayed.
     assert_eq!(hear(4, probe(3, 2)), []);
     assert_eq!(hear(4, answer), []);
 }
@@ -136,7 +137,7 @@ fn the_dead_are_forgotten_after_a_day_and_stay_so() {
     let mut gossip = acquainted(watching(), 2..=3);
     pass(&mut gossip, 0, 10_000, &[3]);
     let day_ms = 86_400_000;
-    // A clock that jumps is a node that stood still, which changes nothing for the dead.
+    // A clock jump counts as a stall, which does not affect dead nodes.
     let _ = gossip.tick(day_ms + 10_000);
     assert_eq!(gossip.record(node(2)), None);
     let _ = gossip.handle(rumors(3, &[statement(2, 1, 1)]), socket(3), day_ms + 10_000);

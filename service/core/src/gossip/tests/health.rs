@@ -1,11 +1,11 @@
-//! The failure detector: how doubt grows with silence.
+//! Tests of the failure detector: how φ grows with silence.
 
 use proptest::prelude::*;
 
 use crate::domain::tests::property;
 use crate::gossip::failure_detector::FailureDetector;
 
-/// A node that was heard of each second, from 0 on, so often.
+/// Returns a detector after `beats` heartbeats, one per second from time 0.
 fn regular(beats: u64) -> FailureDetector {
     let mut detector = FailureDetector::new(0, 1_000);
     for beat in 1..=beats {

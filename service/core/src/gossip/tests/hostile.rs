@@ -1,4 +1,4 @@
-//! Messages that no honest node sends: whoever has the key may still have a defect.
+//! Tests with messages that no correct node sends. A node that has the key may still have a bug.
 
 use proptest::prelude::*;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Which statements of a node count: generations, removed nodes, and a full table.
+//! Tests of which statements are accepted: generations, removed nodes and a full table.
 
 use super::{acquainted, gossip, node, record, rumors, sent, socket, statement};
 use crate::gossip::limits::NODES_MAX;

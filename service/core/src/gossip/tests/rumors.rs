@@ -1,4 +1,4 @@
-//! Rumor mongering: whom a node tells what, and whom not.
+//! Tests of which nodes receive a rumor.
 
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ fn rumors_to(fanout: usize) -> Settings {
     Settings { fanout, sync: None, heartbeat_rounds: None, ..Settings::default() }
 }
 
-/// Whom the next round tells something about this node.
+/// Runs a round and returns the recipients of rumors about `subject`.
 fn told(gossip: &mut Gossip, subject: u64) -> Vec<Address> {
     let outputs = gossip.tick(0);
     let is_about = |told: &Arc<Statement>| told.node == node(subject);
@@ -96,12 +96,12 @@ fn an_old_rumor_is_no_news() {
     }
 }
 
-/// Everything that nodes told each other, checked as it happens.
+/// Checks all messages between nodes as they are sent.
 #[derive(Default)]
 struct Witness {
-    /// What each node has heard, from whom.
+    /// The statements that each node received, with their senders.
     heard: BTreeSet<(usize, usize, NodeId, Stamp)>,
-    /// What each node has told as a rumor, to whom.
+    /// The rumors that each node sent, with their recipients.
     told: BTreeSet<(usize, usize, NodeId, Stamp)>,
     rumors: usize,
 }
@@ -129,7 +129,7 @@ impl Witness {
         }
     }
 
-    /// A node that restarts remembers nothing of this.
+    /// Forgets the records of a node that restarts.
     fn forget(&mut self, host: usize) {
         for seen in [&mut self.heard, &mut self.told] {
             seen.retain(|(whose, ..)| *whose != host);
@@ -173,7 +173,7 @@ fn all_rumors_of_a_round_go_to_the_same_few() {
             *statements.entry(to).or_default() += told.len();
         }
     }
-    // Forty rumors: two have to look further, because one of the two is whom they are about.
+    // Of the forty rumors, two go to another node because their subject is one of the two partners.
     assert!(statements.len() <= 4, "{statements:?}");
     assert_eq!(statements.values().sum::<usize>(), 80);
 }

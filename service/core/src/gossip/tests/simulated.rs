@@ -1,4 +1,5 @@
-//! Whole clusters: how fast news spreads, and how well nodes judge each other. The full table is `holdfast gossip-sim`.
+//! Tests of dissemination speed and failure detection in simulated clusters. `holdfast gossip-sim`
+//! prints the full table.
 
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -44,7 +45,7 @@ fn a_change_reaches_all_within_three_rounds_of_the_best() {
 fn in_a_round_each_node_is_the_partner_of_exactly_one_other() {
     for nodes in 2..12 {
         let mut network = Network::acquainted(nodes, Settings::default(), 0, 1);
-        // All have woken since the last second began.
+        // Let every node tick within the new second.
         network.run(500, &mut |_| {});
         for _ in 0..20 {
             network.run(1_000, &mut |_| {});

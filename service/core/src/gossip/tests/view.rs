@@ -1,4 +1,4 @@
-//! What a node shows: who agrees on a death, where the others are, and who leads.
+//! Tests of the health view: votes on a death, addresses and the leader hint.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ fn a_death_is_shown_with_who_agrees() {
     let mut gossip = acquainted(Settings { sync: None, ..Settings::default() }, 2..=5);
     for now_ms in (0..=10_000).step_by(200) {
         for id in 3..=5 {
-            // Nodes 3 and 4 hold node 2 for dead, and node 5 does not.
+            // Nodes 3 and 4 consider node 2 dead, and node 5 does not.
             let dead = if id == 5 { vec![] } else { vec![node(2)] };
             let told = Arc::new(Statement { dead, ..Statement::clone(&statement(id, 1, now_ms + 2)) });
             let _ = gossip.handle(rumors(id, &[told]), socket(id), now_ms);
@@ -33,7 +33,7 @@ fn a_node_is_where_it_last_spoke_from_until_it_is_dead() {
     let mut gossip = acquainted(Settings { sync: None, ..Settings::default() }, 2..=3);
     let heard_at = |gossip: &Gossip| gossip.heard_at().collect::<Vec<_>>();
     assert_eq!(heard_at(&gossip), [(node(2), socket(2)), (node(3), socket(3))]);
-    // It was started anew at another address. That others tell so says nothing of where.
+    // Node 2 restarted at another address. A relayed statement does not reveal that address.
     let anew = [statement(2, 2, 1)];
     let _ = gossip.handle(rumors(3, &anew), socket(3), 0);
     assert_eq!(heard_at(&gossip)[0], (node(2), socket(2)));

@@ -1,4 +1,4 @@
-//! The bytes of messages: pinned in `wire_1.txt`, and read without trust.
+//! Tests of the message encoding: bytes pinned in `wire_1.txt`, and decoding of untrusted input.
 
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use crate::gossip::{
     Body, ClusterTag, DecodeError, Digest, Kind, Message, Record, Role, Stamp, Statement, VERSION,
 };
 
-/// Whoever changes a line of it decides to change a format, and then owes a new version and a reader of this one.
+/// Changing a line of this file changes the format, which needs a new version and a reader for the
+/// old one.
 const PINNED: &str = include_str!("wire_1.txt");
 
 fn tour() -> ClusterTag {

@@ -1,11 +1,11 @@
-//! What passes with time: lock delays, tombstones, idle locks and idempotency records.
+//! The model of time-based behaviour: lock delays, tombstones, idle locks and idempotency records.
 
 use crate::domain::{ClaimRef, Event, LockRef, Outcome, Rejection, ReplayKey};
 use crate::{LogTime, Revision, SessionId, limits};
 
 use super::{Model, ModelReplay};
 
-/// What grows old, in the order in which equally old ones are dropped.
+/// The items that age, in the order in which equally old ones are deleted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Aged {
     /// All tombstones of the claims of an explicit session that ended.
@@ -15,7 +15,7 @@ enum Aged {
 }
 
 impl Model {
-    /// The idempotency record that still answers for this scope.
+    /// Returns the unexpired idempotency record of this scope.
     #[must_use]
     pub fn replay_record(&self, scope: &[u8; 32]) -> Option<ModelReplay> {
         let young = |r: &&ModelReplay| self.clock.ms_since(r.at) < self.settings.replay_ms;
@@ -33,7 +33,7 @@ impl Model {
         });
     }
 
-    /// Ends the lock delays whose time has come, the earliest first, and lets in who waited for them.
+    /// Ends the due lock delays, earliest first, and grants their waiters.
     pub(super) fn end_due_delays(&mut self, events: &mut Vec<Event>) {
         let mut due: Vec<(LogTime, LockRef)> = self
             .locks
@@ -108,7 +108,7 @@ impl Model {
         }
     }
 
-    /// Drops what is too old, or too much and old enough: the oldest first, and a bounded number per entry.
+    /// Deletes a bounded number of the items that exceed their retention, oldest first.
     pub(super) fn drop_old(&mut self) {
         self.note_idle_locks();
         self.drop_old_answers();
@@ -135,7 +135,8 @@ impl Model {
             match what {
                 Aged::SessionClaims(id) => {
                     let dropped = self.drop_claims_of(&id, left);
-                    // A whole allowance spent leaves the question whether there are more to the next entry.
+                    // If the entry's whole budget was used, the next entry checks whether more are
+                    // left.
                     if dropped < left {
                         self.ended_with_tombstones.retain(|(.., ended)| *ended != id);
                     }
@@ -180,7 +181,7 @@ impl Model {
         }
     }
 
-    /// Bytes of all answers that are kept.
+    /// Returns the total size of the stored responses.
     #[must_use]
     pub fn replay_bytes(&self) -> u64 {
         self.replays.iter().map(|r| r.answer.as_ref().map_or(0, encoded_bytes)).sum()

@@ -1,4 +1,4 @@
-//! Claims: taking, queueing, granting, losing.
+//! The model of claims: acquiring, queueing, granting and ending.
 
 use crate::domain::{
     Acquire, Change, ClaimOwner, ClaimRef, EndReason, Event, Holder, IfHeld, LockKind, LockMode, LockRef,
@@ -73,7 +73,7 @@ impl Model {
         })
     }
 
-    /// What a lock is used as while it has holders or waiters: nothing, or permits of some number, or the other thing.
+    /// Returns the kind of a lock, or `None` if it has no holders or waiters.
     fn kind_now(&self, lock: &LockRef) -> Option<LockKind> {
         let of_lock = self.claims.iter().find(|c| c.claim.lock == *lock);
         of_lock.map(|c| match c.mode {
@@ -101,15 +101,15 @@ impl Model {
         if max.max(1) <= claims { Err(Rejection::QueueFull { max }) } else { Ok(()) }
     }
 
-    /// Whether a claim may hold a lock beside those who hold it: an exclusive one beside nobody, a shared one beside
-    /// shared ones, one for permits while enough are left.
+    /// Returns whether a claim is compatible with the holders: an exclusive one with none, a shared
+    /// one with shared ones, and a semaphore claim while enough permits are left.
     fn fits_beside_holders(&self, lock: &LockRef, mode: LockMode) -> bool {
         let (holders, _) = self.holders_and_queue(lock);
         let delayed = self.locks.iter().any(|l| l.lock == *lock && l.delay_until.is_some());
         !delayed && fits_beside(&holders.iter().map(|c| c.mode).collect::<Vec<_>>(), mode)
     }
 
-    /// Whether a claim that comes now is let in at once: nobody waits, and it fits.
+    /// Returns whether a new claim is granted immediately: there are no waiters, and it fits.
     pub(super) fn fits_now(&self, lock: &LockRef, mode: LockMode) -> bool {
         self.holders_and_queue(lock).1.is_empty() && self.fits_beside_holders(lock, mode)
     }
@@ -126,7 +126,7 @@ impl Model {
         same_owner && live.mode == acquire.mode && !live.in_set
     }
 
-    /// What a live claim is, as an answer that repeats no effect.
+    /// Returns the response to a repeated request for a live claim.
     pub(super) fn state_now(&self, live: &ModelClaim) -> Success {
         let session = live.session.clone();
         match live.state {
@@ -191,7 +191,7 @@ impl Model {
         queue.iter().take_while(|c| c.claim != *claim).count() as u64
     }
 
-    /// The holders of a lock as a refusal tells them.
+    /// Returns the holders of a lock as a rejection lists them.
     #[must_use]
     pub fn holders_shown(&self, lock: &LockRef) -> Vec<Holder> {
         let (holders, _) = self.holders_and_queue(lock);
@@ -226,7 +226,7 @@ impl Model {
         self.claim(claim).and_then(|c| Some((c.session.clone(), c.enqueued()?)))
     }
 
-    /// Where a live claim or set stands, as an answer that repeats no effect.
+    /// Returns the response to a repeated request for a live claim or set.
     fn stands(&self, claim: &ClaimRef) -> Option<Success> {
         let of_set = self.set(claim).map(|set| self.set_state_now(set));
         of_set.or_else(|| self.claim(claim).map(|live| self.state_now(live)))
@@ -317,7 +317,8 @@ impl Model {
         }
     }
 
-    /// Takes a live claim out of its lock and remembers it, a set with all its parts; its session goes on.
+    /// Removes a live claim from its lock and writes its tombstone; for a set, all its parts too.
+    /// Its session stays.
     pub(super) fn remove_claim(
         &mut self,
         claim: &ClaimRef,
@@ -385,8 +386,8 @@ impl Model {
         events.push(Event { revision, change });
     }
 
-    /// Lets in whoever can be let in, each with the next revision: always the head of the first lock, in the order of
-    /// (namespace, lock), whose head fits.
+    /// Grants all waiters that fit, each at the next revision. It always picks the first lock in
+    /// the order of (namespace, lock) whose head fits.
     pub(super) fn grant_what_fits(&mut self, events: &mut Vec<Event>) {
         while let Some(head) = self.known_locks().iter().find_map(|lock| self.head_to_let_in(lock)) {
             if head.in_set {

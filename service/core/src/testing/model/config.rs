@@ -92,7 +92,7 @@ impl Model {
         (self.session_claims(id).len() + sets + self.keys_of(id).len()) as u64
     }
 
-    /// Whether a session may own so many keys more.
+    /// Checks that a session may own `more` further keys.
     pub(super) fn check_key_owner(&self, id: &SessionId, more: u64) -> Result<(), Rejection> {
         if self.session(id).is_none() {
             return Err(match self.session_tombstone(id) {
@@ -112,7 +112,7 @@ impl Model {
         events.push(Event { revision: self.revision, change });
     }
 
-    /// Writes a key, and tells the sessions that lose and get it.
+    /// Writes a key, and emits events for the sessions that lose and gain it.
     pub(super) fn write_key(
         &mut self,
         namespace: &NamespaceName,
@@ -140,7 +140,7 @@ impl Model {
         self.keep_version(ModelVersion { namespace, key, revision, at, item: Some(new), expired: false });
     }
 
-    /// Deletes a key that exists. A session that goes with it is not told what it owns.
+    /// Deletes an existing key. No `SessionOwns` event is emitted for a session that ends with it.
     pub(super) fn remove_key(
         &mut self,
         namespace: &NamespaceName,

@@ -1,4 +1,4 @@
-//! Who would wait for ever, worked out on the whole state again and again.
+//! The model of deadlock detection, which recomputes the result from the whole state each time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::{Revision, SessionId, limits};
 use super::Model;
 use super::claims::fits_beside;
 
-/// A claim or a set that waits. None queued the one in question yet, and it is the last.
+/// A waiting claim or set. The new wait has no revision yet, and is the last.
 #[derive(Debug, Clone)]
 struct Wait {
     enqueued: Option<Revision>,
@@ -16,7 +16,7 @@ struct Wait {
     parts: BTreeMap<LockRef, LockMode>,
 }
 
-/// Who holds and who waits, while all who can let go do so.
+/// The holders and waiters that remain during the reduction.
 #[derive(Debug, Clone, Default)]
 struct Rest {
     holds: Vec<(LockRef, SessionId, LockMode)>,
@@ -33,7 +33,7 @@ impl Rest {
         self.head(lock) == Some(wait) && fits_beside(&held, self.waits[wait].parts[lock])
     }
 
-    /// Lets go and lets in until nothing changes.
+    /// Releases and grants until nothing changes.
     fn reduce(&mut self) {
         loop {
             let waiting: BTreeSet<_> = self.waits.iter().map(|w| w.session.clone()).collect();
@@ -50,7 +50,8 @@ impl Rest {
         }
     }
 
-    /// What holds up a wait at a lock: the head of its queue, or the oldest wait of the first session that holds it.
+    /// Returns the wait that blocks `wait` at a lock: the head of the queue, or the oldest wait of
+    /// the first session that holds it.
     fn held_up_by(&self, wait: usize, lock: &LockRef) -> Option<usize> {
         if self.head(lock) != Some(wait) {
             return self.head(lock);

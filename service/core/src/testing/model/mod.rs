@@ -1,7 +1,7 @@
-//! The naive state machine: what each command means, without rows, keys, caches or batches.
+//! The naive state machine: the semantics of each command, without rows, keys, caches or batches.
 //!
-//! Every list is plain and is searched from end to end, and nothing is stored that can be worked out again. The model
-//! follows the rules of the design; where the real machine is cleverer, the two must still agree.
+//! It uses plain lists with linear searches, and stores nothing that can be recomputed. The model
+//! follows the rules of the design; where the real machine is optimized, the two must still agree.
 
 mod ages;
 mod claims;
@@ -31,7 +31,7 @@ pub struct ModelSession {
     pub id: SessionId,
     /// The revision that created it.
     pub create_revision: Revision,
-    /// What it was created with.
+    /// Its parameters.
     pub spec: SessionSpec,
     /// When it was created.
     pub at: LogTime,
@@ -42,40 +42,40 @@ pub struct ModelSession {
 /// A live claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelClaim {
-    /// Which claim.
+    /// The claim.
     pub claim: ClaimRef,
     /// Its session.
     pub session: SessionId,
-    /// How it takes the lock.
+    /// The lock mode.
     pub mode: LockMode,
     /// Whether it is a part of the lock set of its id.
     pub in_set: bool,
-    /// What it does while the lock is not free.
+    /// The behaviour when the lock is not available.
     pub if_held: IfHeld,
-    /// A text for people.
+    /// A human-readable label.
     pub label: String,
-    /// Where it stands.
+    /// Whether it is held or queued.
     pub state: ModelClaimState,
 }
 
 /// A live lock set. Its parts are claims of the same id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelSet {
-    /// Which set, as its own claim.
+    /// The set's own claim.
     pub claim: ClaimRef,
     /// Its session.
     pub session: SessionId,
     /// Its locks.
     pub locks: BTreeMap<LockName, LockMode>,
-    /// What it does while they are not all free.
+    /// The behaviour when not all locks are available.
     pub if_held: IfHeld,
-    /// A text for people.
+    /// A human-readable label.
     pub label: String,
-    /// What queued it; none while it holds its locks.
+    /// The revision that queued it; `None` while it holds its locks.
     pub enqueued: Option<Revision>,
 }
 
-/// What the leader of an election published.
+/// The value that the leader of an election published.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelValue {
     /// The election.
@@ -90,7 +90,7 @@ pub struct ModelValue {
     pub revision: Revision,
 }
 
-/// Where a live claim stands.
+/// The status of a live claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ModelClaimState {
     /// It holds its lock.
@@ -109,7 +109,7 @@ pub enum ModelClaimState {
     },
 }
 
-/// A session that ended and is remembered.
+/// The tombstone of an ended session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelSessionTombstone {
     /// Its id.
@@ -122,10 +122,10 @@ pub struct ModelSessionTombstone {
     pub at: LogTime,
 }
 
-/// A claim that ended and is remembered.
+/// The tombstone of an ended claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelClaimTombstone {
-    /// Which claim.
+    /// The claim.
     pub claim: ClaimRef,
     /// Why it ended.
     pub reason: EndReason,
@@ -137,14 +137,14 @@ pub struct ModelClaimTombstone {
     pub at: LogTime,
     /// Its session; none when it was never seen.
     pub session: Option<SessionId>,
-    /// The session that it is remembered with; none for one remembered by its age.
+    /// The session that retains it; `None` if it is retained by age.
     pub kept_with: Option<SessionId>,
 }
 
-/// What is remembered of a lock that was granted once.
+/// The retained state of a lock that was granted at least once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelLock {
-    /// Which lock.
+    /// The lock.
     pub lock: LockRef,
     /// The token of its last grant.
     pub last_token: FencingToken,
@@ -161,7 +161,7 @@ pub struct ModelItem {
     pub value: bytes::Bytes,
     /// Their media type.
     pub content_type: String,
-    /// When the key was created, this time.
+    /// The revision at which the key was last created.
     pub create_revision: Revision,
     /// The last write.
     pub mod_revision: Revision,
@@ -169,7 +169,7 @@ pub struct ModelItem {
     pub version: u64,
     /// The session whose end deletes the key.
     pub session: Option<SessionId>,
-    /// Who manages the key; empty for nobody.
+    /// The manager of the key; empty if it has none.
     pub managed_by: String,
 }
 
@@ -184,7 +184,7 @@ pub struct ModelVersion {
     pub revision: Revision,
     /// When it happened.
     pub at: LogTime,
-    /// What was written; none for a delete.
+    /// The written item; `None` for a delete.
     pub item: Option<ModelItem>,
     /// Whether it is a delete by the end of a session.
     pub expired: bool,
@@ -193,22 +193,22 @@ pub struct ModelVersion {
 /// An idempotency record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelReplay {
-    /// Whose it is.
+    /// The scope of the idempotency key.
     pub scope: [u8; 32],
-    /// What was asked.
+    /// The hash of the request.
     pub fingerprint: [u8; 32],
-    /// What was answered; none when that was too large to keep.
+    /// The outcome; `None` if it was too large to store.
     pub answer: Option<Outcome>,
-    /// When.
+    /// The time at which the request was applied.
     pub at: LogTime,
 }
 
 /// A lock as a reader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockSight {
-    /// Who holds it, by token.
+    /// The holders, in token order.
     pub holders: Vec<ModelClaim>,
-    /// Who waits, in order.
+    /// The waiters, in order.
     pub queue: Vec<ModelClaim>,
     /// The token of its last grant since the namespace was created; 0 when there was none.
     pub last_token: FencingToken,
@@ -222,7 +222,7 @@ pub type ConfigSnapshot = BTreeMap<(NamespaceName, ConfigKey), ModelItem>;
 /// The naive state machine.
 #[derive(Debug, Clone, Default)]
 pub struct Model {
-    /// The cluster's id and the name of its history; none before the store is founded.
+    /// The cluster id and the history id; `None` before the store is bootstrapped.
     pub identity: Option<(String, u64)>,
     /// The limits that hold.
     pub settings: Settings,
@@ -240,7 +240,7 @@ pub struct Model {
     pub claims: Vec<ModelClaim>,
     /// Live lock sets, in the order of their creation.
     pub sets: Vec<ModelSet>,
-    /// What leaders published.
+    /// The published values of elections.
     pub values: Vec<ModelValue>,
     /// Ended claims, in the order of their ends.
     pub claim_tombstones: Vec<ModelClaimTombstone>,
@@ -296,7 +296,7 @@ impl Model {
         Applied { outcome, revision: self.revision, events }
     }
 
-    /// Notes a membership: who was in the one before and is missing here is removed for ever.
+    /// Records a membership. Previous members that are not in it are permanently removed.
     pub fn note_membership(&mut self, members: &BTreeSet<NodeId>) {
         self.removed.extend(self.members.difference(members));
         self.members.clone_from(members);
@@ -407,7 +407,7 @@ impl Model {
         self.sets.iter().find(|s| s.claim == *claim)
     }
 
-    /// What is remembered of an ended claim.
+    /// Returns the tombstone of a claim.
     #[must_use]
     pub fn claim_tombstone(&self, claim: &ClaimRef) -> Option<&ModelClaimTombstone> {
         self.claim_tombstones.iter().find(|t| t.claim == *claim)
@@ -419,7 +419,7 @@ impl Model {
         self.sessions.iter().find(|s| s.id == *id)
     }
 
-    /// What is remembered of an ended session.
+    /// Returns the tombstone of a session.
     #[must_use]
     pub fn session_tombstone(&self, id: &SessionId) -> Option<&ModelSessionTombstone> {
         self.session_tombstones.iter().find(|t| t.id == *id)
@@ -460,7 +460,7 @@ impl ModelClaim {
         }
     }
 
-    /// How long a request waits for it and whether it waits on without one, as it asked; none when it only tried.
+    /// Returns the requested wait time and `keep_waiting`, or `None` if the claim does not queue.
     #[must_use]
     pub const fn waits(&self) -> Option<(u64, bool)> {
         match self.if_held {

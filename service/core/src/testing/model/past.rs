@@ -1,4 +1,4 @@
-//! What is kept of the past: versions of config keys, and the changes of locks and sessions.
+//! The model of the retained history: config versions, and lock and session events.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::{ConfigKey, LogTime, NamespaceName, Revision, limits};
 
 use super::{Model, ModelVersion};
 
-/// A version and what superseded it, both by their place in the list of what is kept.
+/// A version and the one that superseded it, as indexes into the retained versions.
 #[derive(Debug, Clone, Copy)]
 struct Pair {
     version: usize,
@@ -62,7 +62,8 @@ impl Model {
         (pairs.len() as u64, pairs.iter().map(|pair| self.bytes(*pair)).sum())
     }
 
-    /// Whether nothing but its age keeps a version: a delete ended it, or its key has enough newer ones since its creation.
+    /// Returns whether a version is retained only by age: a delete superseded it, or its key has
+    /// enough newer versions since its creation.
     fn is_prunable(&self, pair: Pair) -> bool {
         let (version, by) = (&self.versions[pair.version], &self.versions[pair.by]);
         let Some(item) = &version.item else { return false };
@@ -121,7 +122,7 @@ impl Model {
             let ended = self.versions[pair.by].clone();
             *rows += self.drop_pair(pair);
             if ended.item.is_none() {
-                // Of a key that was deleted, everything from before the delete goes at once.
+                // All versions of a deleted key from before the delete are compacted together.
                 let older = |kept: &ModelVersion| {
                     kept.namespace == ended.namespace
                         && kept.key == ended.key
@@ -155,7 +156,7 @@ impl Model {
         false
     }
 
-    /// What a key had at a revision, as far as what is kept tells.
+    /// Reads a key at a revision from the retained versions.
     #[must_use]
     pub fn config_kept_at(&self, namespace: &NamespaceName, key: &ConfigKey, at: Revision) -> ConfigAt {
         let Some(created) = self.namespaces.get(namespace).filter(|created| **created <= at) else {
@@ -166,7 +167,8 @@ impl Model {
             None if at < self.compacted => ConfigAt::Compacted,
             None => ConfigAt::Absent,
             Some(found) if self.versions[found].revision < *created => ConfigAt::Absent,
-            // What it was is asked of the snapshot of that revision, not of the version that was found.
+            // Take the item from the snapshot of that revision, independently of the version that
+            // was found.
             Some(_) => match self.config_at(namespace, key, at) {
                 Some(item) => ConfigAt::Item(item.to_item(key)),
                 None => ConfigAt::Absent,
@@ -193,7 +195,7 @@ impl Model {
         .collect()
     }
 
-    /// Keeps what an entry changed of locks and sessions.
+    /// Stores the lock and session events of an entry.
     pub(super) fn log_changes(&mut self, events: &[Event]) {
         for Event { revision, change } in events {
             let of_locks = matches!(

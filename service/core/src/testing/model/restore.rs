@@ -1,4 +1,4 @@
-//! What becomes of a backup: another history, in which nobody holds anything yet.
+//! The model of a restore: a new history without sessions or claims.
 
 use std::collections::BTreeSet;
 

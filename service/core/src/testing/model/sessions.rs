@@ -1,11 +1,11 @@
-//! Sessions: how they begin, how they end, and that everything they own ends with them.
+//! The model of sessions: their creation, and their end together with everything that they own.
 
 use crate::domain::{Change, ClaimRef, EndReason, Event, Expire, Outcome, Rejection, SessionSpec, Success};
 use crate::{LeaderId, Revision, SessionId, limits};
 
 use super::{Model, ModelSession, ModelSessionTombstone};
 
-/// Why the parts of an ending session end.
+/// The end reasons of a session and of its claims.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SessionEnd {
     pub(super) session: EndReason,
@@ -14,7 +14,8 @@ pub(super) struct SessionEnd {
 }
 
 impl SessionEnd {
-    /// Everything ends for the session's reason, but whoever lets go of a session leaves the queues it waits in.
+    /// Claims end for the session's reason, except that the queued claims of a released session
+    /// leave their queues.
     pub(super) const fn of(reason: EndReason) -> Self {
         let queued = if matches!(reason, EndReason::Released) { EndReason::LeftQueue } else { reason };
         Self { session: reason, held: reason, queued }
@@ -121,7 +122,7 @@ impl Model {
             return Success::ExpireVoid;
         }
         let sessions = self.sessions_to_expire(expire);
-        // What ends needs its revision before anything is removed, and nothing at all takes none.
+        // Allocate the revision before anything is removed, and only if something ends.
         let waits_end = expire.waits.iter().take(2_000).any(|w| {
             self.waiting(&w.claim)
                 .is_some_and(|(session, enqueued)| enqueued == w.enqueued && !sessions.contains(&session))

@@ -1,4 +1,4 @@
-//! Lock sets, and what leaders of elections publish.
+//! The model of lock sets and election values.
 
 use std::collections::BTreeMap;
 
@@ -124,7 +124,7 @@ impl Model {
         tokens
     }
 
-    /// Where a live set stands, as an answer that repeats no effect.
+    /// Returns the response to a repeated request for a live set.
     #[must_use]
     pub fn set_state_now(&self, set: &ModelSet) -> Success {
         let session = set.session.clone();

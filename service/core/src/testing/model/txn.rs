@@ -1,4 +1,4 @@
-//! Transactions, the naive way: look at the config before it, then do the list.
+//! The model of transactions: evaluates the conditions on the previous config, then runs one list.
 
 use std::cmp::Ordering;
 
