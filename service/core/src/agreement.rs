@@ -41,9 +41,9 @@ pub enum Standing {
 #[must_use]
 pub fn judge(
     voter_sets: &[BTreeSet<NodeId>],
-    said: &BTreeMap<NodeId, Testimony>,
+    reports: &BTreeMap<NodeId, Testimony>,
 ) -> BTreeMap<NodeId, Standing> {
-    let indexes: BTreeSet<u64> = said.values().flat_map(|member| member.hashes.keys().copied()).collect();
+    let indexes: BTreeSet<u64> = reports.values().flat_map(|member| member.hashes.keys().copied()).collect();
     let (mut judged, mut undecided) = (BTreeMap::new(), Vec::new());
     for index in indexes.into_iter().rev() {
         let hash_at = |member: &Testimony| {
@@ -51,7 +51,7 @@ pub fn judge(
             Some((!member.is_damaged).then_some(*hash))
         };
         let hashes: BTreeMap<NodeId, Option<StateHash>> =
-            said.iter().filter_map(|(node, member)| Some((*node, hash_at(member)?))).collect();
+            reports.iter().filter_map(|(node, member)| Some((*node, hash_at(member)?))).collect();
         let Some(right) = agreed(voter_sets, &hashes) else {
             undecided.push((index, hashes));
             continue;
@@ -103,13 +103,19 @@ mod tests {
 
     /// A member's report at one index.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    enum Says {
+    enum ReportedHash {
         Nothing,
         Damaged,
         Hash(u64),
     }
 
-    const ALL: [Says; 5] = [Says::Nothing, Says::Damaged, Says::Hash(1), Says::Hash(2), Says::Hash(3)];
+    const ALL: [ReportedHash; 5] = [
+        ReportedHash::Nothing,
+        ReportedHash::Damaged,
+        ReportedHash::Hash(1),
+        ReportedHash::Hash(2),
+        ReportedHash::Hash(3),
+    ];
 
     fn node(number: usize) -> NodeId {
         NodeId::new(number as u64 + 1).unwrap()
@@ -119,42 +125,46 @@ mod tests {
         numbers.into_iter().map(node).collect()
     }
 
-    fn testimony(says: &[(u64, Says)]) -> Testimony {
+    fn testimony(reported: &[(u64, ReportedHash)]) -> Testimony {
         let mut testimony = Testimony::default();
-        for (index, says) in says {
-            let rows = match says {
-                Says::Nothing => continue,
-                Says::Damaged => 9,
-                Says::Hash(rows) => *rows,
+        for (index, reported) in reported {
+            let rows = match reported {
+                ReportedHash::Nothing => continue,
+                ReportedHash::Damaged => 9,
+                ReportedHash::Hash(rows) => *rows,
             };
-            testimony.is_damaged |= *says == Says::Damaged;
+            testimony.is_damaged |= *reported == ReportedHash::Damaged;
             testimony.hashes.insert(*index, StateHash { rows, written: 0 });
         }
         testimony
     }
 
     /// Returns all assignments of `choices` to `members` members.
-    fn worlds<T: Copy>(members: usize, choices: &[T]) -> Vec<Vec<T>> {
-        (0..members).fold(vec![Vec::new()], |worlds, _| {
-            let longer = worlds.iter().flat_map(|world| choices.iter().map(move |choice| (world, *choice)));
-            longer.map(|(world, choice)| [world.as_slice(), &[choice]].concat()).collect()
+    fn assignments<T: Copy>(members: usize, choices: &[T]) -> Vec<Vec<T>> {
+        (0..members).fold(vec![Vec::new()], |assignments, _| {
+            let longer = assignments
+                .iter()
+                .flat_map(|assignment| choices.iter().map(move |choice| (assignment, *choice)));
+            longer.map(|(assignment, choice)| [assignment.as_slice(), &[choice]].concat()).collect()
         })
     }
 
     /// Restates the rule independently, for one index.
-    fn expected(world: &[Says], voters: usize, member: usize) -> Option<Standing> {
-        let supporters = |hash| world[..voters].iter().filter(|says| **says == Says::Hash(hash)).count();
+    fn expected(assignment: &[ReportedHash], voters: usize, member: usize) -> Option<Standing> {
+        let supporters = |hash| {
+            assignment[..voters].iter().filter(|reported| **reported == ReportedHash::Hash(hash)).count()
+        };
         let right = (1..=3).find(|hash| voters / 2 < supporters(*hash));
-        let hashes: BTreeSet<u64> = world
+        let hashes: BTreeSet<u64> = assignment
             .iter()
-            .filter_map(|says| if let Says::Hash(hash) = says { Some(*hash) } else { None })
+            .filter_map(|reported| if let ReportedHash::Hash(hash) = reported { Some(*hash) } else { None })
             .collect();
-        match (world[member], right) {
-            (Says::Nothing, _) => None,
-            (Says::Hash(hash), Some(right)) if hash == right => Some(Standing::Agrees),
-            (Says::Hash(_) | Says::Damaged, Some(_)) => Some(Standing::Differs),
-            (Says::Damaged, None) => Some(Standing::Disputed),
-            (Says::Hash(_), None) => (1 < hashes.len()).then_some(Standing::Disputed),
+        match (assignment[member], right) {
+            (ReportedHash::Nothing, _) => None,
+            (ReportedHash::Hash(hash), Some(right)) if hash == right => Some(Standing::Agrees),
+            (ReportedHash::Hash(_) | ReportedHash::Damaged, Some(_)) => Some(Standing::Differs),
+            (ReportedHash::Damaged, None) => Some(Standing::Disputed),
+            (ReportedHash::Hash(_), None) => (1 < hashes.len()).then_some(Standing::Disputed),
         }
     }
 
@@ -163,18 +173,20 @@ mod tests {
         let mut differing = 0;
         for voters in 1..=5 {
             // Add a learner.
-            for world in worlds(voters + usize::from(voters < 5), &ALL) {
-                let said =
-                    world.iter().enumerate().map(|(number, says)| (node(number), testimony(&[(7, *says)])));
-                let standings = judge(&[nodes(0..voters)], &said.collect());
-                for member in 0..world.len() {
-                    let expected = expected(&world, voters, member);
-                    assert_eq!(standings.get(&node(member)).copied(), expected, "{member} of {world:?}");
+            for assignment in assignments(voters + usize::from(voters < 5), &ALL) {
+                let reports = assignment
+                    .iter()
+                    .enumerate()
+                    .map(|(number, reported)| (node(number), testimony(&[(7, *reported)])));
+                let standings = judge(&[nodes(0..voters)], &reports.collect());
+                for member in 0..assignment.len() {
+                    let expected = expected(&assignment, voters, member);
+                    assert_eq!(standings.get(&node(member)).copied(), expected, "{member} of {assignment:?}");
                 }
                 let out =
                     (0..voters).filter(|voter| standings.get(&node(*voter)) == Some(&Standing::Differs));
                 let out = out.count();
-                assert!(2 * out < voters, "{out} of {voters} voters are out in {world:?}");
+                assert!(2 * out < voters, "{out} of {voters} voters are out in {assignment:?}");
                 differing += out;
             }
         }
@@ -183,59 +195,71 @@ mod tests {
 
     #[test]
     fn several_indexes_never_put_half_of_the_voters_out() {
-        let at_one = [Says::Nothing, Says::Hash(1), Says::Hash(2)];
-        let choices = worlds(2, &at_one);
-        let choices: Vec<[Says; 2]> = choices.iter().map(|says| [says[0], says[1]]).collect();
+        let at_one = [ReportedHash::Nothing, ReportedHash::Hash(1), ReportedHash::Hash(2)];
+        let choices = assignments(2, &at_one);
+        let choices: Vec<[ReportedHash; 2]> =
+            choices.iter().map(|reported| [reported[0], reported[1]]).collect();
         for voters in 1..=4 {
-            for world in worlds(voters, &choices) {
-                let said = world.iter().enumerate();
-                let said =
-                    said.map(|(number, [old, new])| (node(number), testimony(&[(1, *old), (2, *new)])));
-                let standings = judge(&[nodes(0..voters)], &said.collect());
+            for assignment in assignments(voters, &choices) {
+                let reports = assignment.iter().enumerate();
+                let reports =
+                    reports.map(|(number, [old, new])| (node(number), testimony(&[(1, *old), (2, *new)])));
+                let standings = judge(&[nodes(0..voters)], &reports.collect());
                 let out = standings.values().filter(|standing| **standing == Standing::Differs).count();
-                assert!(2 * out < voters, "{world:?}: {standings:?}");
+                assert!(2 * out < voters, "{assignment:?}: {standings:?}");
             }
         }
     }
 
     #[test]
     fn the_newest_index_at_which_a_majority_agrees_decides() {
-        let said = BTreeMap::from([
-            (node(0), testimony(&[(1, Says::Hash(1)), (2, Says::Hash(2))])),
-            (node(1), testimony(&[(1, Says::Hash(1)), (2, Says::Hash(2))])),
-            (node(2), testimony(&[(1, Says::Hash(3)), (2, Says::Hash(2))])),
+        let reports = BTreeMap::from([
+            (node(0), testimony(&[(1, ReportedHash::Hash(1)), (2, ReportedHash::Hash(2))])),
+            (node(1), testimony(&[(1, ReportedHash::Hash(1)), (2, ReportedHash::Hash(2))])),
+            (node(2), testimony(&[(1, ReportedHash::Hash(3)), (2, ReportedHash::Hash(2))])),
             // This member lags, and is compared at its own index.
-            (node(3), testimony(&[(1, Says::Hash(3))])),
+            (node(3), testimony(&[(1, ReportedHash::Hash(3))])),
         ]);
-        let standings = judge(&[nodes(0..3)], &said);
+        let standings = judge(&[nodes(0..3)], &reports);
         let expected = [Standing::Agrees, Standing::Agrees, Standing::Agrees, Standing::Differs];
         assert_eq!(standings.into_values().collect::<Vec<_>>(), expected);
     }
 
     #[test]
-    fn a_majority_that_falls_apart_is_told_at_once() {
-        let said = |worlds: [&[(u64, Says)]; 3]| {
-            let said = worlds.iter().enumerate().map(|(number, says)| (node(number), testimony(says)));
-            judge(&[nodes(0..3)], &said.collect()).into_values().collect::<Vec<_>>()
+    fn a_majority_that_diverges_is_reported_immediately() {
+        let reports = |assignments: [&[(u64, ReportedHash)]; 3]| {
+            let reports =
+                assignments.iter().enumerate().map(|(number, reported)| (node(number), testimony(reported)));
+            judge(&[nodes(0..3)], &reports.collect()).into_values().collect::<Vec<_>>()
         };
-        let together = (1, Says::Hash(1));
-        let apart = [Says::Hash(1), Says::Hash(2), Says::Hash(3)].map(|says| [together, (2, says)]);
-        assert_eq!(said([&apart[0], &apart[1], &apart[2]]), [Standing::Disputed; 3]);
-        let again = apart.map(|[old, new]| [old, new, (3, Says::Hash(1))]);
-        assert_eq!(said([&again[0], &again[1], &again[2]]), [Standing::Agrees; 3]);
+        let together = (1, ReportedHash::Hash(1));
+        let apart = [ReportedHash::Hash(1), ReportedHash::Hash(2), ReportedHash::Hash(3)]
+            .map(|reported| [together, (2, reported)]);
+        assert_eq!(reports([&apart[0], &apart[1], &apart[2]]), [Standing::Disputed; 3]);
+        let again = apart.map(|[old, new]| [old, new, (3, ReportedHash::Hash(1))]);
+        assert_eq!(reports([&again[0], &again[1], &again[2]]), [Standing::Agrees; 3]);
         // A member that is proved wrong cannot dispute the others, even though one of them has not
         // reported yet.
-        let wrong = [(1, Says::Hash(2)), (2, Says::Hash(2))];
+        let wrong = [(1, ReportedHash::Hash(2)), (2, ReportedHash::Hash(2))];
         let expected = [Standing::Agrees, Standing::Agrees, Standing::Differs];
-        assert_eq!(said([&[together, (2, Says::Hash(3))], &[together], &wrong]), expected);
+        assert_eq!(reports([&[together, (2, ReportedHash::Hash(3))], &[together], &wrong]), expected);
     }
 
     #[test]
     fn both_halves_of_a_change_of_voters_must_agree() {
-        let says = [Says::Hash(1), Says::Hash(1), Says::Hash(2), Says::Hash(2), Says::Hash(2)];
-        let said = says.iter().enumerate().map(|(number, says)| (node(number), testimony(&[(7, *says)])));
-        let said: BTreeMap<NodeId, Testimony> = said.collect();
-        let standing = |voter_sets: &[BTreeSet<NodeId>]| judge(voter_sets, &said).get(&node(2)).copied();
+        let reported = [
+            ReportedHash::Hash(1),
+            ReportedHash::Hash(1),
+            ReportedHash::Hash(2),
+            ReportedHash::Hash(2),
+            ReportedHash::Hash(2),
+        ];
+        let reports = reported
+            .iter()
+            .enumerate()
+            .map(|(number, reported)| (node(number), testimony(&[(7, *reported)])));
+        let reports: BTreeMap<NodeId, Testimony> = reports.collect();
+        let standing = |voter_sets: &[BTreeSet<NodeId>]| judge(voter_sets, &reports).get(&node(2)).copied();
         assert_eq!(standing(&[nodes(0..3)]), Some(Standing::Differs));
         assert_eq!(standing(&[nodes(0..3), nodes(0..5)]), Some(Standing::Disputed));
         assert_eq!(standing(&[nodes(0..3), nodes(0..2)]), Some(Standing::Differs));

@@ -105,7 +105,7 @@ fn a_keepalive_waits_for_the_outcome_of_an_expiry_that_names_its_session() {
 }
 
 #[test]
-fn what_an_expiry_named_and_did_not_end_is_due_again() {
+fn a_session_that_survives_its_expiry_is_due_again() {
     let mut deadlines = after(&[created("a", 2), created("b", 3)], 0);
     let expire = deadlines.due(leader(), TTL).unwrap();
     let reason = EndReason::Expired;
@@ -232,7 +232,7 @@ fn one_proposal_names_a_bounded_number_of_waits() {
 
 /// An operation on a leader's deadlines.
 #[derive(Debug, Clone)]
-enum Step {
+enum DeadlineOp {
     Create(usize),
     End(usize),
     Acquire(usize, usize),
@@ -249,26 +249,26 @@ enum Step {
     Rebuild,
 }
 
-fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
+fn steps() -> impl Strategy<Value = Vec<(u64, DeadlineOp)>> {
     let step = prop_oneof![
-        3 => (0_usize..3).prop_map(Step::Create),
-        1 => (0_usize..3).prop_map(Step::End),
-        4 => (0_usize..3, 0_usize..40).prop_map(|(session, claim)| Step::Acquire(session, claim)),
-        2 => (0_usize..40).prop_map(Step::AcquireOwn),
-        2 => (0_usize..40).prop_map(Step::Release),
-        6 => (0_usize..6, 0_u64..200).prop_map(|(session, late)| Step::Renew(session, late)),
-        1 => (0_u64..500).prop_map(Step::Stall),
-        1 => (0_usize..40).prop_map(Step::Open),
-        1 => (0_usize..40).prop_map(Step::Close),
-        4 => Just(Step::Propose),
-        4 => any::<bool>().prop_map(Step::Outcome),
-        1 => Just(Step::Rebuild),
+        3 => (0_usize..3).prop_map(DeadlineOp::Create),
+        1 => (0_usize..3).prop_map(DeadlineOp::End),
+        4 => (0_usize..3, 0_usize..40).prop_map(|(session, claim)| DeadlineOp::Acquire(session, claim)),
+        2 => (0_usize..40).prop_map(DeadlineOp::AcquireOwn),
+        2 => (0_usize..40).prop_map(DeadlineOp::Release),
+        6 => (0_usize..6, 0_u64..200).prop_map(|(session, late)| DeadlineOp::Renew(session, late)),
+        1 => (0_u64..500).prop_map(DeadlineOp::Stall),
+        1 => (0_usize..40).prop_map(DeadlineOp::Open),
+        1 => (0_usize..40).prop_map(DeadlineOp::Close),
+        4 => Just(DeadlineOp::Propose),
+        4 => any::<bool>().prop_map(DeadlineOp::Outcome),
+        1 => Just(DeadlineOp::Rebuild),
     ];
     prop::collection::vec((0_u64..400, step), 1..150)
 }
 
 /// A leader with its state and the lease times that it acknowledged.
-struct Leader {
+struct CheckedLeader {
     tables: MemoryTables,
     machine: Machine,
     deadlines: Deadlines,
@@ -279,7 +279,7 @@ struct Leader {
     sessions: usize,
 }
 
-impl Leader {
+impl CheckedLeader {
     fn new() -> Self {
         let tables = MemoryTables::default();
         let machine = Machine::load(&tables).unwrap();
@@ -336,49 +336,49 @@ impl Leader {
         let _ = self.apply(Command::Acquire(Acquire { claim, owner, mode, if_held, label: String::new() }));
     }
 
-    fn step(&mut self, step: &Step) {
+    fn step(&mut self, step: &DeadlineOp) {
         match step {
-            Step::Create(slot) => {
+            DeadlineOp::Create(slot) => {
                 self.sessions += 1;
                 let id = id(&format!("s{slot}-{}", self.sessions));
                 let (name, labels) = (String::new(), BTreeMap::new());
                 let spec = SessionSpec { ttl_ms: TTL, name, labels, lock_delay_ms: 0 };
                 self.apply(Command::CreateSession { id, spec }).outcome.unwrap();
             }
-            Step::End(number) => {
+            DeadlineOp::End(number) => {
                 if let Some(id) = self.live(*number) {
                     self.apply(Command::EndSession { id }).outcome.unwrap();
                 }
             }
-            Step::Acquire(session, claim) => {
+            DeadlineOp::Acquire(session, claim) => {
                 if let Some(id) = self.live(*session) {
                     self.acquire(*claim, ClaimOwner::Session(id));
                 }
             }
-            Step::AcquireOwn(claim) => self.acquire(*claim, ClaimOwner::OwnSession { ttl_ms: TTL }),
-            Step::Release(number) => {
+            DeadlineOp::AcquireOwn(claim) => self.acquire(*claim, ClaimOwner::OwnSession { ttl_ms: TTL }),
+            DeadlineOp::Release(number) => {
                 self.apply(Command::Release { claim: claim(&format!("x{number}")) }).outcome.unwrap();
             }
-            Step::Renew(number, late_ms) => {
+            DeadlineOp::Renew(number, late_ms) => {
                 if let Some(id) = self.live(*number) {
                     let received_ms = self.now_ms.saturating_sub(*late_ms);
                     self.renew(&id, received_ms);
                 }
             }
-            Step::Stall(ms) => {
+            DeadlineOp::Stall(ms) => {
                 self.now_ms += ms;
                 self.deadlines.stall(*ms);
                 self.promised.values_mut().for_each(|earliest| *earliest += ms);
             }
-            Step::Open(number) => {
+            DeadlineOp::Open(number) => {
                 let _ = self.deadlines.wait_open(&claim(&format!("x{number}")));
             }
-            Step::Close(number) => {
+            DeadlineOp::Close(number) => {
                 self.deadlines.wait_closed(&claim(&format!("x{number}")), self.now_ms);
             }
-            Step::Propose => self.propose(),
-            Step::Outcome(applied) => self.outcome(*applied),
-            Step::Rebuild => {
+            DeadlineOp::Propose => self.propose(),
+            DeadlineOp::Outcome(applied) => self.outcome(*applied),
+            DeadlineOp::Rebuild => {
                 self.deadlines = Deadlines::rebuild(&View::new(&self.tables), self.now_ms).unwrap();
                 self.under_way = None;
                 let now_ms = self.now_ms;
@@ -453,7 +453,7 @@ proptest! {
 
     #[test]
     fn no_session_is_named_before_its_time_and_the_index_follows_the_state(steps in steps()) {
-        let mut leader = Leader::new();
+        let mut leader = CheckedLeader::new();
         for (passed_ms, step) in &steps {
             leader.now_ms += passed_ms;
             leader.step(step);

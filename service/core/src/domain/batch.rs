@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::domain::entry::Entry;
-use crate::domain::machine::{Machine, Oldest};
+use crate::domain::machine::{Machine, OldestTimes};
 use crate::domain::overlay::Overlay;
 use crate::domain::{Applied, Changes, Fault, Meta, Proposal, StateHash, Table, Tables, key};
 use crate::{LeaderId, NodeId, Revision};
@@ -17,7 +17,7 @@ pub struct Batch<'a, T> {
     pub(crate) machine: &'a mut Machine,
     pub(crate) rows: Overlay<'a, T>,
     pub(crate) meta: Meta,
-    pub(crate) oldest: Oldest,
+    pub(crate) oldest: OldestTimes,
 }
 
 /// A former member. Its id is rejected permanently.
@@ -81,7 +81,7 @@ impl<'a, T: Tables> Batch<'a, T> {
         }
         self.machine.meta = self.meta;
         self.machine.oldest = self.oldest;
-        self.machine.fronts.clone_from(self.rows.fronts());
+        self.machine.low_water_marks.clone_from(self.rows.low_water_marks());
         self.rows.into_changes()
     }
 }

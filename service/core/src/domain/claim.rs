@@ -32,16 +32,16 @@ pub(crate) struct Claim {
     /// The requested TTL, if the claim created its own session.
     pub(crate) own_ttl_ms: Option<u64>,
     /// The lock or locks that it claims.
-    pub(crate) takes: Takes,
+    pub(crate) target: ClaimTarget,
     /// A human-readable label.
     pub(crate) label: String,
     /// Whether it is held or queued.
-    pub(crate) standing: Standing,
+    pub(crate) status: ClaimStatus,
 }
 
 /// The lock or locks that a claim is for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Takes {
+pub(crate) enum ClaimTarget {
     /// A single lock.
     Lock(LockMode),
     /// A single lock, as part of the lock set with the same id. It is created, granted and ended
@@ -51,7 +51,7 @@ pub(crate) enum Takes {
     Set(BTreeMap<LockName, LockMode>),
 }
 
-impl Takes {
+impl ClaimTarget {
     /// Returns the lock mode. A set's own claim has no lock, and is never reached through a lock's
     /// holders or queue.
     pub(crate) const fn mode(&self) -> LockMode {
@@ -68,7 +68,7 @@ impl Takes {
 
 /// The status of a live claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Standing {
+pub(crate) enum ClaimStatus {
     /// It holds its lock.
     Held {
         /// The grant's token.
@@ -95,7 +95,7 @@ impl Claim {
             ClaimOwner::Session(id) => self.own_ttl_ms.is_none() && self.session == *id,
             ClaimOwner::OwnSession { ttl_ms } => self.own_ttl_ms == Some(*ttl_ms),
         };
-        same_owner && self.takes == Takes::Lock(acquire.mode)
+        same_owner && self.target == ClaimTarget::Lock(acquire.mode)
     }
 }
 
@@ -133,7 +133,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         match known(self.rows, claim_ref)? {
             Some(KnownClaim::Live(claim)) if claim.is_asked_by(acquire) => {
-                return self.standing(claim_ref, claim).map(Ok);
+                return self.status(claim_ref, claim).map(Ok);
             }
             Some(KnownClaim::Live(_)) => return Ok(Err(Rejection::ClaimConflict)),
             Some(KnownClaim::Ended(ended)) => return Ok(Err(ended.refusal())),
@@ -207,13 +207,13 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn begin_held(&mut self, acquire: &Acquire, mut lock: Lock) -> Result<Success, Fault> {
         let revision = self.take_revision();
         let token = FencingToken::of_grant(revision);
-        self.wake(&mut lock);
+        self.mark_in_use(&mut lock);
         self.hold(&acquire.claim, &mut lock, acquire.mode, token);
-        let standing = Standing::Held { token, since: self.meta.time };
-        let session = self.begin(acquire, &lock, standing, revision)?;
+        let status = ClaimStatus::Held { token, since: self.meta.time };
+        let session = self.begin(acquire, &lock, status, revision)?;
         let (claim, mode) = (acquire.claim.clone(), acquire.mode);
         let granted = Change::ClaimGranted { claim, session: session.clone(), mode, token };
-        self.tell(revision, granted);
+        self.emit(revision, granted);
         Ok(Success::Held { token, session, granted: true })
     }
 
@@ -228,11 +228,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         let holders = holders_of(self.rows, lock_ref, &lock, now, HOLDERS_SHOWN_MAX)?;
         let position = lock.queued;
         self.enqueue(&acquire.claim, &mut lock, acquire.mode, enqueued);
-        let standing = Standing::Queued { enqueued, since: self.meta.time, wait_ms, keep_waiting };
-        let session = self.begin(acquire, &lock, standing, enqueued)?;
+        let status = ClaimStatus::Queued { enqueued, since: self.meta.time, wait_ms, keep_waiting };
+        let session = self.begin(acquire, &lock, status, enqueued)?;
         let (claim, mode) = (acquire.claim.clone(), acquire.mode);
         let queued = Change::ClaimQueued { claim, session: session.clone(), mode, wait_ms, keep_waiting };
-        self.tell(enqueued, queued);
+        self.emit(enqueued, queued);
         Ok(Success::Queued { enqueued, session, position, holders, queued: true })
     }
 
@@ -242,11 +242,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         &mut self,
         acquire: &Acquire,
         lock: &Lock,
-        standing: Standing,
+        status: ClaimStatus,
         revision: Revision,
     ) -> Result<SessionId, Fault> {
         let Acquire { claim: claim_ref, owner, mode, if_held: _, label } = acquire;
-        let takes = Takes::Lock(*mode);
+        let target = ClaimTarget::Lock(*mode);
         let (id, session, own_ttl_ms) = match owner {
             ClaimOwner::Session(id) => (id.clone(), self.session(id)?, None),
             ClaimOwner::OwnSession { ttl_ms } => {
@@ -258,7 +258,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.own_claim(&id, &mut session, claim_ref)?;
             self.put_session(&id, &session);
         }
-        let claim = Claim { session: id, own_ttl_ms, takes, label: label.clone(), standing };
+        let claim = Claim { session: id, own_ttl_ms, target, label: label.clone(), status };
         self.add_claim(claim_ref, &claim)?;
         self.put_lock(&claim_ref.lock, lock);
         Ok(claim.session)
@@ -274,14 +274,14 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Returns the status of a live claim for a repeated request.
-    fn standing(&self, claim_ref: &ClaimRef, claim: Claim) -> Result<Success, Fault> {
-        if let Takes::Set(locks) = &claim.takes {
-            return self.standing_of_set(claim_ref, &claim, locks);
+    fn status(&self, claim_ref: &ClaimRef, claim: Claim) -> Result<Success, Fault> {
+        if let ClaimTarget::Set(locks) = &claim.target {
+            return self.status_of_set(claim_ref, &claim, locks);
         }
         let session = claim.session;
-        match claim.standing {
-            Standing::Held { token, since: _ } => Ok(Success::Held { token, session, granted: false }),
-            Standing::Queued { enqueued, .. } => {
+        match claim.status {
+            ClaimStatus::Held { token, since: _ } => Ok(Success::Held { token, session, granted: false }),
+            ClaimStatus::Queued { enqueued, .. } => {
                 let (lock_ref, lock) = (&claim_ref.lock, self.used_lock(&claim_ref.lock)?);
                 let position = position_of(self.rows, lock_ref, &lock, enqueued)?;
                 let holders = holders_of(self.rows, lock_ref, &lock, self.meta.time, HOLDERS_SHOWN_MAX)?;
@@ -301,7 +301,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             None => return Ok(Err(Rejection::ClaimNotFound)),
         };
         if !claim.waits_since(wait.enqueued) {
-            return self.standing(&wait.claim, claim).map(Ok);
+            return self.status(&wait.claim, claim).map(Ok);
         }
         let revision = self.take_revision();
         self.end_claim(&wait.claim, &claim, EndReason::TimedOut, revision)?;
@@ -323,9 +323,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         match known(self.rows, claim_ref)? {
             Some(KnownClaim::Live(claim)) => {
-                let reason = match claim.standing {
-                    Standing::Held { .. } => EndReason::Released,
-                    Standing::Queued { .. } => EndReason::LeftQueue,
+                let reason = match claim.status {
+                    ClaimStatus::Held { .. } => EndReason::Released,
+                    ClaimStatus::Queued { .. } => EndReason::LeftQueue,
                 };
                 let revision = self.take_revision();
                 self.end_claim(claim_ref, &claim, reason, revision)?;
@@ -339,9 +339,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         let revision = self.take_revision();
         let reason = EndReason::DeletedUnseen;
-        self.bury_claim(claim_ref, None, (reason, None), revision);
+        self.tombstone_claim(claim_ref, None, (reason, None), revision);
         let claim = claim_ref.clone();
-        self.tell(revision, Change::ClaimEnded { claim, session: None, reason, token: None });
+        self.emit(revision, Change::ClaimEnded { claim, session: None, reason, token: None });
         Ok(Ok(Success::Released))
     }
 
@@ -403,7 +403,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         reason: EndReason,
         revision: Revision,
     ) -> Result<(), Fault> {
-        if claim.takes.is_part() {
+        if claim.target.is_part() {
             let (set_ref, set) = self.set_of(claim_ref)?;
             return self.end_claim(&set_ref, &set, reason, revision);
         }
@@ -431,7 +431,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         reason: EndReason,
         revision: Revision,
     ) -> Result<(), Fault> {
-        if let Takes::Set(locks) = &claim.takes {
+        if let ClaimTarget::Set(locks) = &claim.target {
             for lock in locks.keys() {
                 let part_ref = claim_ref.of_lock(lock);
                 let part = self.part(&part_ref)?;
@@ -450,12 +450,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         revision: Revision,
     ) -> Result<(), Fault> {
         let delay_ms = session.as_ref().map_or(0, |session| session.spec.lock_delay_ms);
-        let token = match claim.takes {
-            Takes::Lock(mode) | Takes::Part(mode) => {
+        let token = match claim.target {
+            ClaimTarget::Lock(mode) | ClaimTarget::Part(mode) => {
                 let delay_ms = if reason.is_loss() { delay_ms } else { 0 };
-                self.leave_lock(claim_ref, mode, &claim.standing, delay_ms)?
+                self.leave_lock(claim_ref, mode, &claim.status, delay_ms)?
             }
-            Takes::Set(_) => None,
+            ClaimTarget::Set(_) => None,
         };
         self.update_namespace(&claim_ref.lock.namespace, |namespace| namespace.claims -= 1)?;
         self.meta.counters.claims -= 1;
@@ -465,12 +465,19 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         match session {
             Some(session) if claim.own_ttl_ms.is_none() => {
-                self.bury_claim_of_session(claim_ref, (&claim.session, session), (reason, token), revision)?;
+                self.tombstone_claim_of_session(
+                    claim_ref,
+                    (&claim.session, session),
+                    (reason, token),
+                    revision,
+                )?;
             }
-            Some(_) | None => self.bury_claim(claim_ref, Some(&claim.session), (reason, token), revision),
+            Some(_) | None => {
+                self.tombstone_claim(claim_ref, Some(&claim.session), (reason, token), revision)
+            }
         }
         let (claim, session) = (claim_ref.clone(), Some(claim.session.clone()));
-        self.tell(revision, Change::ClaimEnded { claim, session, reason, token });
+        self.emit(revision, Change::ClaimEnded { claim, session, reason, token });
         Ok(())
     }
 
@@ -480,13 +487,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         &mut self,
         claim_ref: &ClaimRef,
         mode: LockMode,
-        standing: &Standing,
+        status: &ClaimStatus,
         delay_ms: u64,
     ) -> Result<Option<FencingToken>, Fault> {
         let ClaimRef { lock: lock_ref, .. } = claim_ref;
         let mut lock = self.used_lock(lock_ref)?;
-        let token = match *standing {
-            Standing::Held { token, since: _ } => {
+        let token = match *status {
+            ClaimStatus::Held { token, since: _ } => {
                 lock.holders.remove(self.rows, lock_ref, token)?;
                 lock.taken -= mode.units();
                 if 0 < delay_ms {
@@ -495,7 +502,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 self.forget_value(lock_ref, token)?;
                 Some(token)
             }
-            Standing::Queued { enqueued, .. } => {
+            ClaimStatus::Queued { enqueued, .. } => {
                 self.rows.delete(Table::Queue, key::queue(lock_ref, enqueued));
                 lock.queued -= 1;
                 None
@@ -527,9 +534,9 @@ pub(crate) fn refuse_kind(name: &LockName, lock: &Lock, mode: LockMode) -> Optio
 impl Claim {
     /// Returns whether the claim is queued, and was queued at `revision`.
     pub(crate) fn waits_since(&self, revision: Revision) -> bool {
-        match self.standing {
-            Standing::Queued { enqueued, .. } => enqueued == revision,
-            Standing::Held { .. } => false,
+        match self.status {
+            ClaimStatus::Queued { enqueued, .. } => enqueued == revision,
+            ClaimStatus::Held { .. } => false,
         }
     }
 }

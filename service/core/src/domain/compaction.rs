@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::config::{ConfigHead, ConfigVersion};
 use crate::domain::entry::Entry;
-use crate::domain::fronts::Index;
 use crate::domain::key::{KeyRange, KeyReader};
+use crate::domain::low_water_marks::Index;
 use crate::domain::{Compact, Fault, Outcome, Success, Table, Tables, key, record};
 use crate::limits::{COMPACT_ROWS_MAX, PAGE_ROWS_MAX};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision};
@@ -47,7 +47,7 @@ pub(crate) struct Superseded {
 
 /// A key of the tables that are ordered by revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct RevisionKey {
     revision: Revision,
     namespace: NamespaceName,
     key: ConfigKey,
@@ -64,7 +64,7 @@ impl Superseded {
     }
 }
 
-impl Place {
+impl RevisionKey {
     fn of_key(table: Table, key: &[u8]) -> Result<Self, Fault> {
         let mut reader = KeyReader::new(table, key);
         let revision = reader.revision()?;
@@ -83,7 +83,7 @@ impl Place {
 
 /// The work done by one compaction batch.
 #[derive(Debug, Default)]
-struct Slice {
+struct CompactionProgress {
     rows: u64,
 }
 
@@ -152,17 +152,22 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn compact(&mut self, compact: &Compact) -> Result<Outcome, Fault> {
         let Compact { superseded_before, history_bytes, rows } = *compact;
         let limit = rows.clamp(1, COMPACT_ROWS_MAX);
-        let mut slice = Slice::default();
-        let more = self.prune(superseded_before, limit, &mut slice)?
-            || self.make_room(history_bytes, limit, &mut slice)?
-            || self.drop_changes(limit, &mut slice)?;
+        let mut progress = CompactionProgress::default();
+        let more = self.prune(superseded_before, limit, &mut progress)?
+            || self.compact_by_size(history_bytes, limit, &mut progress)?
+            || self.drop_changes(limit, &mut progress)?;
         let compacted_revision = self.meta.compacted_revision;
-        Ok(Ok(Success::Compacted { rows: slice.rows, compacted_revision, more }))
+        Ok(Ok(Success::Compacted { rows: progress.rows, compacted_revision, more }))
     }
 
     /// Deletes the prunable versions that were superseded before `before`. Returns whether the
     /// limit left some.
-    fn prune(&mut self, before: LogTime, limit: u64, slice: &mut Slice) -> Result<bool, Fault> {
+    fn prune(
+        &mut self,
+        before: LogTime,
+        limit: u64,
+        progress: &mut CompactionProgress,
+    ) -> Result<bool, Fault> {
         loop {
             let page = self.rows.oldest(Index::Prunable, PAGE_ROWS_MAX)?;
             if page.is_empty() {
@@ -170,8 +175,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             for (row, value) in page {
                 record::open::<()>(Table::Prunable, &row, &value)?;
-                let place = Place::of_key(Table::Prunable, &row)?;
-                let superseded = self.superseded(&place)?.ok_or_else(|| {
+                let row_key = RevisionKey::of_key(Table::Prunable, &row)?;
+                let superseded = self.superseded(&row_key)?.ok_or_else(|| {
                     Fault::damaged(
                         Table::Superseded,
                         &row,
@@ -181,30 +186,40 @@ impl<T: Tables> Entry<'_, '_, T> {
                 if before <= superseded.time {
                     return Ok(false);
                 }
-                if limit <= slice.rows {
+                if limit <= progress.rows {
                     return Ok(true);
                 }
-                self.drop_superseded(&place, &superseded, slice);
+                self.drop_superseded(&row_key, &superseded, progress);
                 if superseded.by_delete {
-                    self.drop_life(&place, &superseded, slice)?;
+                    self.drop_versions_before_delete(&row_key, &superseded, progress)?;
                 }
             }
         }
     }
 
     /// Deletes the remaining versions of a key before one of its deletes, newest first.
-    fn drop_life(&mut self, delete: &Place, last: &Superseded, slice: &mut Slice) -> Result<(), Fault> {
-        let mut place = delete.at(last.version);
-        while let Some(superseded) = self.superseded(&place)? {
-            self.drop_superseded(&place, &superseded, slice);
-            place = place.at(superseded.version);
+    fn drop_versions_before_delete(
+        &mut self,
+        delete: &RevisionKey,
+        last: &Superseded,
+        progress: &mut CompactionProgress,
+    ) -> Result<(), Fault> {
+        let mut row_key = delete.at(last.version);
+        while let Some(superseded) = self.superseded(&row_key)? {
+            self.drop_superseded(&row_key, &superseded, progress);
+            row_key = row_key.at(superseded.version);
         }
         Ok(())
     }
 
     /// Deletes the oldest superseded versions while their total size exceeds `bytes_max`. Returns
     /// whether the limit stopped it early.
-    fn make_room(&mut self, bytes_max: u64, limit: u64, slice: &mut Slice) -> Result<bool, Fault> {
+    fn compact_by_size(
+        &mut self,
+        bytes_max: u64,
+        limit: u64,
+        progress: &mut CompactionProgress,
+    ) -> Result<bool, Fault> {
         while bytes_max < self.meta.counters.history_bytes {
             let page = self.rows.oldest(Index::Superseded, PAGE_ROWS_MAX)?;
             if page.is_empty() {
@@ -215,11 +230,11 @@ impl<T: Tables> Entry<'_, '_, T> {
                 if self.meta.counters.history_bytes <= bytes_max {
                     return Ok(false);
                 }
-                if limit <= slice.rows {
+                if limit <= progress.rows {
                     return Ok(true);
                 }
-                let place = Place::of_key(Table::Superseded, &row)?;
-                self.drop_superseded(&place, &record::open(Table::Superseded, &row, &value)?, slice);
+                let row_key = RevisionKey::of_key(Table::Superseded, &row)?;
+                self.drop_superseded(&row_key, &record::open(Table::Superseded, &row, &value)?, progress);
             }
         }
         Ok(false)
@@ -227,50 +242,56 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Deletes the change rows at or below the compacted revision. Returns whether the limit left
     /// some.
-    fn drop_changes(&mut self, limit: u64, slice: &mut Slice) -> Result<bool, Fault> {
+    fn drop_changes(&mut self, limit: u64, progress: &mut CompactionProgress) -> Result<bool, Fault> {
         // One extra row shows whether any are left.
-        let left = usize::try_from(limit.saturating_sub(slice.rows)).unwrap_or(usize::MAX).saturating_add(1);
+        let left =
+            usize::try_from(limit.saturating_sub(progress.rows)).unwrap_or(usize::MAX).saturating_add(1);
         // Start after the rows that are already deleted, which a scan would have to skip one by
         // one.
         let from = KeyRange::at_or_after(key::revision_prefix(self.meta.changes_from));
         let rows = record::rows(self.rows, Table::ConfigChange, &from, left)?;
         for (row, value) in rows {
             record::open::<()>(Table::ConfigChange, &row, &value)?;
-            let revision = Place::of_key(Table::ConfigChange, &row)?.revision;
+            let revision = RevisionKey::of_key(Table::ConfigChange, &row)?.revision;
             if self.meta.compacted_revision < revision {
                 return Ok(false);
             }
-            if limit <= slice.rows {
+            if limit <= progress.rows {
                 return Ok(true);
             }
             self.rows.delete(Table::ConfigChange, row);
             self.meta.changes_from = revision;
-            slice.rows += 1;
+            progress.rows += 1;
         }
         Ok(false)
     }
 
-    fn superseded(&self, place: &Place) -> Result<Option<Superseded>, Fault> {
-        self.rows.read(Table::Superseded, &place.row())
+    fn superseded(&self, row_key: &RevisionKey) -> Result<Option<Superseded>, Fault> {
+        self.rows.read(Table::Superseded, &row_key.row())
     }
 
     /// Deletes the version that was superseded at `row_key`, and the delete marker if a delete
     /// superseded it.
-    fn drop_superseded(&mut self, place: &Place, superseded: &Superseded, slice: &mut Slice) {
-        let Place { revision, namespace, key } = place;
+    fn drop_superseded(
+        &mut self,
+        row_key: &RevisionKey,
+        superseded: &Superseded,
+        progress: &mut CompactionProgress,
+    ) {
+        let RevisionKey { revision, namespace, key } = row_key;
         let version = |revision| key::config_version(namespace, key, revision);
         self.rows.delete(Table::ConfigVersion, version(superseded.version));
         if superseded.by_delete {
             self.rows.delete(Table::ConfigVersion, version(*revision));
-            slice.rows += 1;
+            progress.rows += 1;
         }
-        self.rows.delete(Table::Superseded, place.row());
-        self.rows.delete(Table::Prunable, place.row());
+        self.rows.delete(Table::Superseded, row_key.row());
+        self.rows.delete(Table::Prunable, row_key.row());
         self.meta.counters.superseded -= 1;
         self.meta.counters.history_bytes -= superseded.bytes;
         let compacted = *revision;
         let compacted = if self.bugs().compacted_too_low { superseded.version } else { compacted };
         self.meta.compacted_revision = self.meta.compacted_revision.max(compacted);
-        slice.rows += 1;
+        progress.rows += 1;
     }
 }

@@ -78,15 +78,15 @@ pub(crate) struct NewValue<'w> {
 
 /// The result of a write.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Written {
+pub(crate) struct WriteResult {
     pub(crate) create_revision: Revision,
     pub(crate) mod_revision: Revision,
     pub(crate) version: u64,
 }
 
-impl From<Written> for Success {
-    fn from(written: Written) -> Self {
-        let Written { create_revision, mod_revision, version } = written;
+impl From<WriteResult> for Success {
+    fn from(written: WriteResult) -> Self {
+        let WriteResult { create_revision, mod_revision, version } = written;
         Self::ConfigPut { create_revision, mod_revision, version }
     }
 }
@@ -201,7 +201,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         head: Option<ConfigHead>,
         new: &NewValue<'_>,
         revision: Revision,
-    ) -> Result<Written, Fault> {
+    ) -> Result<WriteResult, Fault> {
         let NewValue { value, content_type, session, managed_by } = *new;
         let owner = head.as_ref().and_then(|head| head.session.as_ref());
         self.change_owner(namespace, key, owner, session)?;
@@ -240,8 +240,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         };
         self.rows.put(Table::ConfigHead, key::config(namespace, key), &head);
         self.rows.put(Table::ConfigChange, key::config_by_revision(revision, namespace, key), &());
-        self.tell(revision, Change::ConfigPut { namespace: namespace.clone(), item });
-        Ok(Written { create_revision, mod_revision: revision, version })
+        self.emit(revision, Change::ConfigPut { namespace: namespace.clone(), item });
+        Ok(WriteResult { create_revision, mod_revision: revision, version })
     }
 
     fn put_version(&mut self, namespace: &NamespaceName, item: &ConfigItem) {
@@ -274,7 +274,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.supersede(namespace, key, revision, &superseded);
         self.rows.put(Table::ConfigChange, key::config_by_revision(revision, namespace, key), &());
         self.update_namespace(namespace, |namespace| namespace.keys -= 1)?;
-        self.tell(
+        self.emit(
             revision,
             Change::ConfigDeleted { namespace: namespace.clone(), key: key.clone(), expired },
         );

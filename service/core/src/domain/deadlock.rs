@@ -13,11 +13,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::claim::{Claim, Standing, Takes};
+use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget};
 use crate::domain::entry::Entry;
 use crate::domain::holders::Grant;
 use crate::domain::key::KeyReader;
-use crate::domain::lock::{Lock, Place};
+use crate::domain::lock::{Lock, PositionRow};
 use crate::domain::session::Session;
 use crate::domain::{ClaimRef, Fault, LockMode, LockRef, Rejection, StuckWait, Table, Tables, key, record};
 use crate::limits::{DEADLOCK_VISITED_MAX, PAGE_ROWS_MAX, STUCK_SHOWN_MAX};
@@ -57,15 +57,15 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn is_waited_for(&self, id: &SessionId, wanted: &BTreeMap<LockRef, LockMode>) -> Result<bool, Fault> {
         for claim_ref in self.claims_of(id)? {
             let claim = self.live(&claim_ref)?;
-            if matches!(claim.takes, Takes::Set(_)) {
+            if matches!(claim.target, ClaimTarget::Set(_)) {
                 continue;
             }
             if wanted.contains_key(&claim_ref.lock) {
                 return Ok(true);
             }
-            let behind = match claim.standing {
-                Standing::Held { .. } => self.used_lock(&claim_ref.lock)?.queued != 0,
-                Standing::Queued { enqueued, .. } => {
+            let behind = match claim.status {
+                ClaimStatus::Held { .. } => self.used_lock(&claim_ref.lock)?.queued != 0,
+                ClaimStatus::Queued { enqueued, .. } => {
                     let lock = self.used_lock(&claim_ref.lock)?;
                     let later =
                         lock.queue_range(&claim_ref.lock).after(key::queue(&claim_ref.lock, enqueued));
@@ -96,8 +96,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         &self,
         session: &SessionId,
         wanted: BTreeMap<LockRef, LockMode>,
-    ) -> Result<Option<Graph>, Fault> {
-        let mut graph = Graph::default();
+    ) -> Result<Option<WaitGraph>, Fault> {
+        let mut graph = WaitGraph::default();
         let mut todo: Vec<(LockRef, Option<Revision>)> =
             wanted.keys().map(|lock| (lock.clone(), None)).collect();
         self.visit_session(session, &mut graph, &mut todo)?;
@@ -115,7 +115,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn visit_session(
         &self,
         id: &SessionId,
-        graph: &mut Graph,
+        graph: &mut WaitGraph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
         let known = graph.sessions.contains_key(id);
@@ -128,8 +128,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         for claim_ref in self.claims_of(id)? {
             let claim = self.live(&claim_ref)?;
             graph.visited += 1;
-            if let (Takes::Lock(_) | Takes::Part(_), Standing::Queued { enqueued, .. }) =
-                (&claim.takes, &claim.standing)
+            if let (ClaimTarget::Lock(_) | ClaimTarget::Part(_), ClaimStatus::Queued { enqueued, .. }) =
+                (&claim.target, &claim.status)
             {
                 todo.push((claim_ref.lock, Some(*enqueued)));
             }
@@ -142,7 +142,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         &self,
         lock_ref: &LockRef,
         up_to: Option<Revision>,
-        graph: &mut Graph,
+        graph: &mut WaitGraph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
         let lock = self.lock(lock_ref)?.unwrap_or_default();
@@ -173,7 +173,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 if DEADLOCK_VISITED_MAX < graph.visited {
                     return Ok(());
                 }
-                let Place { claim } = record::open(Table::Queue, &row, &value)?;
+                let PositionRow { claim } = record::open(Table::Queue, &row, &value)?;
                 let mut reader = KeyReader::new(Table::Queue, &row);
                 reader.lock()?;
                 let enqueued = reader.revision()?;
@@ -190,7 +190,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         &self,
         lock_ref: &LockRef,
         lock: &Lock,
-        graph: &mut Graph,
+        graph: &mut WaitGraph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
         // One more than the limit shows that it is exceeded.
@@ -202,7 +202,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let claim = self.live(&ClaimRef { lock: lock_ref.clone(), claim })?;
             graph.visited += 1;
             self.visit_session(&claim.session, graph, todo)?;
-            graph.add_hold(&claim.session, lock_ref, claim.takes.mode().units());
+            graph.add_hold(&claim.session, lock_ref, claim.target.mode().units());
         }
         Ok(())
     }
@@ -210,16 +210,16 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn visit_queued(
         &self,
         (claim_ref, enqueued): (ClaimRef, Revision),
-        graph: &mut Graph,
+        graph: &mut WaitGraph,
         todo: &mut Vec<(LockRef, Option<Revision>)>,
     ) -> Result<(), Fault> {
         let lock_ref = claim_ref.lock.clone();
         let claim = self.live(&claim_ref)?;
         graph.visited += 1;
-        let mode = claim.takes.mode();
-        let (wait_ref, parts) = if claim.takes.is_part() {
+        let mode = claim.target.mode();
+        let (wait_ref, parts) = if claim.target.is_part() {
             let (set_ref, set) = self.set_of(&claim_ref)?;
-            let Takes::Set(locks) = set.takes else {
+            let ClaimTarget::Set(locks) = set.target else {
                 return Err(Fault::damaged(
                     Table::Claim,
                     &key::claim(&set_ref),
@@ -243,10 +243,10 @@ impl<T: Tables> Entry<'_, '_, T> {
 
 /// The part of the wait-for graph that one wait depends on.
 #[derive(Debug, Default)]
-struct Graph {
+struct WaitGraph {
     locks: BTreeMap<LockRef, GraphLock>,
     sessions: BTreeMap<SessionId, GraphSession>,
-    waits: Vec<Wait>,
+    waits: Vec<GraphWait>,
     wait_of: BTreeMap<ClaimRef, usize>,
     /// Number of visited claims.
     visited: u64,
@@ -284,7 +284,7 @@ struct GraphSession {
 }
 
 #[derive(Debug)]
-struct Wait {
+struct GraphWait {
     /// The revision that queued it; `None` for the new wait, which is the last.
     enqueued: Option<Revision>,
     session: SessionId,
@@ -292,7 +292,7 @@ struct Wait {
     over: bool,
 }
 
-impl Graph {
+impl WaitGraph {
     fn add_hold(&mut self, session: &SessionId, lock: &LockRef, units: u64) {
         self.sessions.entry(session.clone()).or_default().holds.push((lock.clone(), units));
     }
@@ -308,7 +308,7 @@ impl Graph {
         let wait = *self.wait_of.entry(wait_ref).or_insert(next);
         if wait == next {
             self.sessions.entry(session.clone()).or_default().waits += 1;
-            self.waits.push(Wait { enqueued: Some(enqueued), session, parts, over: false });
+            self.waits.push(GraphWait { enqueued: Some(enqueued), session, parts, over: false });
         }
         if let Some(lock) = self.locks.get_mut(at) {
             lock.queue.push(wait);
@@ -325,7 +325,7 @@ impl Graph {
             }
         }
         self.sessions.entry(session.clone()).or_default().waits += 1;
-        self.waits.push(Wait { enqueued: None, session: session.clone(), parts, over: false });
+        self.waits.push(GraphWait { enqueued: None, session: session.clone(), parts, over: false });
     }
 
     /// Moves the new wait to the front of its queues, for a seeded bug.
@@ -372,7 +372,7 @@ impl Graph {
     }
 
     fn let_in(&mut self, wait: usize, free: &mut Vec<SessionId>, changed: &mut BTreeSet<LockRef>) {
-        let Wait { enqueued: _, session: id, parts, over } = &mut self.waits[wait];
+        let GraphWait { enqueued: _, session: id, parts, over } = &mut self.waits[wait];
         *over = true;
         let session = self.sessions.entry(id.clone()).or_default();
         session.waits -= 1;
@@ -391,17 +391,17 @@ impl Graph {
 
     /// Follows the blocking waits from the new one until the path closes a cycle.
     fn stuck(&self) -> Vec<(SessionId, LockRef)> {
-        let mut way = Vec::new();
+        let mut path = Vec::new();
         let mut passed = BTreeSet::new();
         let mut at = self.waits.len().checked_sub(1);
-        while let Some(wait) = at.filter(|wait| passed.insert(*wait) && way.len() < STUCK_SHOWN_MAX) {
-            let Wait { session, parts, .. } = &self.waits[wait];
+        while let Some(wait) = at.filter(|wait| passed.insert(*wait) && path.len() < STUCK_SHOWN_MAX) {
+            let GraphWait { session, parts, .. } = &self.waits[wait];
             let closed = parts.iter().find(|(lock, mode)| !self.fits(wait, lock, **mode));
             let Some((lock, _)) = closed else { break };
-            way.push((session.clone(), lock.clone()));
+            path.push((session.clone(), lock.clone()));
             at = self.held_up_by(wait, lock);
         }
-        way
+        path
     }
 
     /// Returns a wait that blocks `wait` at a lock: the head of the queue, or a wait of a session

@@ -48,7 +48,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.put(Table::ElectionValue, key::lock(election), &row);
         let ElectionValue { token, value, content_type, .. } = row;
         let session = claim.session;
-        self.tell(revision, Change::Proclaimed { claim: claim_ref, session, token, value, content_type });
+        self.emit(revision, Change::Proclaimed { claim: claim_ref, session, token, value, content_type });
         Ok(Ok(Success::Proclaimed { revision }))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::domain::machine::{Oldest, SeededBugs};
+use crate::domain::machine::{OldestTimes, SeededBugs};
 use crate::domain::overlay::Overlay;
 use crate::domain::{
     Applied, Change, Command, Event, Fault, LockRef, Meta, Outcome, Proposal, Rejection, Settings, Success,
@@ -15,7 +15,7 @@ use crate::{LeaderId, NamespaceName, Revision};
 pub(crate) struct Entry<'e, 'a, T> {
     pub(crate) rows: &'e mut Overlay<'a, T>,
     pub(crate) meta: &'e mut Meta,
-    pub(crate) oldest: &'e mut Oldest,
+    pub(crate) oldest: &'e mut OldestTimes,
     pub(crate) events: Vec<Event>,
     /// Locks that lost a claim. Their waiters are granted only after all removals of the entry.
     pub(crate) unsettled: BTreeSet<LockRef>,
@@ -111,7 +111,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.meta.revision
     }
 
-    pub(crate) fn tell(&mut self, revision: Revision, change: Change) {
+    pub(crate) fn emit(&mut self, revision: Revision, change: Change) {
         self.events.push(Event { revision, change });
     }
 }

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::machine::Oldest;
+use crate::domain::machine::OldestTimes;
 use crate::domain::{Change, Fault, Table, Tables, key, record};
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{LogTime, Revision};
 
 /// When the log exceeds its limit, the limit divided by this is deleted in one go.
-const BUNCHES: u64 = 64;
+const TRIM_DIVISOR: u64 = 64;
 
 /// A stored event. Its key is its revision and its ordinal within that revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let from = KeyRange::at_or_after(key::revision_prefix(self.meta.events_compacted_revision));
         let rows = record::rows(self.rows, Table::Event, &from, DROPPED_PER_ENTRY_MAX)?;
         if rows.is_empty() {
-            self.oldest.event = Oldest::NEVER;
+            self.oldest.event = OldestTimes::NEVER;
         }
         for (row, value) in rows {
             let LoggedEvent { time, change: _ } = record::open(Table::Event, &row, &value)?;
@@ -84,5 +84,5 @@ impl<T: Tables> Entry<'_, '_, T> {
 /// Returns the number of events to retain. Above the limit, several are deleted together so that
 /// not every entry has to find the oldest one.
 const fn kept_of(events: u64, events_max: u64) -> u64 {
-    if events_max < events { events_max - events_max / BUNCHES } else { events_max }
+    if events_max < events { events_max - events_max / TRIM_DIVISOR } else { events_max }
 }

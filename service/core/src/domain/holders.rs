@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::Place;
+use crate::domain::lock::PositionRow;
 use crate::domain::overlay::Overlay;
 use crate::domain::{Fault, LockRef, Table, Tables, key, record};
 use crate::limits::HOLDERS_SHOWN_MAX;
@@ -53,7 +53,7 @@ impl Holders {
         if self.first.len() < FIRST_MAX {
             self.first.push(grant);
         } else {
-            let place = Place { claim: grant.claim };
+            let place = PositionRow { claim: grant.claim };
             rows.put(Table::Holder, key::holder(lock, grant.token), &place);
             self.others += 1;
         }
@@ -97,7 +97,7 @@ impl Holders {
         if self.others == 0 {
             return Ok(None);
         }
-        let place: Option<Place> = record::read(tables, Table::Holder, &key::holder(lock, token))?;
+        let place: Option<PositionRow> = record::read(tables, Table::Holder, &key::holder(lock, token))?;
         Ok(place.map(|place| place.claim))
     }
 
@@ -129,7 +129,7 @@ impl Holders {
             reader.lock()?;
             let token = FencingToken::of_grant(reader.revision()?);
             reader.end()?;
-            let Place { claim } = record::open(Table::Holder, row, value)?;
+            let PositionRow { claim } = record::open(Table::Holder, row, value)?;
             Ok(Grant { token, claim })
         };
         rows.iter().map(grant).collect()

@@ -10,7 +10,7 @@ mod totals;
 use std::fmt;
 
 use crate::domain::Tables;
-use state::State;
+use state::DecodedState;
 
 /// An invariant of the state. Its number is stable, because reports refer to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -174,20 +174,20 @@ impl fmt::Display for Violation {
 /// Returns all violations in a state. Reads all tables, so it is meant for tests and slow scans.
 #[must_use]
 pub fn check(tables: &impl Tables) -> Vec<Violation> {
-    let mut findings = Findings::default();
-    let state = State::read(tables, &mut findings);
-    locks::check(&state, &mut findings);
-    sessions::check(&state, &mut findings);
-    config::check(&state, &mut findings);
-    totals::check(&state, &mut findings);
-    findings.0
+    let mut violations = Violations::default();
+    let state = DecodedState::read(tables, &mut violations);
+    locks::check(&state, &mut violations);
+    sessions::check(&state, &mut violations);
+    config::check(&state, &mut violations);
+    totals::check(&state, &mut violations);
+    violations.0
 }
 
 /// The violations found so far.
 #[derive(Debug, Default)]
-struct Findings(Vec<Violation>);
+struct Violations(Vec<Violation>);
 
-impl Findings {
+impl Violations {
     /// Records a violation unless `holds`.
     fn expect(&mut self, holds: bool, invariant: Invariant, detail: impl FnOnce() -> String) {
         if !holds {

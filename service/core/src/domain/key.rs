@@ -356,7 +356,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::{KeyRange, KeyReader};
-    use crate::domain::tombstone::{Age, Aged};
+    use crate::domain::tombstone::{Age, AgedItem};
     use crate::domain::{ClaimRef, LockRef, Table, key};
     use crate::{ClaimId, ConfigKey, FencingToken, LockName, LogTime, NamespaceName, Revision, SessionId};
 
@@ -392,10 +392,10 @@ mod tests {
     /// Generates rows of the age index.
     fn ages() -> impl Strategy<Value = Age> {
         let aged = prop_oneof![
-            sessions().prop_map(Aged::SessionClaims),
-            claim_refs().prop_map(Aged::Claim),
-            sessions().prop_map(Aged::Session),
-            lock_refs().prop_map(Aged::Lock),
+            sessions().prop_map(AgedItem::SessionClaims),
+            claim_refs().prop_map(AgedItem::Claim),
+            sessions().prop_map(AgedItem::Session),
+            lock_refs().prop_map(AgedItem::Lock),
         ];
         (numbers(), numbers(), aged).prop_map(|(time, revision, aged)| Age {
             time: LogTime::from_ms(time),
@@ -406,10 +406,10 @@ mod tests {
 
     fn order_of(age: &Age) -> (bool, LogTime, Revision, u8) {
         let kind = match &age.aged {
-            Aged::SessionClaims(_) => 1,
-            Aged::Claim(_) => 2,
-            Aged::Session(_) => 3,
-            Aged::Lock(_) => 4,
+            AgedItem::SessionClaims(_) => 1,
+            AgedItem::Claim(_) => 2,
+            AgedItem::Session(_) => 3,
+            AgedItem::Lock(_) => 4,
         };
         (kind == 4, age.time, age.revision, kind)
     }

@@ -16,15 +16,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::claim::Takes;
-use crate::domain::claim::{self, Claim, Standing};
+use crate::domain::claim::ClaimTarget;
+use crate::domain::claim::{self, Claim, ClaimStatus};
 use crate::domain::entry::Entry;
-use crate::domain::fronts::Index;
 use crate::domain::holders::{Grant, Holders};
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::machine::Oldest;
+use crate::domain::low_water_marks::Index;
+use crate::domain::machine::OldestTimes;
 use crate::domain::session::Session;
-use crate::domain::tombstone::{Age, Aged};
+use crate::domain::tombstone::{Age, AgedItem};
 use crate::domain::{
     Change, ClaimRef, Fault, Holder, LockKind, LockMode, LockRef, Table, Tables, key, record,
 };
@@ -53,16 +53,16 @@ pub(crate) struct Lock {
     pub(crate) delay_until: Option<LogTime>,
     /// The moment at which it became idle. Invariant: set exactly while it has no holders, waiters
     /// or lock delay.
-    pub(crate) idle: Option<Idle>,
+    pub(crate) idle: Option<IdleSince>,
     /// Its position in the age index. The position stays while the lock is in use and is corrected
     /// only when it reaches the front, so a frequently used lock causes no index writes. Invariant:
     /// set while the lock is idle, and never later than `idle`.
-    pub(crate) aged: Option<Idle>,
+    pub(crate) aged: Option<IdleSince>,
 }
 
 /// A moment at which a lock fell idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Idle {
+pub(crate) struct IdleSince {
     /// When it fell idle.
     pub(crate) time: LogTime,
     /// The store's revision then.
@@ -71,7 +71,7 @@ pub(crate) struct Idle {
 
 /// The value of a queue or holder row. The key has the lock and the position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct PositionRow {
     /// The claim.
     pub(crate) claim: ClaimId,
 }
@@ -152,7 +152,7 @@ pub(crate) fn holders_of(
                 "the claim is missing but is listed as a lock holder",
             ));
         };
-        let Standing::Held { token: _, since } = held.standing else {
+        let ClaimStatus::Held { token: _, since } = held.status else {
             let key = key::claim(&claim_ref);
             return Err(Fault::damaged(
                 Table::Claim,
@@ -165,7 +165,7 @@ pub(crate) fn holders_of(
             claim: claim_ref.claim.into(),
             session: held.session,
             session_name: session.map(|session| session.spec.name).unwrap_or_default(),
-            mode: held.takes.mode(),
+            mode: held.target.mode(),
             label: held.label,
             token,
             held_ms: now.ms_since(since),
@@ -211,31 +211,31 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Marks a lock as in use. The age index is corrected when the lock reaches its front.
-    pub(crate) fn wake(&mut self, lock: &mut Lock) {
+    pub(crate) fn mark_in_use(&mut self, lock: &mut Lock) {
         if lock.idle.take().is_some() {
             self.meta.counters.idle_locks -= 1;
         }
     }
 
     /// Marks a lock as idle if it is. The caller writes its row.
-    pub(crate) fn rest_if_idle(&mut self, lock_ref: &LockRef, lock: &mut Lock) {
+    pub(crate) fn mark_if_idle(&mut self, lock_ref: &LockRef, lock: &mut Lock) {
         if !lock.is_idle() || lock.idle.is_some() {
             return;
         }
         let (time, revision) = (self.meta.time, self.meta.revision);
-        lock.idle = Some(Idle { time, revision });
+        lock.idle = Some(IdleSince { time, revision });
         self.meta.counters.idle_locks += 1;
         if lock.aged.is_none() {
             lock.aged = lock.idle;
-            self.age(revision, Aged::Lock(lock_ref.clone()));
+            self.age(revision, AgedItem::Lock(lock_ref.clone()));
         }
     }
 
     /// Deletes the lock at the front of the age index, or re-indexes it if it was used since it was
     /// indexed.
     pub(crate) fn drop_idle_lock(&mut self, age: &Age) -> Result<(), Fault> {
-        let (place, key) = (Idle { time: age.time, revision: age.revision }, age.key());
-        let Aged::Lock(lock_ref) = &age.aged else {
+        let (place, key) = (IdleSince { time: age.time, revision: age.revision }, age.key());
+        let AgedItem::Lock(lock_ref) = &age.aged else {
             return Err(Fault::damaged(Table::Age, &key, "the age index entry is not for an idle lock"));
         };
         let Some(mut lock) = self.lock(lock_ref)?.filter(|lock| lock.aged == Some(place)) else {
@@ -248,8 +248,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             return Ok(());
         }
         lock.aged = lock.idle;
-        if let Some(Idle { time, revision }) = lock.aged {
-            let aged = Aged::Lock(lock_ref.clone());
+        if let Some(IdleSince { time, revision }) = lock.aged {
+            let aged = AgedItem::Lock(lock_ref.clone());
             self.rows.put(Table::Age, Age { time, revision, aged }.key(), &());
         }
         self.put_lock(lock_ref, &lock);
@@ -304,7 +304,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.unsettled.insert(lock_ref);
             self.settle_locks()?;
         }
-        self.oldest.lock_delay = Oldest::NEVER;
+        self.oldest.lock_delay = OldestTimes::NEVER;
         Ok(())
     }
 
@@ -314,38 +314,38 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn settle_locks(&mut self) -> Result<(), Fault> {
         while let Some(lock_ref) = self.unsettled.pop_first() {
             let mut lock = self.used_lock(&lock_ref)?;
-            let mut look_again = false;
+            let mut recheck = false;
             while let Some(head) = self.head_that_fits(&lock_ref, &mut lock)? {
                 let head = if self.bugs().set_piecemeal { head.alone() } else { head };
-                if head.claim.takes.is_part() {
+                if head.claim.target.is_part() {
                     // `grant_set` reads the rows of all its locks.
                     self.put_lock(&lock_ref, &lock);
-                    look_again = self.grant_set(&head)?;
+                    recheck = self.grant_set(&head)?;
                     break;
                 }
                 self.grant_head(&mut lock, head);
             }
-            if look_again {
+            if recheck {
                 continue;
             }
-            self.rest_if_idle(&lock_ref, &mut lock);
+            self.mark_if_idle(&lock_ref, &mut lock);
             self.put_lock(&lock_ref, &lock);
         }
         Ok(())
     }
 
     /// Returns the head of the queue if it is compatible with the holders.
-    fn head_that_fits(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<Option<Head>, Fault> {
+    fn head_that_fits(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<Option<QueueHead>, Fault> {
         if lock.queued == 0 || lock.delay_until.is_some() {
             return Ok(None);
         }
         let head = self.head(lock_ref, lock)?;
-        Ok(Some(head).filter(|head| lock.admits(head.claim.takes.mode())))
+        Ok(Some(head).filter(|head| lock.admits(head.claim.target.mode())))
     }
 
     /// Returns the head of a non-empty queue and advances `queue_from` to it. The caller writes the
     /// lock's row.
-    pub(crate) fn head(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<Head, Fault> {
+    pub(crate) fn head(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<QueueHead, Fault> {
         let first = record::rows(self.rows, Table::Queue, &lock.queue_range(lock_ref), 1)?.pop();
         let Some((place, value)) = first else {
             let what = "its waiter count includes missing claims";
@@ -361,27 +361,27 @@ impl<T: Tables> Entry<'_, '_, T> {
         } else {
             (place, value)
         };
-        let Place { claim } = record::open(Table::Queue, &place, &value)?;
+        let PositionRow { claim } = record::open(Table::Queue, &place, &value)?;
         let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
         let Some(claim) = self.claim(&claim_ref)? else {
             let key = key::claim(&claim_ref);
             return Err(Fault::damaged(Table::Claim, &key, "the claim is missing but is listed as a waiter"));
         };
-        Ok(Head { claim_ref, claim, place })
+        Ok(QueueHead { claim_ref, claim, place })
     }
 
     /// Grants the head of a queue, at a revision of its own; the caller puts the lock's row.
-    pub(crate) fn grant_head(&mut self, lock: &mut Lock, head: Head) -> FencingToken {
-        let Head { claim_ref, mut claim, place } = head;
+    pub(crate) fn grant_head(&mut self, lock: &mut Lock, head: QueueHead) -> FencingToken {
+        let QueueHead { claim_ref, mut claim, place } = head;
         let token = FencingToken::of_grant(self.take_next_revision());
         self.rows.delete(Table::Queue, place);
         lock.queued -= 1;
-        let mode = claim.takes.mode();
+        let mode = claim.target.mode();
         self.hold(&claim_ref, lock, mode, token);
-        claim.standing = Standing::Held { token, since: self.meta.time };
+        claim.status = ClaimStatus::Held { token, since: self.meta.time };
         self.put_claim(&claim_ref, &claim);
         let granted = Change::ClaimGranted { claim: claim_ref, session: claim.session, mode, token };
-        self.tell(token.revision(), granted);
+        self.emit(token.revision(), granted);
         token
     }
 
@@ -400,14 +400,14 @@ impl<T: Tables> Entry<'_, '_, T> {
             lock.queue_from = enqueued;
         }
         lock.queued += 1;
-        let place = Place { claim: claim.claim.clone() };
+        let place = PositionRow { claim: claim.claim.clone() };
         self.rows.put(Table::Queue, key::queue(&claim.lock, enqueued), &place);
     }
 }
 
 /// The first claim of a queue.
 #[derive(Debug)]
-pub(crate) struct Head {
+pub(crate) struct QueueHead {
     /// The claim.
     pub(crate) claim_ref: ClaimRef,
     /// Its row.
@@ -416,10 +416,10 @@ pub(crate) struct Head {
     pub(crate) place: Vec<u8>,
 }
 
-impl Head {
+impl QueueHead {
     /// Treats a part of a set as a single claim, for a seeded bug.
     fn alone(mut self) -> Self {
-        self.claim.takes = Takes::Lock(self.claim.takes.mode());
+        self.claim.target = ClaimTarget::Lock(self.claim.target.mode());
         self
     }
 }

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::claim::{Claim, KnownClaim, Standing, Takes, known, refuse_kind, refuse_permits};
+use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim, known, refuse_kind, refuse_permits};
 use crate::domain::entry::Entry;
-use crate::domain::lock::{Head, holders_of, position_of};
+use crate::domain::lock::{QueueHead, holders_of, position_of};
 use crate::domain::{
     AcquireSet, Change, ClaimRef, Fault, IfHeld, LockMode, Outcome, Rejection, Success, Table, Tables, key,
 };
@@ -33,8 +33,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         let set_ref = ClaimRef::lock_set(namespace.clone(), claim.clone());
         match known(self.rows, &set_ref)? {
             Some(KnownClaim::Live(set)) => {
-                return if set.session == *session && set.takes == Takes::Set(locks.clone()) {
-                    self.standing_of_set(&set_ref, &set, locks).map(Ok)
+                return if set.session == *session && set.target == ClaimTarget::Set(locks.clone()) {
+                    self.status_of_set(&set_ref, &set, locks).map(Ok)
                 } else {
                     Ok(Err(Rejection::ClaimConflict))
                 };
@@ -105,22 +105,27 @@ impl<T: Tables> Entry<'_, '_, T> {
             let part_ref = set_ref.of_lock(name);
             let token = FencingToken::of_grant(self.take_next_revision());
             let mut lock = self.lock(&part_ref.lock)?.unwrap_or_default();
-            self.wake(&mut lock);
+            self.mark_in_use(&mut lock);
             self.hold(&part_ref, &mut lock, *mode, token);
             self.put_lock(&part_ref.lock, &lock);
-            self.begin_of_set(acquire, &part_ref, Takes::Part(*mode), Standing::Held { token, since })?;
+            self.begin_of_set(
+                acquire,
+                &part_ref,
+                ClaimTarget::Part(*mode),
+                ClaimStatus::Held { token, since },
+            )?;
             let session = acquire.session.clone();
             let granted = Change::ClaimGranted { claim: part_ref, session, mode: *mode, token };
-            self.tell(token.revision(), granted);
+            self.emit(token.revision(), granted);
             tokens.insert(name.clone(), token);
             last = token;
         }
-        let standing = Standing::Held { token: last, since };
-        self.begin_of_set(acquire, set_ref, Takes::Set(acquire.locks.clone()), standing)?;
+        let status = ClaimStatus::Held { token: last, since };
+        self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
         self.own_set(acquire, set_ref)?;
         let session = acquire.session.clone();
         let granted = Change::SetGranted { claim: set_ref.clone(), session: session.clone() };
-        self.tell(last.revision(), granted);
+        self.emit(last.revision(), granted);
         Ok(Success::SetHeld { tokens, session, granted: true })
     }
 
@@ -134,24 +139,24 @@ impl<T: Tables> Entry<'_, '_, T> {
         for (name, mode) in &acquire.locks {
             let part_ref = set_ref.of_lock(name);
             let mut lock = self.lock(&part_ref.lock)?.unwrap_or_default();
-            self.wake(&mut lock);
+            self.mark_in_use(&mut lock);
             positions.insert(name.clone(), lock.queued);
             self.enqueue(&part_ref, &mut lock, *mode, enqueued);
             self.put_lock(&part_ref.lock, &lock);
             // A part waits for as long as its set does.
             let (wait_ms, keep_waiting) = (0, true);
-            let standing = Standing::Queued { enqueued, since, wait_ms, keep_waiting };
-            self.begin_of_set(acquire, &part_ref, Takes::Part(*mode), standing)?;
+            let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
+            self.begin_of_set(acquire, &part_ref, ClaimTarget::Part(*mode), status)?;
             let session = acquire.session.clone();
             let claim = part_ref;
             let queued = Change::ClaimQueued { claim, session, mode: *mode, wait_ms, keep_waiting };
-            self.tell(enqueued, queued);
+            self.emit(enqueued, queued);
         }
-        let standing = Standing::Queued { enqueued, since, wait_ms, keep_waiting };
-        self.begin_of_set(acquire, set_ref, Takes::Set(acquire.locks.clone()), standing)?;
+        let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
+        self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
         self.own_set(acquire, set_ref)?;
         let (claim, session) = (set_ref.clone(), acquire.session.clone());
-        self.tell(enqueued, Change::SetQueued { claim, session: session.clone(), wait_ms, keep_waiting });
+        self.emit(enqueued, Change::SetQueued { claim, session: session.clone(), wait_ms, keep_waiting });
         Ok(Success::SetQueued { enqueued, session, positions, queued: true })
     }
 
@@ -159,11 +164,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         &mut self,
         acquire: &AcquireSet,
         claim_ref: &ClaimRef,
-        takes: Takes,
-        standing: Standing,
+        target: ClaimTarget,
+        status: ClaimStatus,
     ) -> Result<(), Fault> {
         let (session, label) = (acquire.session.clone(), acquire.label.clone());
-        self.add_claim(claim_ref, &Claim { session, own_ttl_ms: None, takes, label, standing })
+        self.add_claim(claim_ref, &Claim { session, own_ttl_ms: None, target, label, status })
     }
 
     fn own_set(&mut self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<(), Fault> {
@@ -181,9 +186,9 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Grants all locks of the set that `head` is part of, each at its own revision, if every part
     /// is the head of its queue and fits. Returns whether it did; its locks must then be settled
     /// again.
-    pub(crate) fn grant_set(&mut self, head: &Head) -> Result<bool, Fault> {
+    pub(crate) fn grant_set(&mut self, head: &QueueHead) -> Result<bool, Fault> {
         let (set_ref, mut set) = self.set_of(&head.claim_ref)?;
-        let Takes::Set(locks) = set.takes.clone() else {
+        let ClaimTarget::Set(locks) = set.target.clone() else {
             return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
         };
         let mut heads = Vec::new();
@@ -191,7 +196,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             let lock_ref = set_ref.of_lock(name).lock;
             let mut lock = self.used_lock(&lock_ref)?;
             let first = self.head(&lock_ref, &mut lock)?;
-            if first.claim_ref.claim != set_ref.claim || !first.claim.takes.is_part() || !lock.admits(*mode) {
+            if first.claim_ref.claim != set_ref.claim || !first.claim.target.is_part() || !lock.admits(*mode)
+            {
                 return Ok(false);
             }
             heads.push((lock, first));
@@ -203,9 +209,9 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.put_lock(&lock_ref, &lock);
             self.unsettled.insert(lock_ref);
         }
-        set.standing = Standing::Held { token: last, since: self.meta.time };
+        set.status = ClaimStatus::Held { token: last, since: self.meta.time };
         self.put_claim(&set_ref, &set);
-        self.tell(last.revision(), Change::SetGranted { claim: set_ref, session: set.session });
+        self.emit(last.revision(), Change::SetGranted { claim: set_ref, session: set.session });
         Ok(true)
     }
 
@@ -235,19 +241,19 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Returns the status of a live set for a repeated request.
-    pub(crate) fn standing_of_set(
+    pub(crate) fn status_of_set(
         &self,
         set_ref: &ClaimRef,
         set: &Claim,
         locks: &BTreeMap<LockName, LockMode>,
     ) -> Result<Success, Fault> {
         let session = set.session.clone();
-        match set.standing {
-            Standing::Held { .. } => {
+        match set.status {
+            ClaimStatus::Held { .. } => {
                 let mut tokens = BTreeMap::new();
                 for name in locks.keys() {
                     let part_ref = set_ref.of_lock(name);
-                    let Standing::Held { token, since: _ } = self.part(&part_ref)?.standing else {
+                    let ClaimStatus::Held { token, since: _ } = self.part(&part_ref)?.status else {
                         let key = key::claim(&part_ref);
                         return Err(Fault::damaged(
                             Table::Claim,
@@ -259,7 +265,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 }
                 Ok(Success::SetHeld { tokens, session, granted: false })
             }
-            Standing::Queued { enqueued, .. } => {
+            ClaimStatus::Queued { enqueued, .. } => {
                 let positions = self.positions_of_set(set_ref, enqueued, locks)?;
                 Ok(Success::SetQueued { enqueued, session, positions, queued: false })
             }

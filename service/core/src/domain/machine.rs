@@ -2,7 +2,7 @@
 
 use crate::LogTime;
 use crate::domain::batch::Batch;
-use crate::domain::fronts::Fronts;
+use crate::domain::low_water_marks::LowWaterMarks;
 use crate::domain::overlay::Overlay;
 use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, key, record};
 
@@ -11,8 +11,8 @@ use crate::domain::{Fault, LEVEL, Level, Meta, Table, Tables, key, record};
 #[derive(Debug)]
 pub struct Machine {
     pub(crate) meta: Meta,
-    pub(crate) oldest: Oldest,
-    pub(crate) fronts: Fronts,
+    pub(crate) oldest: OldestTimes,
+    pub(crate) low_water_marks: LowWaterMarks,
     pub(crate) bugs: SeededBugs,
     /// The highest level that this machine applies.
     pub(crate) supported: Level,
@@ -21,7 +21,7 @@ pub struct Machine {
 /// For each index, a time before which it has no row, so that most entries need not read it. The
 /// times are derived from the tables and can only be too early, so they never affect a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Oldest {
+pub(crate) struct OldestTimes {
     pub(crate) tombstone: LogTime,
     pub(crate) idle_lock: LogTime,
     pub(crate) replay: LogTime,
@@ -29,7 +29,7 @@ pub(crate) struct Oldest {
     pub(crate) event: LogTime,
 }
 
-impl Oldest {
+impl OldestTimes {
     /// The bound of an empty index.
     pub(crate) const NEVER: LogTime = LogTime::from_ms(u64::MAX);
 
@@ -92,8 +92,8 @@ impl Machine {
         Ok(Self {
             meta: row.map(|row| record::open(Table::Meta, key::META, &row)).transpose()?.unwrap_or_default(),
             supported,
-            oldest: Oldest::UNKNOWN,
-            fronts: Fronts::default(),
+            oldest: OldestTimes::UNKNOWN,
+            low_water_marks: LowWaterMarks::default(),
             bugs: SeededBugs::default(),
         })
     }
@@ -108,7 +108,7 @@ impl Machine {
     /// machine advances only when the batch is finished; a dropped batch has no effect.
     pub fn batch<'a, T: Tables>(&'a mut self, base: &'a T) -> Batch<'a, T> {
         let (meta, oldest) = (self.meta.clone(), self.oldest);
-        let rows = Overlay::new(base, self.fronts.clone());
+        let rows = Overlay::new(base, self.low_water_marks.clone());
         Batch { machine: self, rows, meta, oldest }
     }
 

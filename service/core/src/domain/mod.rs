@@ -22,7 +22,7 @@ pub mod invariants;
 
 mod batch;
 mod entry;
-mod fronts;
+mod low_water_marks;
 mod machine;
 mod meta;
 mod overlay;

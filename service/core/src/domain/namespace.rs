@@ -51,7 +51,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let namespace = Namespace { create_revision, keys: 0, claims: 0, lock_delays: 0 };
         self.rows.put(Table::Namespace, key::namespace(name), &namespace);
         self.meta.counters.namespaces += 1;
-        self.tell(create_revision, Change::NamespaceCreated { name: name.clone() });
+        self.emit(create_revision, Change::NamespaceCreated { name: name.clone() });
         create_revision
     }
 
@@ -77,7 +77,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let revision = self.take_revision();
         self.rows.delete(Table::Namespace, key::namespace(name));
         self.meta.counters.namespaces -= 1;
-        self.tell(revision, Change::NamespaceDeleted { name: name.clone() });
+        self.emit(revision, Change::NamespaceDeleted { name: name.clone() });
         Ok(Ok(Success::NamespaceDeleted))
     }
 }

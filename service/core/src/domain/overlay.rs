@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
-use crate::domain::fronts::{Fronts, Index};
-use crate::domain::record::{self, Sealer};
+use crate::domain::low_water_marks::{Index, LowWaterMarks};
+use crate::domain::record::{self, RecordEncoder};
 use crate::domain::table::is_range;
 use crate::domain::{Changes, Fault, Row, StateHash, Table, Tables};
 
@@ -27,34 +27,34 @@ type Scan<'c> = Box<dyn Iterator<Item = (&'c Vec<u8>, &'c Option<Vec<u8>>)> + 'c
 pub(crate) struct Overlay<'a, T> {
     base: &'a T,
     changes: [TableChanges; Table::ALL.len()],
-    sealer: Sealer,
+    encoder: RecordEncoder,
     hash: StateHash,
-    fronts: Fronts,
+    low_water_marks: LowWaterMarks,
 }
 
 impl<'a, T: Tables> Overlay<'a, T> {
-    pub(crate) fn new(base: &'a T, fronts: Fronts) -> Self {
+    pub(crate) fn new(base: &'a T, low_water_marks: LowWaterMarks) -> Self {
         Self {
             base,
             changes: Default::default(),
-            sealer: Sealer::default(),
+            encoder: RecordEncoder::default(),
             hash: StateHash::default(),
-            fronts,
+            low_water_marks,
         }
     }
 
     /// Writes a row.
     pub(crate) fn put<R: Serialize>(&mut self, table: Table, key: Vec<u8>, record: &R) {
-        let value = self.sealer.seal(table, &key, record);
-        self.fronts.written(table, &key);
+        let value = self.encoder.seal(table, &key, record);
+        self.low_water_marks.lower_to(table, &key);
         self.change(table, key, Some(value));
     }
 
     /// Writes the meta row, whose format byte is the cluster's level.
     pub(crate) fn put_meta(&mut self, meta: &crate::domain::Meta) {
         let key = crate::domain::key::META;
-        let value = self.sealer.seal_as(meta.level.format(), Table::Meta, key, meta);
-        self.fronts.written(Table::Meta, key);
+        let value = self.encoder.seal_as(meta.level.format(), Table::Meta, key, meta);
+        self.low_water_marks.lower_to(Table::Meta, key);
         self.change(Table::Meta, key.to_vec(), Some(value));
     }
 
@@ -78,7 +78,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
                 // The overwritten write is not visible after this point, and the hash must not
                 // depend on batch boundaries.
                 let overwritten = row.insert(value);
-                self.hash.take_in(table, row.key(), overwritten.as_deref());
+                self.hash.account_for(table, row.key(), overwritten.as_deref());
             }
         }
     }
@@ -89,16 +89,16 @@ impl<'a, T: Tables> Overlay<'a, T> {
 
     /// The first rows of an index.
     pub(crate) fn oldest(&mut self, index: Index, limit: usize) -> Result<Vec<Row>, Fault> {
-        let rows = record::rows(self, index.table(), &self.fronts.range(index), limit)?;
+        let rows = record::rows(self, index.table(), &self.low_water_marks.range(index), limit)?;
         if let Some((first, _)) = rows.first() {
-            self.fronts.found(index, first);
+            self.low_water_marks.raise(index, first);
         }
         Ok(rows)
     }
 
     /// Returns the low-water marks that hold once the changes are written.
-    pub(crate) const fn fronts(&self) -> &Fronts {
-        &self.fronts
+    pub(crate) const fn low_water_marks(&self) -> &LowWaterMarks {
+        &self.low_water_marks
     }
 
     pub(crate) fn into_changes(self) -> Changes {
@@ -115,7 +115,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         limit: usize,
-        direction: Direction,
+        direction: ScanDirection,
     ) -> Result<Vec<Row>, Fault> {
         let mut found = Vec::new();
         if limit == 0 || !is_range(from, to) {
@@ -128,14 +128,14 @@ impl<'a, T: Tables> Overlay<'a, T> {
             let (start, end) = (from.as_ref().map(Vec::as_slice), to.as_ref().map(Vec::as_slice));
             let below = match direction {
                 _ if !is_range(start, end) => Vec::new(),
-                Direction::Forward => self.base.range(table, start, end, fetch)?,
-                Direction::Back => self.base.range_back(table, start, end, fetch)?,
+                ScanDirection::Forward => self.base.range(table, start, end, fetch)?,
+                ScanDirection::Back => self.base.range_back(table, start, end, fetch)?,
             };
             let exhausted = below.len() < fetch;
             if let Some((key, _)) = below.last() {
                 match direction {
-                    Direction::Forward => from = Bound::Excluded(key.clone()),
-                    Direction::Back => to = Bound::Excluded(key.clone()),
+                    ScanDirection::Forward => from = Bound::Excluded(key.clone()),
+                    ScanDirection::Back => to = Bound::Excluded(key.clone()),
                 }
             }
             for row in below {
@@ -167,12 +167,12 @@ impl<'a, T: Tables> Overlay<'a, T> {
 
 /// The direction of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Direction {
+enum ScanDirection {
     Forward,
     Back,
 }
 
-impl Direction {
+impl ScanDirection {
     fn before(self, key: &[u8], other: &[u8]) -> bool {
         match self {
             Self::Forward => key < other,
@@ -204,7 +204,7 @@ impl<T: Tables> Tables for Overlay<'_, T> {
         to: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, Fault> {
-        self.merged(table, from, to, limit, Direction::Forward)
+        self.merged(table, from, to, limit, ScanDirection::Forward)
     }
 
     fn range_back(
@@ -214,7 +214,7 @@ impl<T: Tables> Tables for Overlay<'_, T> {
         to: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, Fault> {
-        self.merged(table, from, to, limit, Direction::Back)
+        self.merged(table, from, to, limit, ScanDirection::Back)
     }
 }
 
@@ -224,7 +224,7 @@ mod tests {
     use std::ops::Bound;
 
     use super::{FETCH_ROWS_MAX, Overlay};
-    use crate::domain::fronts::Fronts;
+    use crate::domain::low_water_marks::LowWaterMarks;
     use crate::domain::{MemoryTables, Table, Tables};
 
     const TABLE: Table = Table::Queue;
@@ -255,7 +255,7 @@ mod tests {
             limit in 0_usize..12,
         ) {
             let base = table_of(&base, 1);
-            let mut overlay = Overlay::new(&base, Fronts::default());
+            let mut overlay = Overlay::new(&base, LowWaterMarks::default());
             for (key, puts) in changes {
                 overlay.change(TABLE, key, puts.then(|| vec![2]));
             }
@@ -275,7 +275,7 @@ mod tests {
     fn a_scan_passes_more_deleted_rows_than_it_fetches_at_once() {
         let keys: Vec<Vec<u8>> = (0..3 * FETCH_ROWS_MAX as u64).map(|n| n.to_be_bytes().to_vec()).collect();
         let base = table_of(&keys, 1);
-        let mut overlay = Overlay::new(&base, Fronts::default());
+        let mut overlay = Overlay::new(&base, LowWaterMarks::default());
         let (last, deleted) = keys.split_last().unwrap();
         for key in deleted {
             overlay.delete(TABLE, key.clone());

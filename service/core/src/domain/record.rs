@@ -18,11 +18,11 @@ const HEADER_BYTES: usize = 5;
 
 /// Encodes records. It reuses one buffer, so that each record is allocated at its exact size.
 #[derive(Debug, Default)]
-pub(crate) struct Sealer {
+pub(crate) struct RecordEncoder {
     growing: Vec<u8>,
 }
 
-impl Sealer {
+impl RecordEncoder {
     /// Encodes a record for a table and key: format, CRC-32C (little-endian), postcard payload.
     pub(crate) fn seal<R: Serialize>(&mut self, table: Table, key: &[u8], record: &R) -> Vec<u8> {
         self.seal_as(FORMAT_FIRST, table, key, record)
@@ -51,7 +51,7 @@ impl Sealer {
 /// The bytes of one record.
 #[cfg(test)]
 pub(crate) fn seal<R: Serialize>(table: Table, key: &[u8], record: &R) -> Vec<u8> {
-    Sealer::default().seal(table, key, record)
+    RecordEncoder::default().seal(table, key, record)
 }
 
 /// Verifies and decodes the bytes that were read at `key` of `table`.
@@ -96,12 +96,12 @@ pub(crate) fn is_newer(number: u8, key: &[u8], bytes: &[u8]) -> bool {
 }
 
 /// Returns the checksum of a table and key, which seeds the checksum of the row.
-pub(crate) fn place_checksum(table: Table, key: &[u8]) -> u32 {
+pub(crate) fn key_checksum(table: Table, key: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&[table.number()]), key)
 }
 
 fn checksum(table: Table, key: &[u8], format: u8, payload: &[u8]) -> u32 {
-    let checksum = crc32c::crc32c_append(place_checksum(table, key), &[format]);
+    let checksum = crc32c::crc32c_append(key_checksum(table, key), &[format]);
     crc32c::crc32c_append(checksum, payload)
 }
 

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::LogTime;
 use crate::domain::entry::Entry;
-use crate::domain::fronts::Index;
 use crate::domain::key::KeyReader;
-use crate::domain::machine::Oldest;
+use crate::domain::low_water_marks::Index;
+use crate::domain::machine::OldestTimes;
 use crate::domain::{Fault, Outcome, Rejection, ReplayKey, Table, Tables, key, record};
 use crate::limits::{DROPPED_PER_ENTRY_MAX, REPLAY_ANSWER_BYTES_MAX};
 
@@ -99,7 +99,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             let row = self.rows.oldest(Index::Replays, 1)?.pop();
             let Some((key, value)) = row else {
-                self.oldest.replay = Oldest::NEVER;
+                self.oldest.replay = OldestTimes::NEVER;
                 break;
             };
             KeyReader::new(Table::ReplayAge, &key).number()?;

@@ -100,7 +100,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// be left.
     fn end_all(mut self) -> Result<bool, Fault> {
         let more = self.end_all_sessions()? || self.drop_all_events()?;
-        self.rest_locks()?;
+        self.settle_without_grants()?;
         Ok(more)
     }
 
@@ -142,10 +142,10 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Settles the locks that lost claims without granting them, because their waiters are ended
     /// too.
-    fn rest_locks(&mut self) -> Result<(), Fault> {
+    fn settle_without_grants(&mut self) -> Result<(), Fault> {
         while let Some(lock_ref) = self.unsettled.pop_first() {
             let mut lock = self.used_lock(&lock_ref)?;
-            self.rest_if_idle(&lock_ref, &mut lock);
+            self.mark_if_idle(&lock_ref, &mut lock);
             self.put_lock(&lock_ref, &lock);
         }
         Ok(())

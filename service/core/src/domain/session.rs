@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::claim::{Claim, Standing};
+use crate::domain::claim::{Claim, ClaimStatus};
 use crate::domain::entry::Entry;
 use crate::domain::key::{KeyRange, KeyReader};
 use crate::domain::session_claims::SessionClaims;
@@ -104,7 +104,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         session.owned = count(session.owned);
         self.put_session(id, &session);
         let change = Change::SessionOwns { id: id.clone(), owned: session.owned };
-        self.tell(self.meta.revision, change);
+        self.emit(self.meta.revision, change);
         Ok(())
     }
 
@@ -124,7 +124,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     ) -> Session {
         self.meta.counters.sessions += 1;
         let begun = Change::SessionCreated { id: id.clone(), ttl_ms: spec.ttl_ms, made_by: made_by.clone() };
-        self.tell(create_revision, begun);
+        self.emit(create_revision, begun);
         Session {
             spec,
             create_revision,
@@ -166,9 +166,9 @@ impl<T: Tables> Entry<'_, '_, T> {
             return Ok(Err(refusal));
         }
         let revision = self.take_revision();
-        self.bury_session(id, EndReason::DeletedUnseen, revision, revision);
+        self.tombstone_session(id, EndReason::DeletedUnseen, revision, revision);
         let reason = EndReason::DeletedUnseen;
-        self.tell(revision, Change::SessionEnded { id: id.clone(), reason });
+        self.emit(revision, Change::SessionEnded { id: id.clone(), reason });
         Ok(Ok(Success::SessionEnded))
     }
 
@@ -186,11 +186,11 @@ impl<T: Tables> Entry<'_, '_, T> {
                 let key = key::claim(&claim_ref);
                 return Err(Fault::damaged(Table::Claim, &key, "the claim is missing but a session owns it"));
             };
-            if self.bugs().session_check_dropped && matches!(claim.standing, Standing::Queued { .. }) {
+            if self.bugs().session_check_dropped && matches!(claim.status, ClaimStatus::Queued { .. }) {
                 continue;
             }
             // A part is removed with its set.
-            if !claim.takes.is_part() {
+            if !claim.target.is_part() {
                 claims.push((claim_ref, claim));
             }
         }
@@ -215,8 +215,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.delete(Table::Session, key::session(id));
         self.meta.counters.sessions -= 1;
         self.age_claims_of(id, &session, revision);
-        self.bury_session(id, reason, revision, session.tombstones_from);
-        self.tell(revision, Change::SessionEnded { id: id.clone(), reason });
+        self.tombstone_session(id, reason, revision, session.tombstones_from);
+        self.emit(revision, Change::SessionEnded { id: id.clone(), reason });
         Ok(())
     }
 
@@ -252,8 +252,8 @@ impl<T: Tables> Entry<'_, '_, T> {
 /// Returns the end reason of a claim whose session ends. A client that ends its session releases
 /// its held claims and leaves its queues.
 const fn reason_of_owned(session: EndReason, claim: &Claim) -> EndReason {
-    match (session, &claim.standing) {
-        (EndReason::Released, Standing::Queued { .. }) => EndReason::LeftQueue,
+    match (session, &claim.status) {
+        (EndReason::Released, ClaimStatus::Queued { .. }) => EndReason::LeftQueue,
         (
             EndReason::Released
             | EndReason::Expired
@@ -261,7 +261,7 @@ const fn reason_of_owned(session: EndReason, claim: &Claim) -> EndReason {
             | EndReason::LeftQueue
             | EndReason::DeletedUnseen
             | EndReason::Forced,
-            Standing::Held { .. } | Standing::Queued { .. },
+            ClaimStatus::Held { .. } | ClaimStatus::Queued { .. },
         ) => session,
     }
 }

@@ -28,7 +28,7 @@ pub struct StateHash {
 }
 
 /// The lifecycle of the rows of a table.
-enum Life {
+enum RowLifecycle {
     /// They change in place.
     Changes,
     /// Each is written only while it is absent, and deleted only while it exists.
@@ -38,7 +38,7 @@ enum Life {
     OnceOrGone,
 }
 
-const fn life(table: Table) -> Life {
+const fn lifecycle(table: Table) -> RowLifecycle {
     match table {
         Table::Meta
         | Table::Namespace
@@ -48,7 +48,7 @@ const fn life(table: Table) -> Life {
         | Table::Lock
         | Table::Claim
         | Table::ConfigHead
-        | Table::ElectionValue => Life::Changes,
+        | Table::ElectionValue => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue
         | Table::SessionClaimTombstone
@@ -61,8 +61,8 @@ const fn life(table: Table) -> Life {
         | Table::ConfigChange
         | Table::Superseded
         | Table::SessionKey
-        | Table::Event => Life::Once,
-        Table::Prunable => Life::OnceOrGone,
+        | Table::Event => RowLifecycle::Once,
+        Table::Prunable => RowLifecycle::OnceOrGone,
     }
 }
 
@@ -78,13 +78,13 @@ const fn share(place: u32, checksum: u32) -> u64 {
 
 impl StateHash {
     /// Accounts for a write, or a delete if `value` is `None`. Ignores rows that change in place.
-    pub(crate) fn take_in(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
-        let stays = match life(table) {
-            Life::Changes => return,
-            Life::Once => true,
-            Life::OnceOrGone => false,
+    pub(crate) fn account_for(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        let stays = match lifecycle(table) {
+            RowLifecycle::Changes => return,
+            RowLifecycle::Once => true,
+            RowLifecycle::OnceOrGone => false,
         };
-        let place = record::place_checksum(table, key);
+        let place = record::key_checksum(table, key);
         let presence = if stays { share(place, 0) } else { 0 };
         match value {
             Some(value) => {
@@ -105,11 +105,11 @@ impl StateHash {
         self.rows = self.rows.wrapping_add(batch.rows);
         self.written = self.written.wrapping_add(batch.written);
         for ((table, key), value) in changes {
-            if !matches!(life(*table), Life::Changes) {
-                self.take_in(*table, key, value.as_deref());
+            if !matches!(lifecycle(*table), RowLifecycle::Changes) {
+                self.account_for(*table, key, value.as_deref());
                 continue;
             }
-            let place = record::place_checksum(*table, key);
+            let place = record::key_checksum(*table, key);
             if let Some(old) = before.checksum(*table, key)? {
                 self.rows = self.rows.wrapping_sub(share(place, old));
             }
@@ -139,10 +139,10 @@ impl Recount {
         };
         let (checksum, is_intact) = record::actual_checksum(table, key, value);
         self.damaged += u64::from(!is_intact);
-        let share = match life(table) {
-            Life::Changes => share(record::place_checksum(table, key), checksum),
-            Life::Once => share(record::place_checksum(table, key), 0),
-            Life::OnceOrGone => 0,
+        let share = match lifecycle(table) {
+            RowLifecycle::Changes => share(record::key_checksum(table, key), checksum),
+            RowLifecycle::Once => share(record::key_checksum(table, key), 0),
+            RowLifecycle::OnceOrGone => 0,
         };
         self.rows = self.rows.wrapping_add(share);
     }

@@ -4,12 +4,12 @@ mod claims;
 mod config;
 mod expiry;
 mod golden;
+mod history;
 mod invariants;
 mod levels;
 mod locks;
 mod namespaces;
 mod order;
-mod past;
 mod replays;
 mod restore;
 mod seeded_bugs;
@@ -40,13 +40,13 @@ pub(crate) fn property(cases: u32) -> ProptestConfig {
 }
 
 /// A store in memory, at a time of the test's choosing, whose invariants are checked after every entry.
-struct Store {
+struct CheckedStore {
     tables: MemoryTables,
     machine: Machine,
     now_ms: u64,
 }
 
-impl Store {
+impl CheckedStore {
     /// A store without identity.
     fn unfounded() -> Self {
         let tables = MemoryTables::default();

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::claim::{Claim, KnownClaim};
 use crate::domain::entry::Entry;
-use crate::domain::fronts::Index;
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::machine::Oldest;
+use crate::domain::low_water_marks::Index;
+use crate::domain::machine::OldestTimes;
 use crate::domain::session::Session;
 use crate::domain::{ClaimRef, EndReason, Fault, LockRef, Rejection, Table, Tables, key, record};
 use crate::limits::DROPPED_PER_ENTRY_MAX;
@@ -66,12 +66,12 @@ pub(crate) struct Age {
     /// The revision at that time, used only for ordering.
     pub(crate) revision: Revision,
     /// The indexed item.
-    pub(crate) aged: Aged,
+    pub(crate) aged: AgedItem,
 }
 
 /// An item that is deleted once it is old enough.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Aged {
+pub(crate) enum AgedItem {
     /// The tombstones of all claims of an explicit session that ended.
     SessionClaims(SessionId),
     /// A claim's tombstone.
@@ -90,10 +90,10 @@ pub(crate) const CLASS_IDLE_LOCKS: u8 = 2;
 impl Age {
     pub(crate) fn key(&self) -> Vec<u8> {
         let (class, kind, rest) = match &self.aged {
-            Aged::SessionClaims(id) => (CLASS_TOMBSTONES, 1, key::session(id)),
-            Aged::Claim(claim) => (CLASS_TOMBSTONES, 2, key::claim(claim)),
-            Aged::Session(id) => (CLASS_TOMBSTONES, 3, key::session(id)),
-            Aged::Lock(lock) => (CLASS_IDLE_LOCKS, 4, key::lock(lock)),
+            AgedItem::SessionClaims(id) => (CLASS_TOMBSTONES, 1, key::session(id)),
+            AgedItem::Claim(claim) => (CLASS_TOMBSTONES, 2, key::claim(claim)),
+            AgedItem::Session(id) => (CLASS_TOMBSTONES, 3, key::session(id)),
+            AgedItem::Lock(lock) => (CLASS_IDLE_LOCKS, 4, key::lock(lock)),
         };
         let mut bytes = vec![class];
         bytes.extend_from_slice(&self.time.as_ms().to_be_bytes());
@@ -109,10 +109,10 @@ impl Age {
         let time = reader.time()?;
         let revision = reader.revision()?;
         let aged = match (class, reader.byte()?) {
-            (CLASS_TOMBSTONES, 1) => Aged::SessionClaims(reader.last_session()?),
-            (CLASS_TOMBSTONES, 2) => Aged::Claim(reader.last_claim()?),
-            (CLASS_TOMBSTONES, 3) => Aged::Session(reader.last_session()?),
-            (CLASS_IDLE_LOCKS, 4) => Aged::Lock(reader.last_lock()?),
+            (CLASS_TOMBSTONES, 1) => AgedItem::SessionClaims(reader.last_session()?),
+            (CLASS_TOMBSTONES, 2) => AgedItem::Claim(reader.last_claim()?),
+            (CLASS_TOMBSTONES, 3) => AgedItem::Session(reader.last_session()?),
+            (CLASS_IDLE_LOCKS, 4) => AgedItem::Lock(reader.last_lock()?),
             (_, _) => return Err(reader.damaged()),
         };
         Ok(Self { time, revision, aged })
@@ -146,7 +146,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Writes the tombstone of a session. None of its claim tombstones is older than `claims_from`.
-    pub(crate) fn bury_session(
+    pub(crate) fn tombstone_session(
         &mut self,
         id: &SessionId,
         reason: EndReason,
@@ -156,11 +156,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         let tombstone = SessionTombstone { reason, revision, time: self.meta.time, claims_from };
         self.rows.put(Table::SessionTombstone, key::session(id), &tombstone);
         self.meta.counters.tombstones += 1;
-        self.age(revision, Aged::Session(id.clone()));
+        self.age(revision, AgedItem::Session(id.clone()));
     }
 
     /// Writes the tombstone of a claim and adds it to the age index.
-    pub(crate) fn bury_claim(
+    pub(crate) fn tombstone_claim(
         &mut self,
         claim: &ClaimRef,
         session: Option<&SessionId>,
@@ -169,11 +169,11 @@ impl<T: Tables> Entry<'_, '_, T> {
     ) {
         self.put_claim_tombstone(claim, session, (reason, token), revision, KeptBy::Age);
         self.meta.counters.tombstones += 1;
-        self.age(revision, Aged::Claim(claim.clone()));
+        self.age(revision, AgedItem::Claim(claim.clone()));
     }
 
     /// Writes the tombstone of a claim, retained for as long as its session lives.
-    pub(crate) fn bury_claim_of_session(
+    pub(crate) fn tombstone_claim_of_session(
         &mut self,
         claim: &ClaimRef,
         (id, session): (&SessionId, &mut Session),
@@ -215,16 +215,18 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn age_claims_of(&mut self, id: &SessionId, session: &Session, revision: Revision) {
         if session.tombstones != 0 {
             self.meta.counters.tombstones += session.tombstones;
-            self.age(revision, Aged::SessionClaims(id.clone()));
+            self.age(revision, AgedItem::SessionClaims(id.clone()));
         }
     }
 
     /// Adds an item that ends or becomes idle in this entry to the age index.
-    pub(crate) fn age(&mut self, revision: Revision, aged: Aged) {
+    pub(crate) fn age(&mut self, revision: Revision, aged: AgedItem) {
         let time = self.meta.time;
         let oldest = match &aged {
-            Aged::SessionClaims(_) | Aged::Claim(_) | Aged::Session(_) => &mut self.oldest.tombstone,
-            Aged::Lock(_) => &mut self.oldest.idle_lock,
+            AgedItem::SessionClaims(_) | AgedItem::Claim(_) | AgedItem::Session(_) => {
+                &mut self.oldest.tombstone
+            }
+            AgedItem::Lock(_) => &mut self.oldest.idle_lock,
         };
         *oldest = (*oldest).min(time);
         self.rows.put(Table::Age, Age { time, revision, aged }.key(), &());
@@ -258,7 +260,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut left = DROPPED_PER_ENTRY_MAX;
         while 0 < left && self.is_droppable(self.oldest.tombstone, self.meta.counters.tombstones) {
             let Some(oldest) = self.oldest_aged(Index::Tombstones)? else {
-                self.oldest.tombstone = Oldest::NEVER;
+                self.oldest.tombstone = OldestTimes::NEVER;
                 break;
             };
             self.oldest.tombstone = oldest.time;
@@ -272,7 +274,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Drops one tombstone, or up to `limit` of a session's claims. Returns how many rows that took, at least one.
     fn drop_tombstone(&mut self, age: &Age, limit: usize) -> Result<usize, Fault> {
         let dropped = match &age.aged {
-            Aged::SessionClaims(id) => {
+            AgedItem::SessionClaims(id) => {
                 let key = key::session(id);
                 let missing = || {
                     Fault::damaged(
@@ -292,17 +294,17 @@ impl<T: Tables> Entry<'_, '_, T> {
                 }
                 dropped
             }
-            Aged::Claim(claim) => {
+            AgedItem::Claim(claim) => {
                 self.rows.delete(Table::Claim, key::claim(claim));
                 self.meta.counters.tombstones -= 1;
                 1
             }
-            Aged::Session(id) => {
+            AgedItem::Session(id) => {
                 self.rows.delete(Table::SessionTombstone, key::session(id));
                 self.meta.counters.tombstones -= 1;
                 1
             }
-            Aged::Lock(lock) => {
+            AgedItem::Lock(lock) => {
                 let key = key::lock(lock);
                 return Err(Fault::damaged(Table::Lock, &key, "the lock is indexed as a tombstone"));
             }
@@ -341,7 +343,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 break;
             }
             let Some(oldest) = self.oldest_aged(Index::IdleLocks)? else {
-                self.oldest.idle_lock = Oldest::NEVER;
+                self.oldest.idle_lock = OldestTimes::NEVER;
                 break;
             };
             self.oldest.idle_lock = oldest.time;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::config::{ConfigHead, NewValue, Written};
+use crate::domain::config::{ConfigHead, NewValue, WriteResult};
 use crate::domain::entry::Entry;
 use crate::domain::{
     Compare, ConfigItem, Fault, KeyTest, LockRef, Outcome, Rejection, Success, Tables, Txn, TxnOp, TxnResult,
@@ -114,7 +114,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 let revision = self.revision_of(revision);
                 let session = session.as_ref();
                 let new = NewValue { value, content_type, session, managed_by };
-                let Written { create_revision, mod_revision, version } =
+                let WriteResult { create_revision, mod_revision, version } =
                     self.write_value(namespace, key, head, &new, revision)?;
                 Ok(TxnResult::Put { key: key.clone(), create_revision, mod_revision, version })
             }

@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 pub use watch::EventPage;
 
 use crate::domain::batch::RemovedNode;
-use crate::domain::claim::{self, Claim, Standing, Takes};
+use crate::domain::claim::{self, Claim, ClaimStatus, ClaimTarget};
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::Place;
+use crate::domain::lock::PositionRow;
 use crate::domain::namespace::Namespace;
 use crate::domain::session::Session;
 use crate::domain::tombstone::SessionTombstone;
@@ -140,7 +140,7 @@ pub struct QueuedWait {
 
 /// Builds the wait of a queued claim.
 fn queued_wait(claim_ref: ClaimRef, claim: Claim, enqueued: Revision) -> Result<QueuedWait, Fault> {
-    let Standing::Queued { wait_ms, keep_waiting, .. } = claim.standing else {
+    let ClaimStatus::Queued { wait_ms, keep_waiting, .. } = claim.status else {
         return Err(Fault::damaged(
             Table::Claim,
             &key::claim(&claim_ref),
@@ -254,11 +254,11 @@ impl<'a, T: Tables> View<'a, T> {
         let now = self.meta()?.time;
         let claims = session.claims.all(self.0, id)?.into_iter();
         let of_locks = claims.filter(|claim| !claim.lock.lock.is_lock_sets()).map(|claim| {
-            let Claim { takes, label, standing, .. } = self.claim_row(&claim)?;
-            let mode = takes.mode();
-            let (token, since) = match standing {
-                Standing::Held { token, since } => (Some(token), since),
-                Standing::Queued { since, .. } => (None, since),
+            let Claim { target, label, status, .. } = self.claim_row(&claim)?;
+            let mode = target.mode();
+            let (token, since) = match status {
+                ClaimStatus::Held { token, since } => (Some(token), since),
+                ClaimStatus::Queued { since, .. } => (None, since),
             };
             Ok(ClaimView { claim, mode, label, token, since_ms: now.ms_since(since) })
         });
@@ -299,10 +299,10 @@ impl<'a, T: Tables> View<'a, T> {
             let mut reader = KeyReader::new(Table::Queue, key);
             let (lock, enqueued) = (reader.lock()?, reader.revision()?);
             reader.end()?;
-            let Place { claim } = record::open(Table::Queue, key, value)?;
+            let PositionRow { claim } = record::open(Table::Queue, key, value)?;
             let claim_ref = ClaimRef { lock, claim };
             let claim = self.claim_row(&claim_ref)?;
-            let set = if claim.takes.is_part() { self.set_by_first_part(&claim_ref)? } else { None };
+            let set = if claim.target.is_part() { self.set_by_first_part(&claim_ref)? } else { None };
             let set = set.map(|(set_ref, set)| queued_wait(set_ref, set, enqueued)).transpose()?;
             Ok((set, queued_wait(claim_ref, claim, enqueued)?))
         })?;
@@ -313,9 +313,9 @@ impl<'a, T: Tables> View<'a, T> {
     fn set_by_first_part(&self, part: &ClaimRef) -> Result<Option<(ClaimRef, Claim)>, Fault> {
         let set_ref = part.of_lock(&LockName::lock_sets());
         let set = self.claim_row(&set_ref)?;
-        let first = match &set.takes {
-            Takes::Set(locks) => locks.keys().next() == Some(&part.lock.lock),
-            Takes::Lock(_) | Takes::Part(_) => false,
+        let first = match &set.target {
+            ClaimTarget::Set(locks) => locks.keys().next() == Some(&part.lock.lock),
+            ClaimTarget::Lock(_) | ClaimTarget::Part(_) => false,
         };
         Ok(first.then_some((set_ref, set)))
     }

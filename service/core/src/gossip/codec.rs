@@ -84,7 +84,7 @@ impl Message {
         length(|out| self.write(ClusterTag(0), out))
     }
 
-    fn write<S: Sink>(&self, cluster: ClusterTag, out: &mut S) {
+    fn write<S: ByteSink>(&self, cluster: ClusterTag, out: &mut S) {
         out.put_u8(VERSION);
         out.put_u32(0);
         out.put_u32(cluster.0);
@@ -115,7 +115,7 @@ impl Message {
     /// # Errors
     /// [`DecodeError`]. Dropping the message is harmless, because gossip repeats its information.
     pub fn decode(cluster: ClusterTag, bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut input = Reader(bytes);
+        let mut input = MessageReader(bytes);
         if STREAM_BYTES_MAX < bytes.len() {
             return Err(DecodeError::Malformed);
         }
@@ -140,7 +140,7 @@ impl Statement {
         length(|out| out.put_statement(self))
     }
 
-    fn write<S: Sink>(&self, out: &mut S) {
+    fn write<S: ByteSink>(&self, out: &mut S) {
         let Self { node, stamp, record, dead, later } = self;
         out.put_node(*node);
         out.put_stamp(*stamp);
@@ -151,7 +151,7 @@ impl Statement {
 }
 
 impl Record {
-    fn write<S: Sink>(&self, out: &mut S) {
+    fn write<S: ByteSink>(&self, out: &mut S) {
         let Self {
             name,
             api,
@@ -199,7 +199,7 @@ impl Role {
 
 /// The destination of encoded bytes: a buffer or a counter, so that the same code writes a message
 /// and computes its size.
-trait Sink: Sized {
+trait ByteSink: Sized {
     fn put(&mut self, bytes: &[u8]);
 
     fn put_u8(&mut self, number: u8) {
@@ -253,7 +253,7 @@ trait Sink: Sized {
     }
 }
 
-impl Sink for Vec<u8> {
+impl ByteSink for Vec<u8> {
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }
@@ -262,7 +262,7 @@ impl Sink for Vec<u8> {
 /// A sink that only counts bytes.
 struct Length(usize);
 
-impl Sink for Length {
+impl ByteSink for Length {
     fn put(&mut self, bytes: &[u8]) {
         self.0 += bytes.len();
     }
@@ -275,9 +275,9 @@ fn length(write: impl FnOnce(&mut Length)) -> usize {
 }
 
 /// The unread part of a message.
-struct Reader<'a>(&'a [u8]);
+struct MessageReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> MessageReader<'a> {
     fn bytes(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
         let (bytes, rest) = self.0.split_at_checked(length).ok_or(DecodeError::Malformed)?;
         self.0 = rest;
@@ -346,12 +346,12 @@ impl<'a> Reader<'a> {
 
     fn statement(&mut self) -> Result<Arc<Statement>, DecodeError> {
         let length = self.length(usize::from(u16::MAX))?;
-        let mut input = Reader(self.bytes(length)?);
+        let mut input = MessageReader(self.bytes(length)?);
         let statement = Statement {
             node: input.node()?,
             stamp: input.stamp()?,
             record: input.record()?,
-            dead: input.list(DEAD_TOLD_MAX, Reader::node)?,
+            dead: input.list(DEAD_TOLD_MAX, MessageReader::node)?,
             later: input.0.to_vec(),
         };
         // The highest generation is reserved for tombstones, because no node could supersede it.

@@ -10,7 +10,7 @@
 const WEIGHT: f64 = 1.0 / 16.0;
 /// An interval is capped at this multiple of the expected one, so that one outage does not
 /// desensitize the detector.
-const USUAL_INTERVALS_MAX: f64 = 5.0;
+const INTERVAL_FACTOR_MAX: f64 = 5.0;
 /// The minimum standard deviation, as a fraction of the expected interval. Rumors take different
 /// paths, and busy machines pause occasionally.
 const DEVIATION_MIN: f64 = 0.5;
@@ -23,7 +23,7 @@ const PHI_MAX: f64 = 100.0;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct FailureDetector {
     last_ms: u64,
-    usual_ms: f64,
+    expected_ms: f64,
     mean_ms: f64,
     variance: f64,
 }
@@ -32,20 +32,21 @@ impl FailureDetector {
     /// Creates the detector for a newly seen node whose heartbeats are expected every
     /// `interval_ms`.
     pub(super) const fn new(now_ms: u64, interval_ms: u64) -> Self {
-        let usual_ms = interval_ms as f64;
-        Self { last_ms: now_ms, usual_ms, mean_ms: usual_ms, variance: 0.0 }
+        let expected_ms = interval_ms as f64;
+        Self { last_ms: now_ms, expected_ms, mean_ms: expected_ms, variance: 0.0 }
     }
 
     /// Raises the expected heartbeat interval to at least `interval_ms`.
-    pub(super) const fn expect(&mut self, interval_ms: u64) {
-        self.usual_ms = self.usual_ms.max(interval_ms as f64);
-        self.mean_ms = self.mean_ms.max(self.usual_ms);
+    pub(super) const fn raise_interval(&mut self, interval_ms: u64) {
+        self.expected_ms = self.expected_ms.max(interval_ms as f64);
+        self.mean_ms = self.mean_ms.max(self.expected_ms);
     }
 
     /// Records a heartbeat.
-    pub(super) fn beat(&mut self, now_ms: u64) {
+    pub(super) fn record_heartbeat(&mut self, now_ms: u64) {
         // An update between two heartbeats must not shorten the expected interval.
-        let interval_ms = self.silence_ms(now_ms).clamp(self.usual_ms, self.usual_ms * USUAL_INTERVALS_MAX);
+        let interval_ms =
+            self.silence_ms(now_ms).clamp(self.expected_ms, self.expected_ms * INTERVAL_FACTOR_MAX);
         let difference = interval_ms - self.mean_ms;
         self.mean_ms += WEIGHT * difference;
         self.variance = (1.0 - WEIGHT) * (self.variance + WEIGHT * difference * difference);
@@ -53,7 +54,7 @@ impl FailureDetector {
     }
 
     /// Discounts a period in which this node itself was stalled and could receive nothing.
-    pub(super) const fn forgive(&mut self, stall_ms: u64) {
+    pub(super) const fn discount_stall(&mut self, stall_ms: u64) {
         self.last_ms = self.last_ms.saturating_add(stall_ms);
     }
 
@@ -65,7 +66,7 @@ impl FailureDetector {
 
     /// Returns the suspicion level, from 0 to 100.
     pub(super) fn phi(&self, now_ms: u64) -> f64 {
-        let deviation = self.variance.sqrt().max(self.usual_ms * DEVIATION_MIN);
+        let deviation = self.variance.sqrt().max(self.expected_ms * DEVIATION_MIN);
         let y = (self.silence_ms(now_ms) - self.mean_ms) / deviation;
         // The normal distribution function as a logistic one (Bowling, Khasawneh, Kaewkuekool and Cho, "A logistic
         // approximation to the cumulative normal distribution", JIEM 2009): P(later) = 1 / (1 + e^x). In the tail it is off

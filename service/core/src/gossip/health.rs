@@ -37,24 +37,24 @@ pub enum Status {
 
 /// This node's view of the health of all others.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Health {
+pub(super) struct HealthTracker {
     /// The other nodes, sorted by id. They form a ring in this order.
     nodes: Vec<NodeId>,
     /// The state of each node, at the same index.
-    peers: Vec<Peer>,
+    peers: Vec<PeerHealth>,
 }
 
 /// Another node.
 #[derive(Debug, Clone)]
-struct Peer {
+struct PeerHealth {
     detector: FailureDetector,
-    standing: Standing,
+    state: PeerState,
     since_ms: u64,
     heard_at: Option<SocketAddr>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Standing {
+enum PeerState {
     Alive,
     Suspect {
         /// Number of probes sent.
@@ -70,58 +70,60 @@ enum Standing {
 
 /// The result of checking one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(super) enum HealthAction {
     /// Its status changed.
     Changed(Status),
     /// It must be probed.
-    Doubted,
+    Probe,
     /// It has been dead for so long that it must be forgotten.
     Expired,
 }
 
-impl Health {
+impl HealthTracker {
     /// Adds a newly seen node as alive. The heartbeat interval grows with the number of nodes, so
     /// it is raised for all.
-    pub(super) fn meet(&mut self, node: NodeId, now_ms: u64, heartbeat_ms: u64) {
+    pub(super) fn add(&mut self, node: NodeId, now_ms: u64, heartbeat_ms: u64) {
         for peer in &mut self.peers {
-            peer.detector.expect(heartbeat_ms);
+            peer.detector.raise_interval(heartbeat_ms);
         }
         let detector = FailureDetector::new(now_ms, heartbeat_ms);
-        let peer = Peer { detector, standing: Standing::Alive, since_ms: now_ms, heard_at: None };
-        match self.place(node) {
-            Ok(place) => self.peers[place] = peer,
-            Err(place) => {
-                self.nodes.insert(place, node);
-                self.peers.insert(place, peer);
+        let peer = PeerHealth { detector, state: PeerState::Alive, since_ms: now_ms, heard_at: None };
+        match self.index(node) {
+            Ok(index) => self.peers[index] = peer,
+            Err(index) => {
+                self.nodes.insert(index, node);
+                self.peers.insert(index, peer);
             }
         }
     }
 
-    fn place(&self, node: NodeId) -> Result<usize, usize> {
+    fn index(&self, node: NodeId) -> Result<usize, usize> {
         self.nodes.binary_search(&node)
     }
 
-    fn get(&self, node: NodeId) -> Option<&Peer> {
-        self.peers.get(self.place(node).ok()?)
+    fn get(&self, node: NodeId) -> Option<&PeerHealth> {
+        self.peers.get(self.index(node).ok()?)
     }
 
-    fn get_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
-        let place = self.place(node).ok()?;
-        self.peers.get_mut(place)
+    fn get_mut(&mut self, node: NodeId) -> Option<&mut PeerHealth> {
+        let index = self.index(node).ok()?;
+        self.peers.get_mut(index)
     }
 
     /// Records a newer statement of a node. Like the next two methods, returns the new status if it
     /// changed.
-    pub(super) fn beat(&mut self, node: NodeId, now_ms: u64) -> Option<Status> {
+    pub(super) fn record_heartbeat(&mut self, node: NodeId, now_ms: u64) -> Option<Status> {
         let peer = self.get_mut(node)?;
-        peer.detector.beat(now_ms);
-        match peer.standing {
-            Standing::Alive => None,
-            Standing::Dead { beats } if beats + 1 < BEATS_TO_REVIVE => {
-                peer.standing = Standing::Dead { beats: beats + 1 };
+        peer.detector.record_heartbeat(now_ms);
+        match peer.state {
+            PeerState::Alive => None,
+            PeerState::Dead { beats } if beats + 1 < BEATS_TO_REVIVE => {
+                peer.state = PeerState::Dead { beats: beats + 1 };
                 None
             }
-            Standing::Suspect { .. } | Standing::Dead { .. } => Some(peer.stand(Standing::Alive, now_ms)),
+            PeerState::Suspect { .. } | PeerState::Dead { .. } => {
+                Some(peer.set_state(PeerState::Alive, now_ms))
+            }
         }
     }
 
@@ -133,39 +135,44 @@ impl Health {
     }
 
     /// Records a direct message from a node, with its source address if it was a datagram.
-    pub(super) fn hear(&mut self, node: NodeId, at: Option<SocketAddr>, now_ms: u64) -> Option<Status> {
+    pub(super) fn record_contact(
+        &mut self,
+        node: NodeId,
+        at: Option<SocketAddr>,
+        now_ms: u64,
+    ) -> Option<Status> {
         let peer = self.get_mut(node)?;
         peer.heard_at = at.or(peer.heard_at);
-        match peer.standing {
-            Standing::Alive => None,
-            Standing::Suspect { .. } | Standing::Dead { .. } => {
-                peer.detector.beat(now_ms);
+        match peer.state {
+            PeerState::Alive => None,
+            PeerState::Suspect { .. } | PeerState::Dead { .. } => {
+                peer.detector.record_heartbeat(now_ms);
                 peer.revive(now_ms)
             }
         }
     }
 
     /// Checks all nodes. `is_leaving` returns whether a node announced its shutdown.
-    pub(super) fn look(
+    pub(super) fn check(
         &mut self,
         now_ms: u64,
         is_leaving: impl Fn(NodeId) -> bool,
-    ) -> Vec<(NodeId, Finding)> {
+    ) -> Vec<(NodeId, HealthAction)> {
         let mut probed = 0;
         let mut found = Vec::new();
         for (node, peer) in self.nodes.iter().zip(&mut self.peers) {
-            let finding = peer.look(now_ms, || is_leaving(*node), probed < PROBED_PER_ROUND_MAX);
-            probed += usize::from(finding == Some(Finding::Doubted));
+            let finding = peer.check(now_ms, || is_leaving(*node), probed < PROBED_PER_ROUND_MAX);
+            probed += usize::from(finding == Some(HealthAction::Probe));
             found.extend(finding.map(|finding| (*node, finding)));
         }
         found
     }
 
     /// Discounts a period in which this node itself was stalled and received nothing.
-    pub(super) fn forgive(&mut self, stall_ms: u64) {
+    pub(super) fn discount_stall(&mut self, stall_ms: u64) {
         for peer in &mut self.peers {
-            peer.detector.forgive(stall_ms);
-            if let Standing::Suspect { due_ms, .. } = &mut peer.standing {
+            peer.detector.discount_stall(stall_ms);
+            if let PeerState::Suspect { due_ms, .. } = &mut peer.state {
                 *due_ms = due_ms.saturating_add(stall_ms);
             }
         }
@@ -173,9 +180,9 @@ impl Health {
 
     /// Forgets a node.
     pub(super) fn forget(&mut self, node: NodeId) {
-        if let Ok(place) = self.place(node) {
-            self.nodes.remove(place);
-            self.peers.remove(place);
+        if let Ok(index) = self.index(node) {
+            self.nodes.remove(index);
+            self.peers.remove(index);
         }
     }
 
@@ -185,8 +192,8 @@ impl Health {
     }
 
     /// Returns the node at an index of the ring.
-    pub(super) fn nth(&self, place: usize) -> Option<NodeId> {
-        self.nodes.get(place).copied()
+    pub(super) fn nth(&self, index: usize) -> Option<NodeId> {
+        self.nodes.get(index).copied()
     }
 
     /// Returns the index of the first node with a higher id than `node`, which may be one past the
@@ -197,7 +204,7 @@ impl Health {
 
     /// Returns the status of a node.
     pub(super) fn status(&self, node: NodeId) -> Option<Status> {
-        self.get(node).map(|peer| peer.standing.status())
+        self.get(node).map(|peer| peer.state.status())
     }
 
     /// Returns the source address of a node's last datagram.
@@ -206,17 +213,17 @@ impl Health {
     }
 
     /// Returns the φ of a node and the time of its last status change.
-    pub(super) fn doubt(&self, node: NodeId, now_ms: u64) -> Option<(f64, u64)> {
+    pub(super) fn suspicion(&self, node: NodeId, now_ms: u64) -> Option<(f64, u64)> {
         let peer = self.get(node)?;
         Some((peer.detector.phi(now_ms), peer.since_ms))
     }
 
     /// Iterates once around the ring from `index`, over the nodes that are not dead.
-    pub(super) fn reachable_from(&self, place: usize) -> impl Iterator<Item = NodeId> {
-        let circle = (place..self.nodes.len()).chain(0..place);
+    pub(super) fn reachable_from(&self, index: usize) -> impl Iterator<Item = NodeId> {
+        let circle = (index..self.nodes.len()).chain(0..index);
         circle
-            .filter(|place| self.peers[*place].standing.status() != Status::Dead)
-            .map(|place| self.nodes[place])
+            .filter(|index| self.peers[*index].state.status() != Status::Dead)
+            .map(|index| self.nodes[index])
     }
 
     /// Returns the dead nodes.
@@ -231,12 +238,12 @@ impl Health {
 
     fn dead_since(&self) -> impl Iterator<Item = (u64, NodeId)> {
         let peers = self.nodes.iter().zip(&self.peers);
-        let dead = peers.filter(|(_, peer)| peer.standing.status() == Status::Dead);
+        let dead = peers.filter(|(_, peer)| peer.state.status() == Status::Dead);
         dead.map(|(node, peer)| (peer.since_ms, *node))
     }
 }
 
-impl Standing {
+impl PeerState {
     const fn status(self) -> Status {
         match self {
             Self::Alive => Status::Alive,
@@ -246,38 +253,38 @@ impl Standing {
     }
 }
 
-impl Peer {
-    fn stand(&mut self, standing: Standing, now_ms: u64) -> Status {
-        self.standing = standing;
+impl PeerHealth {
+    fn set_state(&mut self, state: PeerState, now_ms: u64) -> Status {
+        self.state = state;
         self.since_ms = now_ms;
-        standing.status()
+        state.status()
     }
 
     fn revive(&mut self, now_ms: u64) -> Option<Status> {
-        let was_alive = self.standing.status() == Status::Alive;
-        (!was_alive).then(|| self.stand(Standing::Alive, now_ms))
+        let was_alive = self.state.status() == Status::Alive;
+        (!was_alive).then(|| self.set_state(PeerState::Alive, now_ms))
     }
 
-    fn look(&mut self, now_ms: u64, is_leaving: impl Fn() -> bool, may_probe: bool) -> Option<Finding> {
-        match self.standing {
-            Standing::Alive if !self.detector.is_suspicious(now_ms) => None,
-            Standing::Alive if is_leaving() => {
-                Some(Finding::Changed(self.stand(Standing::Dead { beats: 0 }, now_ms)))
+    fn check(&mut self, now_ms: u64, is_leaving: impl Fn() -> bool, may_probe: bool) -> Option<HealthAction> {
+        match self.state {
+            PeerState::Alive if !self.detector.is_suspicious(now_ms) => None,
+            PeerState::Alive if is_leaving() => {
+                Some(HealthAction::Changed(self.set_state(PeerState::Dead { beats: 0 }, now_ms)))
             }
-            Standing::Alive => {
-                let doubt = Standing::Suspect { probes: 0, due_ms: now_ms };
-                Some(Finding::Changed(self.stand(doubt, now_ms)))
+            PeerState::Alive => {
+                let suspicion = PeerState::Suspect { probes: 0, due_ms: now_ms };
+                Some(HealthAction::Changed(self.set_state(suspicion, now_ms)))
             }
-            Standing::Suspect { due_ms, .. } if now_ms < due_ms => None,
-            Standing::Suspect { probes, .. } if probes < PROBES_MAX => may_probe.then(|| {
-                self.standing = Standing::Suspect { probes: probes + 1, due_ms: now_ms + PROBE_MS };
-                Finding::Doubted
+            PeerState::Suspect { due_ms, .. } if now_ms < due_ms => None,
+            PeerState::Suspect { probes, .. } if probes < PROBES_MAX => may_probe.then(|| {
+                self.state = PeerState::Suspect { probes: probes + 1, due_ms: now_ms + PROBE_MS };
+                HealthAction::Probe
             }),
-            Standing::Suspect { .. } => {
-                Some(Finding::Changed(self.stand(Standing::Dead { beats: 0 }, now_ms)))
+            PeerState::Suspect { .. } => {
+                Some(HealthAction::Changed(self.set_state(PeerState::Dead { beats: 0 }, now_ms)))
             }
-            Standing::Dead { .. } if now_ms < self.since_ms.saturating_add(DEAD_MS_MAX) => None,
-            Standing::Dead { .. } => Some(Finding::Expired),
+            PeerState::Dead { .. } if now_ms < self.since_ms.saturating_add(DEAD_MS_MAX) => None,
+            PeerState::Dead { .. } => Some(HealthAction::Expired),
         }
     }
 }

@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::gossip::health::{Finding, Health};
+use crate::gossip::health::{HealthAction, HealthTracker};
 use crate::gossip::limits::{DATAGRAM_BYTES_MAX, DEAD_TOLD_MAX, SEEDS_MAX};
-use crate::gossip::rumor_mongering::{Rumors, Telling, ceil_log2, packets};
-use crate::gossip::table::{Merged, Table};
+use crate::gossip::rumor_mongering::{RumorBatch, Rumors, ceil_log2, packets};
+use crate::gossip::table::{MergeResult, Table};
 use crate::gossip::{Address, Body, Digest, Message, Record, Stamp, Statement, Status};
 use crate::{NodeId, Random};
 
@@ -85,12 +85,12 @@ pub struct Gossip {
     pub(super) node: NodeId,
     pub(super) settings: Settings,
     pub(super) table: Table,
-    pub(super) health: Health,
+    pub(super) health: HealthTracker,
     pub(super) random: Random,
     pub(super) seeds: Vec<String>,
     pub(super) started_ms: u64,
     /// The wall clock at `started_ms`.
-    born_ms: u64,
+    started_unix_ms: u64,
     rumors: Rumors,
     /// The last published record. Its measurements are sent with the next heartbeat.
     record: Record,
@@ -99,7 +99,7 @@ pub struct Gossip {
     round: u64,
     heartbeat_round: u64,
     sync_round: u64,
-    woken_ms: u64,
+    last_active_ms: u64,
 }
 
 /// The destination of a message, and its node id if known.
@@ -126,20 +126,20 @@ impl Gossip {
             node,
             settings,
             table: Table::default(),
-            health: Health::default(),
+            health: HealthTracker::default(),
             random,
             seeds: Vec::new(),
             started_ms: now_ms,
-            born_ms: generation,
+            started_unix_ms: generation,
             rumors: Rumors::default(),
             record,
             stamp: Stamp { generation, version: 0 },
             round: 0,
             heartbeat_round: 0,
             sync_round: 0,
-            woken_ms: now_ms,
+            last_active_ms: now_ms,
         };
-        gossip.state();
+        gossip.publish_statement();
         gossip
     }
 
@@ -166,8 +166,8 @@ impl Gossip {
         self.record = record;
         let mut outputs = Vec::new();
         if is_news {
-            self.state();
-            self.tell_rumors(&mut outputs);
+            self.publish_statement();
+            self.spread_rumors(&mut outputs);
         }
         outputs
     }
@@ -192,16 +192,16 @@ impl Gossip {
     /// [`ROUND_MS`].
     #[must_use]
     pub fn tick(&mut self, now_ms: u64) -> Vec<Output> {
-        self.wake(now_ms);
+        self.detect_stall(now_ms);
         self.round += 1;
         if self.heartbeat_round <= self.round {
-            self.state();
+            self.publish_statement();
         }
         let mut outputs = Vec::new();
         if self.settings.heartbeat_rounds.is_some() {
-            self.look(now_ms, &mut outputs);
+            self.check(now_ms, &mut outputs);
         }
-        self.tell_rumors(&mut outputs);
+        self.spread_rumors(&mut outputs);
         // A node that knows no others syncs every round.
         if self.sync_round <= self.round || self.health.len() == 0 {
             self.sync_round = self.round.saturating_add(self.settings.sync_rounds);
@@ -230,13 +230,13 @@ impl Gossip {
         if from == self.node || self.table.is_removed(from) {
             return outputs;
         }
-        self.wake(now_ms);
+        self.detect_stall(now_ms);
         // An unaddressed request gets an unaddressed response, because that may be relayed too.
         let asker = to.map(|_| from);
         let sender = at.map(|at| Recipient { node: asker, at: Address::Socket(at) });
         let sender = sender.or_else(|| self.recipient(from));
         if let Some(past) = body.digest().and_then(|digest| digest.get(self.node)) {
-            self.outdo(past);
+            self.supersede(past);
         }
         match body {
             Body::Push(digest) => self.compare(SyncMode::Push, &digest, sender, &mut outputs),
@@ -255,12 +255,12 @@ impl Gossip {
             Body::Rumors(statements) => {
                 for statement in &statements {
                     let merged = self.learn(statement, from, now_ms, &mut outputs);
-                    if merged.is_newer() || merged == Merged::Unknown {
+                    if merged.is_newer() || merged == MergeResult::Unknown {
                         self.infect(statement.node, from);
                     }
                 }
             }
-            Body::Probe { subject, asker } => self.asked(subject, asker, from, sender, &mut outputs),
+            Body::Probe { subject, asker } => self.handle_probe(subject, asker, from, sender, &mut outputs),
             Body::Answer { asker, statement } => {
                 if self.learn(&statement, from, now_ms, &mut outputs).is_newer() {
                     self.infect(statement.node, from);
@@ -273,7 +273,7 @@ impl Gossip {
         }
         // Done last, because this message may have introduced the sender.
         if to.is_some() {
-            let status = self.health.hear(from, at, now_ms);
+            let status = self.health.record_contact(from, at, now_ms);
             outputs.extend(status.map(|status| Output::Status { node: from, status }));
         }
         outputs
@@ -286,13 +286,13 @@ impl Gossip {
         from: NodeId,
         now_ms: u64,
         outputs: &mut Vec<Output>,
-    ) -> Merged {
+    ) -> MergeResult {
         let node = statement.node;
         if node == self.node {
-            return self.hear_of_itself(statement.stamp, from);
+            return self.merge_own(statement.stamp, from);
         }
         let mut merged = self.table.merge(statement);
-        if merged == Merged::Full
+        if merged == MergeResult::Full
             && let Some(dead) = self.health.longest_dead()
         {
             self.forget(dead, now_ms);
@@ -300,17 +300,17 @@ impl Gossip {
         }
         let heartbeat_ms = self.heartbeat_rounds().saturating_mul(ROUND_MS);
         let status = match merged {
-            Merged::Unknown => {
-                self.health.meet(node, now_ms, heartbeat_ms);
+            MergeResult::Unknown => {
+                self.health.add(node, now_ms, heartbeat_ms);
                 Some(Status::Alive)
             }
-            Merged::Newer => self.health.beat(node, now_ms),
-            Merged::Restarted => self.health.restart(node, now_ms, heartbeat_ms),
-            Merged::Same => {
+            MergeResult::Newer => self.health.record_heartbeat(node, now_ms),
+            MergeResult::Restarted => self.health.restart(node, now_ms, heartbeat_ms),
+            MergeResult::Same => {
                 self.rumors.is_known_to(node, from);
                 None
             }
-            Merged::Older | Merged::Buried | Merged::Full => None,
+            MergeResult::Older | MergeResult::Tombstoned | MergeResult::Full => None,
         };
         outputs.extend(status.map(|status| Output::Status { node, status }));
         merged
@@ -323,32 +323,32 @@ impl Gossip {
 
     /// Handles a statement about this node. A newer one than its own is from an earlier process
     /// whose clock was ahead.
-    fn hear_of_itself(&mut self, stamp: Stamp, from: NodeId) -> Merged {
+    fn merge_own(&mut self, stamp: Stamp, from: NodeId) -> MergeResult {
         match stamp.cmp(&self.stamp) {
-            Ordering::Less => Merged::Older,
+            Ordering::Less => MergeResult::Older,
             Ordering::Equal => {
                 self.rumors.is_known_to(self.node, from);
-                Merged::Same
+                MergeResult::Same
             }
             Ordering::Greater => {
-                self.outdo(stamp);
-                Merged::Older
+                self.supersede(stamp);
+                MergeResult::Older
             }
         }
     }
 
     /// Moves to a generation above that of an earlier process, so that the next process learns of
     /// this one.
-    fn outdo(&mut self, past: Stamp) {
+    fn supersede(&mut self, past: Stamp) {
         // The highest generation is reserved, whatever a message claims.
         if self.stamp < past && past.generation < Stamp::LAST.generation {
             self.stamp = past.next_generation();
-            self.state();
+            self.publish_statement();
         }
     }
 
     /// Publishes a new statement of this node's current record, which is its heartbeat.
-    fn state(&mut self) {
+    fn publish_statement(&mut self) {
         self.stamp = self.stamp.next();
         let statement = Statement {
             node: self.node,
@@ -376,13 +376,13 @@ impl Gossip {
         told.div_ceil(self.settings.fanout.max(1)).max(2)
     }
 
-    fn tell_rumors(&mut self, outputs: &mut Vec<Output>) {
+    fn spread_rumors(&mut self, outputs: &mut Vec<Output>) {
         if self.rumors.is_empty() {
             return;
         }
-        let places: Vec<usize> = self.partners(ROUND_MS).take(self.settings.fanout).collect();
-        let tellings = self.rumors.round(&places, |place| self.health.reachable_from(place));
-        for (node, Telling { news, asked }) in tellings {
+        let starts: Vec<usize> = self.partners(ROUND_MS).take(self.settings.fanout).collect();
+        let batches = self.rumors.round(&starts, |place| self.health.reachable_from(place));
+        for (node, RumorBatch { news, asked }) in batches {
             let statements = news.into_iter().filter_map(|subject| self.table.get(subject)).cloned();
             for statements in packets(statements) {
                 self.send(self.recipient(node), Body::Rumors(statements), outputs);
@@ -398,24 +398,24 @@ impl Gossip {
 
     /// Returns the wall clock at process start plus the monotonic time since.
     pub(super) fn time_ms(&self) -> u64 {
-        self.born_ms.saturating_add(self.woken_ms.saturating_sub(self.started_ms))
+        self.started_unix_ms.saturating_add(self.last_active_ms.saturating_sub(self.started_ms))
     }
 
-    fn look(&mut self, now_ms: u64, outputs: &mut Vec<Output>) {
+    fn check(&mut self, now_ms: u64, outputs: &mut Vec<Output>) {
         let table = &self.table;
         let is_leaving = |node| table.get(node).is_some_and(|statement| statement.record.leaving);
-        for (node, finding) in self.health.look(now_ms, is_leaving) {
+        for (node, finding) in self.health.check(now_ms, is_leaving) {
             match finding {
-                Finding::Changed(status) => outputs.push(Output::Status { node, status }),
-                Finding::Doubted => self.ask(node, outputs),
-                Finding::Expired => self.forget(node, now_ms),
+                HealthAction::Changed(status) => outputs.push(Output::Status { node, status }),
+                HealthAction::Probe => self.probe_suspect(node, outputs),
+                HealthAction::Expired => self.forget(node, now_ms),
             }
         }
     }
 
     /// Probes a suspect directly and through some other nodes, because the path from this node may
     /// be the broken part (Das, Gupta and Motivala, "SWIM", DSN 2002).
-    fn ask(&mut self, subject: NodeId, outputs: &mut Vec<Output>) {
+    fn probe_suspect(&mut self, subject: NodeId, outputs: &mut Vec<Output>) {
         let probe = Body::Probe { subject, asker: self.node };
         self.send(self.recipient(subject), probe.clone(), outputs);
         let start = self.random.index(self.health.len());
@@ -427,7 +427,7 @@ impl Gossip {
 
     /// Handles a probe: responds if this node is the subject, and forwards it to the subject
     /// otherwise.
-    fn asked(
+    fn handle_probe(
         &self,
         subject: NodeId,
         asker: NodeId,
@@ -452,12 +452,12 @@ impl Gossip {
     }
 
     /// Detects that this node was stalled, for example on a suspended machine.
-    fn wake(&mut self, now_ms: u64) {
-        let late_ms = now_ms.saturating_sub(self.woken_ms.saturating_add(ROUND_MS));
+    fn detect_stall(&mut self, now_ms: u64) {
+        let late_ms = now_ms.saturating_sub(self.last_active_ms.saturating_add(ROUND_MS));
         if STALL_MS <= late_ms {
-            self.health.forgive(late_ms);
+            self.health.discount_stall(late_ms);
         }
-        self.woken_ms = self.woken_ms.max(now_ms);
+        self.last_active_ms = self.last_active_ms.max(now_ms);
     }
 
     /// Returns the destination for a node: the source of its last datagram, or else its advertised

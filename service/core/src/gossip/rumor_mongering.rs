@@ -42,7 +42,7 @@ impl Rumor {
 
 /// The rumors for one recipient in one round, each identified by its subject, in id order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Telling {
+pub(super) struct RumorBatch {
     /// The rumors to send.
     pub(super) news: Vec<NodeId>,
     /// Rumors sent earlier whose receipt is to be confirmed.
@@ -79,15 +79,15 @@ impl Rumors {
     /// rumors use the same start indexes, so many of them share a packet.
     pub(super) fn round<C: Iterator<Item = NodeId>>(
         &mut self,
-        places: &[usize],
+        starts: &[usize],
         circle_from: impl Fn(usize) -> C,
-    ) -> BTreeMap<NodeId, Telling> {
-        let mut tellings: BTreeMap<NodeId, Telling> = BTreeMap::new();
+    ) -> BTreeMap<NodeId, RumorBatch> {
+        let mut batches: BTreeMap<NodeId, RumorBatch> = BTreeMap::new();
         self.hot.retain(|subject, rumor| {
             let told_before = rumor.told.len();
-            for place in places {
-                let Some(node) = circle_from(*place).find(|node| rumor.is_for(*node)) else { break };
-                tellings.entry(node).or_default().news.push(*subject);
+            for start in starts {
+                let Some(node) = circle_from(*start).find(|node| rumor.is_for(*node)) else { break };
+                batches.entry(node).or_default().news.push(*subject);
                 rumor.told.insert(node);
             }
             rumor.rounds_left = rumor.rounds_left.saturating_sub(1);
@@ -95,11 +95,11 @@ impl Rumors {
                 return 0 < rumor.rounds_left;
             }
             for node in rumor.told.difference(&rumor.known_to) {
-                tellings.entry(*node).or_default().asked.push(*subject);
+                batches.entry(*node).or_default().asked.push(*subject);
             }
             false
         });
-        tellings
+        batches
     }
 }
 

@@ -33,7 +33,7 @@ struct Tombstone {
 
 /// The result of merging a received statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Merged {
+pub(super) enum MergeResult {
     /// The node was unknown.
     Unknown,
     /// It is newer than the known one, from the same process.
@@ -45,12 +45,12 @@ pub(super) enum Merged {
     /// It is older than the known one.
     Older,
     /// A tombstone rejects it.
-    Buried,
+    Tombstoned,
     /// The node is unknown, and the table is full.
     Full,
 }
 
-impl Merged {
+impl MergeResult {
     /// Returns whether the statement replaced an older one.
     pub(super) const fn is_newer(self) -> bool {
         matches!(self, Self::Newer | Self::Restarted)
@@ -68,39 +68,39 @@ pub(super) struct Difference {
 
 impl Table {
     /// Stores a statement if it is newer than the known one.
-    pub(super) fn merge(&mut self, statement: &Arc<Statement>) -> Merged {
+    pub(super) fn merge(&mut self, statement: &Arc<Statement>) -> MergeResult {
         let (node, stamp) = (statement.node, statement.stamp);
-        if self.is_buried(node, stamp) {
-            return Merged::Buried;
+        if self.is_tombstoned(node, stamp) {
+            return MergeResult::Tombstoned;
         }
-        match self.place(node) {
-            Err(_) if NODES_MAX <= self.known.len() => Merged::Full,
-            Err(place) => {
-                self.known.insert(place, (node, stamp));
-                self.statements.insert(place, Arc::clone(statement));
-                Merged::Unknown
+        match self.index(node) {
+            Err(_) if NODES_MAX <= self.known.len() => MergeResult::Full,
+            Err(index) => {
+                self.known.insert(index, (node, stamp));
+                self.statements.insert(index, Arc::clone(statement));
+                MergeResult::Unknown
             }
-            Ok(place) => {
-                let before = self.known[place].1;
+            Ok(index) => {
+                let before = self.known[index].1;
                 match stamp.cmp(&before) {
-                    Ordering::Less => return Merged::Older,
-                    Ordering::Equal => return Merged::Same,
+                    Ordering::Less => return MergeResult::Older,
+                    Ordering::Equal => return MergeResult::Same,
                     Ordering::Greater => {}
                 }
-                self.known[place].1 = stamp;
-                self.statements[place] = Arc::clone(statement);
-                if before.generation < stamp.generation { Merged::Restarted } else { Merged::Newer }
+                self.known[index].1 = stamp;
+                self.statements[index] = Arc::clone(statement);
+                if before.generation < stamp.generation { MergeResult::Restarted } else { MergeResult::Newer }
             }
         }
     }
 
-    fn place(&self, node: NodeId) -> Result<usize, usize> {
+    fn index(&self, node: NodeId) -> Result<usize, usize> {
         self.known.binary_search_by_key(&node, |(known, _)| *known)
     }
 
     /// Returns the newest statement of a node.
     pub(super) fn get(&self, node: NodeId) -> Option<&Arc<Statement>> {
-        self.statements.get(self.place(node).ok()?)
+        self.statements.get(self.index(node).ok()?)
     }
 
     /// Iterates over all statements, in id order.
@@ -133,7 +133,7 @@ impl Table {
                 Some((Ordering::Less, _, statement)) => difference.newer_here.push(Arc::clone(statement)),
                 Some((Ordering::Greater, known, _)) => difference.newer_there.push((node, known)),
                 Some((Ordering::Equal, _, _)) => {}
-                None if self.is_buried(node, stamp) => {}
+                None if self.is_tombstoned(node, stamp) => {}
                 None => difference.newer_there.push((node, Stamp::NONE)),
             }
         }
@@ -154,23 +154,23 @@ impl Table {
         if let Some(statement) = self.drop_statement(node) {
             // The others forget it at about the same time, so the tombstone outlives their copies.
             let until_ms = now_ms.saturating_add(DEAD_MS_MAX);
-            self.bury(node, Tombstone { stamp: statement.stamp, until_ms });
+            self.add_tombstone(node, Tombstone { stamp: statement.stamp, until_ms });
         }
     }
 
     /// Removes a node permanently. Ids are never reused.
     pub(super) fn remove(&mut self, node: NodeId) {
         self.drop_statement(node);
-        self.bury(node, Tombstone { stamp: Stamp::LAST, until_ms: u64::MAX });
+        self.add_tombstone(node, Tombstone { stamp: Stamp::LAST, until_ms: u64::MAX });
     }
 
     fn drop_statement(&mut self, node: NodeId) -> Option<Arc<Statement>> {
-        let place = self.place(node).ok()?;
-        self.known.remove(place);
-        Some(self.statements.remove(place))
+        let index = self.index(node).ok()?;
+        self.known.remove(index);
+        Some(self.statements.remove(index))
     }
 
-    fn bury(&mut self, node: NodeId, tombstone: Tombstone) {
+    fn add_tombstone(&mut self, node: NodeId, tombstone: Tombstone) {
         self.tombstones.insert(node, tombstone);
         if TOMBSTONES_MAX < self.tombstones.len() {
             let oldest = self.tombstones.iter().min_by_key(|(_, tombstone)| tombstone.until_ms);
@@ -181,12 +181,12 @@ impl Table {
     }
 
     /// Returns whether a tombstone rejects this version.
-    fn is_buried(&self, node: NodeId, stamp: Stamp) -> bool {
+    fn is_tombstoned(&self, node: NodeId, stamp: Stamp) -> bool {
         self.tombstones.get(&node).is_some_and(|tombstone| stamp <= tombstone.stamp)
     }
 
     /// Returns whether a node was removed permanently.
     pub(super) fn is_removed(&self, node: NodeId) -> bool {
-        self.is_buried(node, Stamp::LAST)
+        self.is_tombstoned(node, Stamp::LAST)
     }
 }

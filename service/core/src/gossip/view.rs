@@ -35,7 +35,7 @@ impl Gossip {
         let nodes = self.table.iter().map(|statement| {
             let node = statement.node;
             let status = self.status(node);
-            let (phi, since_ms) = self.health.doubt(node, now_ms).unwrap_or((0.0, self.started_ms));
+            let (phi, since_ms) = self.health.suspicion(node, now_ms).unwrap_or((0.0, self.started_ms));
             let dead_by = dead_by.get(&node).copied().unwrap_or(0);
             let others = observers.len() - usize::from(status == Status::Alive);
             NodeHealth {

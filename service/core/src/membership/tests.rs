@@ -192,14 +192,14 @@ fn steps(node: NodeId) -> [Step; 4] {
 
 /// The states of a node: not a member, removed, or a learner, observer or voter that is live or
 /// not, and caught up or not.
-const STANDINGS: usize = 14;
+const NODE_STATES: usize = 14;
 
-fn stand(members: &mut Members, node: NodeId, standing: usize) {
-    if standing < 2 {
-        members.removed.extend((standing == 1).then_some(node));
+fn set_state(members: &mut Members, node: NodeId, state: usize) {
+    if state < 2 {
+        members.removed.extend((state == 1).then_some(node));
         return;
     }
-    let (part, live, caught_up) = ((standing - 2) / 4, standing & 1 != 0, standing & 2 != 0);
+    let (part, live, caught_up) = ((state - 2) / 4, state & 1 != 0, state & 2 != 0);
     members.nodes.insert(node);
     match part {
         0 => {}
@@ -213,10 +213,10 @@ fn stand(members: &mut Members, node: NodeId, standing: usize) {
 #[test]
 fn every_step_of_every_small_cluster_is_judged_as_a_naive_model_judges_it() {
     let (mut permitted, mut refused) = (0, 0);
-    for number in 0..STANDINGS.pow(3) {
+    for number in 0..NODE_STATES.pow(3) {
         let mut members = cluster(1, 0);
-        for (node, place) in [(2, 1), (3, STANDINGS), (4, STANDINGS * STANDINGS)] {
-            stand(&mut members, id(node), number / place % STANDINGS);
+        for (node, place) in [(2, 1), (3, NODE_STATES), (4, NODE_STATES * NODE_STATES)] {
+            set_state(&mut members, id(node), number / place % NODE_STATES);
         }
         for step in (1..=5).flat_map(|node| steps(id(node))) {
             if judge(step, &members) {
@@ -231,13 +231,13 @@ fn every_step_of_every_small_cluster_is_judged_as_a_naive_model_judges_it() {
 }
 
 /// A cluster whose nodes stop, return and lag at random.
-struct World {
+struct RandomCluster {
     members: Members,
     /// The processes that run.
     up: BTreeSet<NodeId>,
 }
 
-impl World {
+impl RandomCluster {
     fn new() -> Self {
         Self { members: cluster(1, 0), up: (1..=NODES).map(id).collect() }
     }
@@ -307,24 +307,24 @@ proptest! {
     fn no_life_of_a_cluster_has_a_step_that_costs_it_its_majority(
         actions in proptest::collection::vec((0_usize..10, 1..=NODES), 0..120),
     ) {
-        let mut world = World::new();
+        let mut random_cluster = RandomCluster::new();
         for (action, node) in actions {
             let node = id(node);
             match action {
-                0 => drop(world.up.remove(&node)),
-                1 | 2 => drop(world.up.insert(node)),
+                0 => drop(random_cluster.up.remove(&node)),
+                1 | 2 => drop(random_cluster.up.insert(node)),
                 3 => {
-                    world.members.last_index += CAUGHT_UP_LAG_MAX + 1;
-                    let leader = world.members.leader;
-                    world.members.matched.insert(leader, world.members.last_index);
+                    random_cluster.members.last_index += CAUGHT_UP_LAG_MAX + 1;
+                    let leader = random_cluster.members.leader;
+                    random_cluster.members.matched.insert(leader, random_cluster.members.last_index);
                 }
                 4 | 5 => {
-                    let last = world.members.last_index;
-                    if let Some(matched) = world.members.matched.get_mut(&node) {
+                    let last = random_cluster.members.last_index;
+                    if let Some(matched) = random_cluster.members.matched.get_mut(&node) {
                         *matched = last;
                     }
                 }
-                step => world.attempt(steps(node)[step - 6]),
+                step => random_cluster.attempt(steps(node)[step - 6]),
             }
         }
     }

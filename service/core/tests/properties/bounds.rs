@@ -23,12 +23,12 @@ fn leader() -> LeaderId {
 }
 
 /// A bootstrapped store and the clock that its proposals carry.
-struct Store {
+struct LimitsStore {
     replica: Replica,
     time: LogTime,
 }
 
-impl Store {
+impl LimitsStore {
     fn founded() -> Self {
         let mut store = Self { replica: Replica::new(), time: LogTime::ZERO };
         let settings = Settings::default();
@@ -98,8 +98,8 @@ fn take(lock_number: u64, session_number: u64) -> Command {
 }
 
 #[test]
-fn a_store_has_its_fill_of_namespaces() {
-    let mut store = Store::founded();
+fn namespaces_are_bounded() {
+    let mut store = LimitsStore::founded();
     let name = |number| NamespaceName::new(format!("n{number}")).unwrap();
     store.apply_all((1..NAMESPACES_MAX).map(|number| Command::CreateNamespace { name: name(number) }));
     let full = Err(Rejection::TooManyNamespaces { max: NAMESPACES_MAX });
@@ -111,7 +111,7 @@ fn a_store_has_its_fill_of_namespaces() {
 
 #[test]
 fn a_session_owns_a_bounded_number_of_claims_and_all_of_them_end_with_it() {
-    let mut store = Store::founded();
+    let mut store = LimitsStore::founded();
     store.apply_all(std::iter::once(create_session(1, 0)));
     store.apply_all((0..SESSION_OWNED_MAX).map(|number| take(number, 1)));
     let full = Err(Rejection::SessionOwnsTooMuch { max: SESSION_OWNED_MAX });
@@ -126,7 +126,7 @@ fn a_session_owns_a_bounded_number_of_claims_and_all_of_them_end_with_it() {
 
 #[test]
 fn an_expire_entry_ends_a_bounded_number_of_sessions() {
-    let mut store = Store::founded();
+    let mut store = LimitsStore::founded();
     let count = EXPIRE_SESSIONS_MAX as u64 + 5;
     store.apply_all((0..count).map(|number| create_session(number, 0)));
     // The bootstrap took revision 1, so session n was created at n + 2.
@@ -140,7 +140,7 @@ fn an_expire_entry_ends_a_bounded_number_of_sessions() {
 
 #[test]
 fn an_expire_entry_ends_a_bounded_number_of_owned_claims() {
-    let mut store = Store::founded();
+    let mut store = LimitsStore::founded();
     store.apply_all((0..3).map(|number| create_session(number, 0)));
     for owner in 0..3 {
         let first = owner * SESSION_OWNED_MAX;
@@ -156,7 +156,7 @@ fn an_expire_entry_ends_a_bounded_number_of_owned_claims() {
 
 #[test]
 fn due_delays_beyond_what_one_entry_ends_wait_for_the_next() {
-    let mut store = Store::founded();
+    let mut store = LimitsStore::founded();
     let count = DUE_DELAYS_PER_ENTRY_MAX as u64 + 7;
     store.apply_all(std::iter::once(create_session(1, 500)));
     store.apply_all((0..count).map(|number| take(number, 1)));

@@ -5,7 +5,7 @@ use holdfast_core::testing::{Model, members};
 
 use crate::cases::{History, for_each_history};
 use crate::replica::Replica;
-use crate::sights;
+use crate::views;
 
 /// Checks that the outcomes, events and views of the real machine equal the model's after every
 /// entry.
@@ -22,13 +22,13 @@ pub(crate) fn equals_model(mut replica: Replica, seed: u64, log: &History) -> Re
         if answers != [expected.clone()] {
             return Err(format!("entry {at}: {}", difference(&answers[0], &expected)));
         }
-        let mut seen = sights::equal_now(&replica, &model);
+        let mut seen = views::equal_now(&replica, &model);
         if matches!(expected.outcome, Ok(Success::Namespace { created: true, .. })) {
-            seen = seen.and_then(|()| sights::equal_history(&replica, &model));
+            seen = seen.and_then(|()| views::equal_history(&replica, &model));
         }
         seen.map_err(|why| format!("after entry {at}: {why}"))?;
     }
-    sights::equal_history(&replica, &model)
+    views::equal_history(&replica, &model)
 }
 
 fn difference(real: &Applied, model: &Applied) -> String {

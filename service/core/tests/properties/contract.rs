@@ -10,7 +10,7 @@ use crate::replica::Replica;
 
 /// The state that can be derived from the events alone.
 #[derive(Debug, Default)]
-struct Witness {
+struct EventChecker {
     last_revision: Revision,
     last_token: FencingToken,
     live: BTreeSet<SessionId>,
@@ -21,7 +21,7 @@ struct Witness {
     keys: BTreeMap<(NamespaceName, ConfigKey), SessionId>,
 }
 
-impl Witness {
+impl EventChecker {
     fn sees(&mut self, event: &Event) -> Result<(), String> {
         if event.revision < self.last_revision {
             return Err(format!("revision {} after {}", event.revision, self.last_revision));
@@ -162,14 +162,14 @@ fn may_hold_together(modes: impl Iterator<Item = LockMode>) -> bool {
 /// Checks the guarantees on the events of a history: tokens strictly increase and each is the
 /// revision of one grant, holders are compatible, queues are FIFO, nothing is granted to an ended
 /// session, and a session's claims end with it.
-pub(crate) fn promises_hold(mut replica: Replica, log: &History) -> Result<(), String> {
-    let mut witness = Witness::default();
+pub(crate) fn guarantees_hold(mut replica: Replica, log: &History) -> Result<(), String> {
+    let mut checker = EventChecker::default();
     for (at, (leader, proposal)) in log.iter().enumerate() {
         let applied = replica.apply(*leader, proposal).map_err(|fault| format!("entry {at}: {fault}"))?;
         for event in &applied.events {
-            witness.sees(event).map_err(|why| format!("entry {at}: {why}"))?;
+            checker.sees(event).map_err(|why| format!("entry {at}: {why}"))?;
         }
-        if applied.revision < witness.last_revision {
+        if applied.revision < checker.last_revision {
             return Err(format!("entry {at}: an event is newer than the store"));
         }
     }
@@ -178,5 +178,5 @@ pub(crate) fn promises_hold(mut replica: Replica, log: &History) -> Result<(), S
 
 #[test]
 fn the_events_keep_the_lock_contract() {
-    for_each_history(|_, log| promises_hold(Replica::new(), log));
+    for_each_history(|_, log| guarantees_hold(Replica::new(), log));
 }

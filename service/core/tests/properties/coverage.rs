@@ -174,7 +174,7 @@ const EXPECTED: [&str; 68] = [
 ];
 
 #[test]
-fn the_histories_reach_every_answer() {
+fn the_histories_reach_every_outcome() {
     let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
     for seed in 0..SEEDS {
         let mut model = Model::default();

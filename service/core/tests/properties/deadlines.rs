@@ -37,7 +37,7 @@ struct KnownWait {
 }
 
 /// A leader: the deadlines under test, the oracle, and the proposals without an outcome.
-struct Leader {
+struct RandomLeader {
     replica: Replica,
     deadlines: Deadlines,
     id: LeaderId,
@@ -50,7 +50,7 @@ struct Leader {
     named: [u64; 3],
 }
 
-impl Leader {
+impl RandomLeader {
     fn new(seed: u64, id: LeaderId) -> Self {
         Self {
             replica: Replica::new(),
@@ -301,9 +301,9 @@ impl Leader {
 
 fn nothing_expires_early(seed: u64, log: &History) -> Result<[u64; 3], String> {
     let Some((first, _)) = log.first() else { return Ok([0; 3]) };
-    let mut leader = Leader::new(seed, *first);
+    let mut leader = RandomLeader::new(seed, *first);
     for (at, (id, proposal)) in log.iter().enumerate() {
-        let step = |leader: &mut Leader| {
+        let step = |leader: &mut RandomLeader| {
             if *id != leader.id {
                 leader.lead(*id)?;
             }

@@ -62,6 +62,6 @@ fn the_kept_hash_is_that_of_the_rows(seed: u64, log: &History) -> Result<(), Str
 }
 
 #[test]
-fn the_hash_that_is_kept_along_is_that_of_the_rows_whatever_the_batches() {
+fn the_incremental_hash_equals_that_of_the_rows_for_any_batches() {
     for_each_history(the_kept_hash_is_that_of_the_rows);
 }

@@ -3,20 +3,20 @@
 //!
 //! `HOLDFAST_PROPERTY_CASES` sets how many histories each property tries (default 120).
 
-mod borders;
+mod batching;
 mod bounds;
 mod cases;
 mod comparison;
+mod contention;
 mod contract;
 mod coverage;
-mod crowds;
 mod deadlines;
+mod deleted_rows;
 mod encoding;
+mod exhaustive;
 mod hashes;
-mod leftovers;
 mod released;
 mod replica;
 mod restore;
 mod seeded;
-mod sights;
-mod worlds;
+mod views;

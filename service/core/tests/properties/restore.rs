@@ -6,7 +6,7 @@ use holdfast_core::{NodeId, Revision};
 
 use crate::cases::{History, for_each_history};
 use crate::replica::Replica;
-use crate::sights;
+use crate::views;
 
 /// Restores in as many batches as needed.
 fn restore(replica: &mut Replica, lineage: &Lineage) -> Result<(), String> {
@@ -26,7 +26,7 @@ fn is_sound(replica: &Replica, model: &Model) -> Result<(), String> {
     if !broken.is_empty() {
         return Err(format!("{broken:?}"));
     }
-    sights::equal_now(replica, model)
+    views::equal_now(replica, model)
 }
 
 fn a_restored_store_goes_on_as_the_model(seed: u64, log: &History) -> Result<(), String> {
@@ -57,7 +57,7 @@ fn a_restored_store_goes_on_as_the_model(seed: u64, log: &History) -> Result<(),
         }
     }
     is_sound(&replica, &model)?;
-    sights::equal_history(&replica, &model)
+    views::equal_history(&replica, &model)
 }
 
 #[test]

@@ -4,7 +4,7 @@ use holdfast_core::domain::SeededBugs;
 
 use crate::cases::fails_within;
 use crate::comparison::{equals_model, rows_stay_sound};
-use crate::contract::promises_hold;
+use crate::contract::guarantees_hold;
 use crate::replica::Replica;
 
 /// Seeds within which each bug must show.
@@ -40,7 +40,7 @@ fn the_comparison_with_the_model_finds_every_seeded_bug() {
 #[test]
 fn the_lock_contract_finds_a_dropped_session_check() {
     let bugs = SeededBugs { session_check_dropped: true, ..SeededBugs::default() };
-    assert!(fails_within(SEEDS, |_, log| promises_hold(Replica::with_bugs(bugs), log)));
+    assert!(fails_within(SEEDS, |_, log| guarantees_hold(Replica::with_bugs(bugs), log)));
 }
 
 #[test]
@@ -53,5 +53,5 @@ fn the_invariants_find_a_dropped_session_check() {
 fn a_machine_without_bugs_passes_the_same_seeds() {
     let none = SeededBugs::default();
     assert!(!fails_within(SEEDS, |seed, log| equals_model(Replica::with_bugs(none), seed, log)));
-    assert!(!fails_within(SEEDS, |_, log| promises_hold(Replica::with_bugs(none), log)));
+    assert!(!fails_within(SEEDS, |_, log| guarantees_hold(Replica::with_bugs(none), log)));
 }

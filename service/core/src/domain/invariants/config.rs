@@ -2,40 +2,40 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::state::{ConfigRef, State};
-use super::{Findings, Invariant};
+use super::state::{ConfigRef, DecodedState};
+use super::{Invariant, Violations};
 use crate::Revision;
 use crate::domain::compaction::Superseded;
 use crate::domain::config::{ConfigHead, ConfigVersion};
 
 type Versions = BTreeMap<Revision, ConfigVersion>;
 
-pub(super) fn check(state: &State, findings: &mut Findings) {
-    check_heads(state, findings);
-    check_superseded(state, findings);
-    check_prunable(state, findings);
-    check_changes(state, findings);
-    check_owners(state, findings);
+pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
+    check_heads(state, violations);
+    check_superseded(state, violations);
+    check_prunable(state, violations);
+    check_changes(state, violations);
+    check_owners(state, violations);
     for (revision, _) in state.events.keys() {
         let kept = state.meta.events_compacted_revision <= *revision;
-        findings.expect(kept, Invariant::EventsKept, || {
+        violations.expect(kept, Invariant::EventsKept, || {
             format!("{revision} is kept, {} is dropped", state.meta.events_compacted_revision)
         });
     }
 }
 
-fn check_heads(state: &State, findings: &mut Findings) {
+fn check_heads(state: &DecodedState, violations: &mut Violations) {
     for (config, head) in &state.heads {
         let newest = state.versions.get(config).and_then(BTreeMap::last_key_value);
         let same = newest.is_some_and(|(revision, version)| is_head(head, *revision, version));
-        findings.expect(same, Invariant::HeadIsNewest, || {
+        violations.expect(same, Invariant::HeadIsNewest, || {
             format!("{config:?} is at {head:?}, its newest version is {:?}", newest.map(|(at, _)| at))
         });
     }
     for (config, versions) in &state.versions {
-        check_chain(state.meta.compacted_revision, config, versions, findings);
+        check_chain(state.meta.compacted_revision, config, versions, violations);
         let exists = versions.last_key_value().is_some_and(|(_, version)| is_put(version));
-        findings.expect(!exists || state.heads.contains_key(config), Invariant::HeadIsNewest, || {
+        violations.expect(!exists || state.heads.contains_key(config), Invariant::HeadIsNewest, || {
             format!("{config:?} has no head")
         });
     }
@@ -75,7 +75,7 @@ fn is_head(head: &ConfigHead, revision: Revision, version: &ConfigVersion) -> bo
     }
 }
 
-fn check_chain(compacted: Revision, config: &ConfigRef, versions: &Versions, findings: &mut Findings) {
+fn check_chain(compacted: Revision, config: &ConfigRef, versions: &Versions, violations: &mut Violations) {
     let mut before: Option<(Revision, u64)> = None;
     for (at, (revision, version)) in versions.iter().enumerate() {
         let follows = match (version, before) {
@@ -89,7 +89,7 @@ fn check_chain(compacted: Revision, config: &ConfigRef, versions: &Versions, fin
             (ConfigVersion::Deleted { .. }, Some(_)) => true,
             (ConfigVersion::Deleted { .. }, None) => false,
         };
-        findings.expect(follows, Invariant::VersionChain, || {
+        violations.expect(follows, Invariant::VersionChain, || {
             format!("{config:?} at {revision} does not follow {before:?}")
         });
         before = match version {
@@ -100,7 +100,7 @@ fn check_chain(compacted: Revision, config: &ConfigRef, versions: &Versions, fin
 }
 
 /// Derives the expected `Superseded` rows from the retained versions.
-fn superseded_by(state: &State) -> BTreeMap<(Revision, ConfigRef), Superseded> {
+fn superseded_by(state: &DecodedState) -> BTreeMap<(Revision, ConfigRef), Superseded> {
     let mut found = BTreeMap::new();
     for (config, versions) in &state.versions {
         for ((earlier, version), (by, next)) in versions.iter().zip(versions.iter().skip(1)) {
@@ -115,21 +115,21 @@ fn superseded_by(state: &State) -> BTreeMap<(Revision, ConfigRef), Superseded> {
     found
 }
 
-fn check_superseded(state: &State, findings: &mut Findings) {
+fn check_superseded(state: &DecodedState, violations: &mut Violations) {
     let invariant = Invariant::SupersededIndexed;
     let right = superseded_by(state);
     for (place, superseded) in &right {
-        findings.expect(state.superseded.get(place) == Some(superseded), invariant, || {
+        violations.expect(state.superseded.get(place) == Some(superseded), invariant, || {
             format!("{place:?} superseded {superseded:?} and says {:?}", state.superseded.get(place))
         });
     }
     for place in state.superseded.keys() {
-        findings
+        violations
             .expect(right.contains_key(place), invariant, || format!("{place:?} superseded nothing kept"));
     }
 }
 
-fn check_prunable(state: &State, findings: &mut Findings) {
+fn check_prunable(state: &DecodedState, violations: &mut Violations) {
     let invariant = Invariant::PrunableIndexed;
     for (place, superseded) in &state.superseded {
         let (by, config) = place;
@@ -141,17 +141,17 @@ fn check_prunable(state: &State, findings: &mut Findings) {
             // time.
             None => prunable || !superseded.by_delete,
         };
-        findings
+        violations
             .expect(right, invariant, || format!("{place:?} is prunable: {prunable}; its head is {head:?}"));
     }
     for place in &state.prunable {
-        findings.expect(state.superseded.contains_key(place), invariant, || {
+        violations.expect(state.superseded.contains_key(place), invariant, || {
             format!("{place:?} is prunable and superseded nothing")
         });
     }
 }
 
-fn check_changes(state: &State, findings: &mut Findings) {
+fn check_changes(state: &DecodedState, violations: &mut Violations) {
     let versions = state
         .versions
         .iter()
@@ -159,32 +159,32 @@ fn check_changes(state: &State, findings: &mut Findings) {
     let versions: BTreeSet<(Revision, ConfigRef)> = versions.collect();
     let watchable = |place: &&(Revision, ConfigRef)| state.meta.compacted_revision < place.0;
     for place in versions.iter().filter(watchable) {
-        findings.expect(state.changes.contains(place), Invariant::ChangesIndexed, || {
+        violations.expect(state.changes.contains(place), Invariant::ChangesIndexed, || {
             format!("the change at {place:?} cannot be watched")
         });
     }
     if let Some((first, _)) = state.changes.first() {
-        findings.expect(state.meta.changes_from <= *first, Invariant::ChangesIndexed, || {
+        violations.expect(state.meta.changes_from <= *first, Invariant::ChangesIndexed, || {
             format!("the change at {first} is from before {}", state.meta.changes_from)
         });
     }
     for place in state.changes.iter().filter(watchable) {
-        findings.expect(versions.contains(place), Invariant::ChangesIndexed, || {
+        violations.expect(versions.contains(place), Invariant::ChangesIndexed, || {
             format!("the change at {place:?} has no version")
         });
     }
 }
 
-fn check_owners(state: &State, findings: &mut Findings) {
+fn check_owners(state: &DecodedState, violations: &mut Violations) {
     for (config, head) in &state.heads {
         let Some(id) = &head.session else { continue };
         let owned = state.session_keys.contains(&(id.clone(), config.clone()));
-        findings.expect(owned && state.sessions.contains_key(id), Invariant::KeyIsOwned, || {
+        violations.expect(owned && state.sessions.contains_key(id), Invariant::KeyIsOwned, || {
             format!("{config:?} is not among the keys of {id}, or that does not live")
         });
     }
     for (id, config) in &state.session_keys {
         let owns = state.heads.get(config).is_some_and(|head| head.session.as_ref() == Some(id));
-        findings.expect(owns, Invariant::KeyIsOwned, || format!("{id} does not own {config:?}"));
+        violations.expect(owns, Invariant::KeyIsOwned, || format!("{id} does not own {config:?}"));
     }
 }

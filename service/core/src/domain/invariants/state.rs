@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Findings, Invariant};
+use super::{Invariant, Violations};
 use crate::domain::batch::RemovedNode;
 use crate::domain::claim::{Claim, KnownClaim};
 use crate::domain::compaction::Superseded;
@@ -12,7 +12,7 @@ use crate::domain::election::ElectionValue;
 use crate::domain::event_log::LoggedEvent;
 use crate::domain::holders::Grant;
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::{Lock, Place};
+use crate::domain::lock::{Lock, PositionRow};
 use crate::domain::namespace::Namespace;
 use crate::domain::replay::{Replay, ReplayAge};
 use crate::domain::session::Session;
@@ -26,7 +26,7 @@ pub(super) type ConfigRef = (NamespaceName, ConfigKey);
 
 /// Every row of every table.
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct DecodedState {
     pub(super) meta: Meta,
     pub(super) namespaces: BTreeMap<NamespaceName, Namespace>,
     pub(super) sessions: BTreeMap<SessionId, Session>,
@@ -65,17 +65,17 @@ pub(super) struct SessionGroup {
     pub(super) claims: BTreeSet<ClaimRef>,
 }
 
-impl State {
+impl DecodedState {
     /// Reads all tables. An unreadable row is recorded as a violation and skipped.
-    pub(super) fn read(tables: &impl Tables, findings: &mut Findings) -> Self {
+    pub(super) fn read(tables: &impl Tables, violations: &mut Violations) -> Self {
         let mut state = Self::default();
         for table in Table::ALL {
             if let Err(fault) = each_row(tables, table, |key, value| {
                 if let Err(fault) = state.add(table, key, value) {
-                    findings.expect(false, Invariant::RowsReadable, || fault.to_string());
+                    violations.expect(false, Invariant::RowsReadable, || fault.to_string());
                 }
             }) {
-                findings.expect(false, Invariant::RowsReadable, || fault.to_string());
+                violations.expect(false, Invariant::RowsReadable, || fault.to_string());
             }
         }
         state
@@ -83,7 +83,7 @@ impl State {
 
     fn add(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), Fault> {
         let mut k = KeyReader::new(table, key);
-        let row = Opened { table, key, value };
+        let row = RawRow { table, key, value };
         match table {
             Table::Meta => self.meta = row.open()?,
             Table::Namespace => drop(self.namespaces.insert(k.last_namespace()?, row.open()?)),
@@ -114,12 +114,12 @@ impl State {
                 let place = (k.lock()?, FencingToken::of_grant(k.revision()?));
                 k.end()?;
                 self.holder_rows.insert(place.clone());
-                self.holders.insert(place, row.open::<Place>()?.claim);
+                self.holders.insert(place, row.open::<PositionRow>()?.claim);
             }
             Table::Queue => {
                 let place = (k.lock()?, k.revision()?);
                 k.end()?;
-                self.queues.insert(place, row.open::<Place>()?.claim);
+                self.queues.insert(place, row.open::<PositionRow>()?.claim);
             }
             Table::Claim => match row.open()? {
                 KnownClaim::Live(claim) => drop(self.claims.insert(k.last_claim()?, claim)),
@@ -190,13 +190,13 @@ impl State {
 }
 
 /// An undecoded row with its table and key.
-struct Opened<'r> {
+struct RawRow<'r> {
     table: Table,
     key: &'r [u8],
     value: &'r [u8],
 }
 
-impl Opened<'_> {
+impl RawRow<'_> {
     fn open<R: DeserializeOwned>(&self) -> Result<R, Fault> {
         record::open(self.table, self.key, self.value)
     }

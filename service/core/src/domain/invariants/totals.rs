@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::state::State;
-use super::{Findings, Invariant};
-use crate::domain::claim::Standing;
+use super::state::DecodedState;
+use super::{Invariant, Violations};
+use crate::domain::claim::ClaimStatus;
 use crate::domain::config::ConfigVersion;
 use crate::domain::namespace::Namespace;
 use crate::domain::tombstone::KeptBy;
@@ -12,35 +12,35 @@ use crate::domain::{Counters, LockRef, Meta};
 use crate::limits::NAMESPACES_MAX;
 use crate::{LogTime, NamespaceName, Revision};
 
-pub(super) fn check(state: &State, findings: &mut Findings) {
-    check_founded(state, findings);
-    check_counters(state, findings);
-    check_namespaces(state, findings);
-    check_replays(state, findings);
-    check_bounds(state, findings);
+pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
+    check_founded(state, violations);
+    check_counters(state, violations);
+    check_namespaces(state, violations);
+    check_replays(state, violations);
+    check_bounds(state, violations);
     for (revision, what) in revisions(state) {
-        findings.expect(revision <= state.meta.revision, Invariant::RevisionWithinStore, || {
+        violations.expect(revision <= state.meta.revision, Invariant::RevisionWithinStore, || {
             format!("{what} has revision {revision}, the store is at {}", state.meta.revision)
         });
     }
     for (time, what) in times(state) {
-        findings.expect(time <= state.meta.time, Invariant::TimeWithinClock, || {
+        violations.expect(time <= state.meta.time, Invariant::TimeWithinClock, || {
             format!("{what} is of {time:?}, the clock shows {:?}", state.meta.time)
         });
     }
 }
 
-fn check_founded(state: &State, findings: &mut Findings) {
+fn check_founded(state: &DecodedState, violations: &mut Violations) {
     let default = state.namespaces.contains_key(&NamespaceName::default_namespace());
     let empty = state.meta.revision == Revision::ZERO && state.namespaces.is_empty();
     let right = if state.meta.is_founded() { default } else { empty };
-    findings.expect(right, Invariant::Founded, || {
+    violations.expect(right, Invariant::Founded, || {
         let Meta { cluster_id, revision, .. } = &state.meta;
         format!("cluster {cluster_id:?} at {revision} has namespaces {:?}", state.namespaces.keys())
     });
 }
 
-fn check_counters(state: &State, findings: &mut Findings) {
+fn check_counters(state: &DecodedState, violations: &mut Violations) {
     let aged = state.claim_tombstones.values().filter(|tombstone| match tombstone.kept_by {
         KeptBy::Age => true,
         KeptBy::Session => tombstone.session.as_ref().is_none_or(|id| !state.sessions.contains_key(id)),
@@ -60,12 +60,12 @@ fn check_counters(state: &State, findings: &mut Findings) {
         history_bytes: state.superseded.values().map(|superseded| superseded.bytes).sum(),
         events: state.events.len() as u64,
     };
-    findings.expect(counted == state.meta.counters, Invariant::StoreCounted, || {
+    violations.expect(counted == state.meta.counters, Invariant::StoreCounted, || {
         format!("{:?} are counted, there are {counted:?}", state.meta.counters)
     });
 }
 
-fn check_namespaces(state: &State, findings: &mut Findings) {
+fn check_namespaces(state: &DecodedState, violations: &mut Violations) {
     let mut found: BTreeMap<&NamespaceName, (u64, u64, u64)> = BTreeMap::new();
     for (namespace, _) in state.heads.keys() {
         found.entry(namespace).or_default().0 += 1;
@@ -77,37 +77,37 @@ fn check_namespaces(state: &State, findings: &mut Findings) {
         found.entry(&lock.namespace).or_default().2 += 1;
     }
     for (name, counts) in &found {
-        findings.expect(state.namespaces.contains_key(*name), Invariant::NamespaceExists, || {
+        violations.expect(state.namespaces.contains_key(*name), Invariant::NamespaceExists, || {
             format!("{name} does not exist and has (keys, claims, delays) {counts:?}")
         });
     }
     for (name, Namespace { create_revision: _, keys, claims, lock_delays }) in &state.namespaces {
         let there = found.get(name).copied().unwrap_or_default();
-        findings.expect((*keys, *claims, *lock_delays) == there, Invariant::NamespaceCounted, || {
+        violations.expect((*keys, *claims, *lock_delays) == there, Invariant::NamespaceCounted, || {
             format!("{name} counts {keys}, {claims}, {lock_delays}, there are {there:?}")
         });
     }
 }
 
-fn check_replays(state: &State, findings: &mut Findings) {
+fn check_replays(state: &DecodedState, violations: &mut Violations) {
     let invariant = Invariant::ReplayIndexed;
     for (scope, replay) in &state.replays {
         let row = state.replay_ages.get(&replay.sequence);
         let same = row.is_some_and(|row| row.scope == *scope && row.time == replay.time);
-        findings.expect(same, invariant, || format!("record {} does not age", replay.sequence));
+        violations.expect(same, invariant, || format!("record {} does not age", replay.sequence));
     }
     for (sequence, row) in &state.replay_ages {
         let same = state.replays.get(&row.scope).is_some_and(|replay| replay.sequence == *sequence);
-        findings.expect(same, invariant, || format!("the record of {sequence} is missing"));
+        violations.expect(same, invariant, || format!("the record of {sequence} is missing"));
         let next = state.meta.counters.replay_next;
-        findings.expect(*sequence < next, invariant, || format!("{sequence} is given out again at {next}"));
+        violations.expect(*sequence < next, invariant, || format!("{sequence} is given out again at {next}"));
     }
 }
 
-fn check_bounds(state: &State, findings: &mut Findings) {
+fn check_bounds(state: &DecodedState, violations: &mut Violations) {
     let Meta { settings, counters, .. } = &state.meta;
     let mut bound = |what: &str, found: u64, max: u64| {
-        findings.expect(found <= max, Invariant::WithinSettings, || format!("{what}: {found} of {max}"));
+        violations.expect(found <= max, Invariant::WithinSettings, || format!("{what}: {found} of {max}"));
     };
     bound("sessions", counters.sessions, settings.sessions_max);
     bound("namespaces", counters.namespaces, NAMESPACES_MAX);
@@ -121,7 +121,7 @@ fn check_bounds(state: &State, findings: &mut Findings) {
 }
 
 /// Returns every revision in the state, except tokens.
-fn revisions(state: &State) -> Vec<(Revision, String)> {
+fn revisions(state: &DecodedState) -> Vec<(Revision, String)> {
     let mut found = Vec::new();
     for (name, namespace) in &state.namespaces {
         found.push((namespace.create_revision, format!("namespace {name}")));
@@ -170,7 +170,7 @@ fn revisions(state: &State) -> Vec<(Revision, String)> {
 }
 
 /// Returns every timestamp in the state that must not be in the future.
-fn times(state: &State) -> Vec<(LogTime, String)> {
+fn times(state: &DecodedState) -> Vec<(LogTime, String)> {
     let mut found = Vec::new();
     for (id, session) in &state.sessions {
         found.push((session.time, format!("session {id}")));
@@ -179,8 +179,8 @@ fn times(state: &State) -> Vec<(LogTime, String)> {
         found.push((tombstone.time, format!("ended session {id}")));
     }
     for (claim_ref, claim) in &state.claims {
-        let since = match claim.standing {
-            Standing::Held { since, .. } | Standing::Queued { since, .. } => since,
+        let since = match claim.status {
+            ClaimStatus::Held { since, .. } | ClaimStatus::Queued { since, .. } => since,
         };
         found.push((since, format!("{claim_ref:?}")));
     }

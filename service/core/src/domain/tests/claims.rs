@@ -1,8 +1,8 @@
 //! Tests of acquiring, retrying, releasing and force-releasing claims, and of their tombstones.
 
 use super::{
-    QUEUE, Store, acquire, claim_ref, create, default_ns, end, grants, id, lock_ref, ns, queue, queue_own,
-    release, rev, token, try_lock, try_own, wait_ref,
+    CheckedStore, QUEUE, acquire, claim_ref, create, default_ns, end, grants, id, lock_ref, ns, queue,
+    queue_own, release, rev, token, try_lock, try_own, wait_ref,
 };
 use crate::domain::{
     Acquire, Change, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Event, Holder, IfHeld, LockMode,
@@ -26,8 +26,8 @@ fn holder(claim: &str, session: &str, number: u64, held_ms: u64) -> Holder {
     }
 }
 
-fn with_sessions(sessions: &[&str]) -> Store {
-    let mut store = Store::founded();
+fn with_sessions(sessions: &[&str]) -> CheckedStore {
+    let mut store = CheckedStore::founded();
     for session in sessions {
         store.session(session);
     }
@@ -43,7 +43,7 @@ fn a_free_lock_is_granted_with_the_commands_revision_as_its_token() {
 }
 
 #[test]
-fn a_held_claim_asked_again_answers_the_same_token() {
+fn a_repeated_acquire_returns_the_same_token() {
     let mut store = with_sessions(&["a"]);
     store.outcome(try_lock("lock", "x", "a")).unwrap();
     for command in [try_lock("lock", "x", "a"), queue("lock", "x", "a")] {
@@ -53,7 +53,7 @@ fn a_held_claim_asked_again_answers_the_same_token() {
 }
 
 #[test]
-fn a_claim_asked_again_with_another_body_is_a_conflict() {
+fn a_repeated_acquire_with_another_body_is_a_conflict() {
     let mut store = with_sessions(&["a", "b"]);
     store.outcome(try_lock("lock", "x", "a")).unwrap();
     assert_eq!(store.refusal(try_lock("lock", "x", "b")), Rejection::ClaimConflict);
@@ -97,7 +97,7 @@ fn claims_wait_in_the_order_of_the_log() {
 
 #[test]
 fn a_claim_that_makes_its_session_shares_its_revision_with_it() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let applied = store.apply(try_own("lock", "x"));
     assert_eq!(applied.outcome, held(2, "c-2", true));
     let made_by = Some(claim_ref("lock", "x"));
@@ -123,7 +123,7 @@ fn a_claim_that_makes_its_session_shares_its_revision_with_it() {
 
 #[test]
 fn a_claim_made_session_ends_with_its_claim() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(try_own("lock", "x")).unwrap();
     store.outcome(queue_own("lock", "y")).unwrap();
     store.outcome(release("lock", "y")).unwrap();
@@ -147,7 +147,7 @@ fn a_claim_made_session_ends_with_its_claim() {
 
 #[test]
 fn a_claim_made_session_may_own_more_and_all_of_it_ends_with_its_claim() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(try_own("one", "x")).unwrap();
     assert_eq!(store.outcome(try_lock("two", "y", "c-2")), held(3, "c-2", true));
     assert_eq!(store.outcome(try_lock("three", "z", "c-2")), held(4, "c-2", true));
@@ -203,7 +203,7 @@ fn only_a_live_session_takes_a_lock() {
 }
 
 #[test]
-fn a_claim_of_an_ended_session_tells_its_own_reason() {
+fn a_claim_of_an_ended_session_reports_its_own_reason() {
     let mut store = with_sessions(&["a"]);
     store.outcome(try_lock("lock", "x", "a")).unwrap();
     store.outcome(super::expire(&[("a", 2)], &[])).unwrap();
@@ -213,7 +213,7 @@ fn a_claim_of_an_ended_session_tells_its_own_reason() {
 
 #[test]
 fn a_queue_is_bounded_together_with_its_holders() {
-    let mut store = Store::with(Settings { queue_max: 2, ..Settings::default() });
+    let mut store = CheckedStore::with(Settings { queue_max: 2, ..Settings::default() });
     store.outcome(try_own("lock", "x")).unwrap();
     store.outcome(queue_own("lock", "y")).unwrap();
     assert_eq!(store.refusal(queue_own("lock", "z")), Rejection::QueueFull { max: 2 });
@@ -264,7 +264,7 @@ fn a_wait_that_was_granted_first_stays_granted() {
 }
 
 #[test]
-fn cancelling_another_wait_tells_where_the_claim_stands() {
+fn cancelling_another_wait_returns_the_status_of_the_claim() {
     let mut store = with_sessions(&["a", "b"]);
     store.outcome(try_lock("lock", "x", "a")).unwrap();
     store.outcome(queue("lock", "y", "b")).unwrap();
@@ -277,7 +277,7 @@ fn cancelling_another_wait_tells_where_the_claim_stands() {
 
 #[test]
 fn a_timed_out_claim_takes_its_own_session_with_it() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(try_own("lock", "x")).unwrap();
     store.outcome(queue_own("lock", "y")).unwrap();
     store.outcome(Command::CancelWait(wait_ref("lock", "y", 3))).unwrap();

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{Store, config_key, default_ns, ns, put, put_guarded, put_if, release, rev, token, try_own};
+use super::{
+    CheckedStore, config_key, default_ns, ns, put, put_guarded, put_if, release, rev, token, try_own,
+};
 use crate::Revision;
 use crate::domain::{
     Change, Command, ConfigAt, ConfigEntry, ConfigItem, ConfigQuery, DeleteConfig, Event, Outcome, Page,
@@ -34,7 +36,7 @@ fn item(key: &str, value: &str, (created, modified, version): (u64, u64, u64)) -
     }
 }
 
-fn value_at(store: &Store, key: &str, at: Option<u64>) -> Option<(String, u64, u64, u64)> {
+fn value_at(store: &CheckedStore, key: &str, at: Option<u64>) -> Option<(String, u64, u64, u64)> {
     let (view, key) = (store.view(), config_key(key));
     let item = match at.map(rev) {
         None => view.config_get(&default_ns(), &key).unwrap()?,
@@ -51,7 +53,7 @@ fn value_at(store: &Store, key: &str, at: Option<u64>) -> Option<(String, u64, u
 
 #[test]
 fn a_write_takes_a_revision_and_counts_versions() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let applied = store.apply(put("k", "one"));
     assert_eq!(applied.outcome, written(2, 2, 1));
     let change = Change::ConfigPut { namespace: default_ns(), item: item("k", "one", (2, 2, 1)) };
@@ -63,7 +65,7 @@ fn a_write_takes_a_revision_and_counts_versions() {
 
 #[test]
 fn a_key_written_after_its_delete_begins_again() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(put("k", "one")).unwrap();
     store.outcome(put("k", "two")).unwrap();
     let deleted = store.apply(delete("k", Precondition::None));
@@ -77,7 +79,7 @@ fn a_key_written_after_its_delete_begins_again() {
 
 #[test]
 fn every_version_can_be_read_at_its_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(put("k", "one")).unwrap();
     store.outcome(put("k", "two")).unwrap();
     store.outcome(delete("k", Precondition::None)).unwrap();
@@ -89,7 +91,7 @@ fn every_version_can_be_read_at_its_revision() {
 
 #[test]
 fn deleting_an_absent_key_takes_no_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     for precondition in [Precondition::None, Precondition::Absent] {
         let applied = store.apply(delete("k", precondition));
         let absent = Success::ConfigDeleted { revision: None };
@@ -103,7 +105,7 @@ fn deleting_an_absent_key_takes_no_revision() {
 
 #[test]
 fn a_write_happens_only_if_its_precondition_holds() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let exists = Precondition::Exists;
     let at = |number| Precondition::ModRevision(rev(number));
     let mismatch = |current: Option<u64>| Rejection::RevisionMismatch { current: current.map(rev) };
@@ -122,7 +124,7 @@ fn a_write_happens_only_if_its_precondition_holds() {
 
 #[test]
 fn a_guarded_write_happens_only_while_exactly_that_claim_holds() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let stale = |held: Option<u64>| Rejection::StaleToken { held: held.map(token) };
     assert_eq!(store.refusal(put_guarded("k", "x", "lock", 2)), stale(None));
     store.outcome(try_own("lock", "x")).unwrap();
@@ -137,7 +139,7 @@ fn a_guarded_write_happens_only_while_exactly_that_claim_holds() {
 
 #[test]
 fn a_guard_comes_before_the_precondition_and_guards_deletes_too() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let guard = crate::domain::Guard { lock: super::lock_ref("lock").lock, token: token(2) };
     let delete = DeleteConfig {
         namespace: default_ns(),
@@ -157,7 +159,7 @@ fn a_guard_comes_before_the_precondition_and_guards_deletes_too() {
 
 #[test]
 fn writes_need_their_namespace() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let Command::PutConfig(of_default) = put("k", "x") else { panic!("put makes a put") };
     let elsewhere = PutConfig { namespace: ns("other"), ..of_default };
     assert_eq!(store.refusal(Command::PutConfig(elsewhere)), Rejection::NamespaceNotFound);
@@ -176,7 +178,7 @@ fn keys(page: &Page<ConfigEntry, crate::ConfigKey>) -> Vec<&str> {
 
 #[test]
 fn keys_are_listed_by_prefix_in_pages() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     for key in ["b", "a/2", "a/1", "a", "a/3", "ab", "ä"] {
         store.outcome(put(key, key)).unwrap();
     }
@@ -194,8 +196,8 @@ fn keys_are_listed_by_prefix_in_pages() {
 }
 
 #[test]
-fn a_list_at_a_revision_shows_the_keys_of_then() {
-    let mut store = Store::founded();
+fn a_list_at_a_revision_shows_the_keys_at_that_revision() {
+    let mut store = CheckedStore::founded();
     store.outcome(put("a", "1")).unwrap();
     store.outcome(put("b", "2")).unwrap();
     store.outcome(delete("a", Precondition::None)).unwrap();
@@ -225,7 +227,7 @@ fn a_list_at_a_revision_shows_the_keys_of_then() {
 
 #[test]
 fn a_list_with_large_values_ends_early_and_goes_on() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let values = 2 * PAGE_VALUE_BYTES_MAX / VALUE_BYTES_MAX;
     for number in 0..values {
         let Command::PutConfig(small) = put(&format!("k{number:02}"), "") else { panic!("a put") };

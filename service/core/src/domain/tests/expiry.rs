@@ -1,8 +1,8 @@
 //! Tests of `Expire` entries, including void ones.
 
 use super::{
-    Store, create, create_delayed, expire, grants, id, leader, queue, queue_own, rev, session_ref, try_lock,
-    try_own, wait_ref,
+    CheckedStore, create, create_delayed, expire, grants, id, leader, queue, queue_own, rev, session_ref,
+    try_lock, try_own, wait_ref,
 };
 use crate::domain::{
     ClaimRef, Command, EndReason, Expire, LockRef, SessionRef, SessionState, Success, WaitRef,
@@ -14,7 +14,7 @@ use crate::{ClaimId, LeaderId, LockName, NamespaceName, NodeId, Revision, Term};
 
 #[test]
 fn an_expired_session_loses_its_locks_to_those_who_wait() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.session("b");
     store.outcome(try_lock("lock", "x", "a")).unwrap();
@@ -27,8 +27,8 @@ fn an_expired_session_loses_its_locks_to_those_who_wait() {
 }
 
 #[test]
-fn nobody_whose_session_ends_in_the_entry_is_let_in_by_it() {
-    let mut store = Store::founded();
+fn an_entry_grants_nothing_to_a_session_that_it_ends() {
+    let mut store = CheckedStore::founded();
     for session in ["a", "b", "c"] {
         store.session(session);
     }
@@ -42,7 +42,7 @@ fn nobody_whose_session_ends_in_the_entry_is_let_in_by_it() {
 
 #[test]
 fn an_expiry_of_another_leadership_is_void() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     let others =
         [LeaderId { term: Term(2), ..leader() }, LeaderId { node: NodeId::new(12).unwrap(), ..leader() }];
@@ -56,7 +56,7 @@ fn an_expiry_of_another_leadership_is_void() {
 
 #[test]
 fn a_later_session_of_the_same_id_is_safe() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     let applied = store.apply(expire(&[("a", 1), ("never", 2)], &[wait_ref("lock", "x", 2)]));
     let none = Success::Expired { sessions: 0, waits: 0 };
@@ -66,7 +66,7 @@ fn a_later_session_of_the_same_id_is_safe() {
 
 #[test]
 fn a_wait_that_nobody_waits_for_ends() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(try_own("lock", "x")).unwrap();
     store.outcome(queue_own("lock", "y")).unwrap();
     store.outcome(queue_own("lock", "z")).unwrap();
@@ -80,7 +80,7 @@ fn a_wait_that_nobody_waits_for_ends() {
 
 #[test]
 fn sessions_and_waits_that_end_in_one_entry_share_its_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     for session in ["a", "b"] {
         store.session(session);
     }
@@ -94,7 +94,7 @@ fn sessions_and_waits_that_end_in_one_entry_share_its_revision() {
 
 #[test]
 fn one_entry_ends_a_bounded_number_of_sessions() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let names: Vec<String> = (0..=EXPIRE_SESSIONS_MAX).map(|number| format!("s{number}")).collect();
     let mut sessions = vec![("gone", 1)];
     for (number, name) in names.iter().enumerate() {
@@ -110,7 +110,7 @@ fn one_entry_ends_a_bounded_number_of_sessions() {
 
 #[test]
 fn one_entry_ends_a_bounded_number_of_claims_and_at_least_one_session() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let each = SESSION_OWNED_MAX;
     let mut batch = store.machine.batch(&store.tables);
     let mut run = |command| {
@@ -152,6 +152,6 @@ fn the_longest_expiry_fits_an_entry() {
         sessions: vec![session; EXPIRE_SESSIONS_MAX],
         waits: vec![wait; EXPIRE_WAITS_MAX],
     };
-    let proposal = Store::founded().proposal(Command::Expire(expire), None);
+    let proposal = CheckedStore::founded().proposal(Command::Expire(expire), None);
     assert!(proposal.encode().len() < ENTRY_BYTES_MAX);
 }

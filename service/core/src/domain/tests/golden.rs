@@ -11,13 +11,13 @@ use super::{
     claim_ref, config_key, default_ns, id, leader, lock_ref, ns, rev, scope, session_ref, token, wait_ref,
 };
 use crate::domain::batch::RemovedNode;
-use crate::domain::claim::{Claim, KnownClaim, Standing, Takes};
+use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim};
 use crate::domain::compaction::Superseded;
 use crate::domain::config::{ConfigHead, ConfigVersion};
 use crate::domain::election::ElectionValue;
 use crate::domain::event_log::LoggedEvent;
 use crate::domain::holders::{Grant, Holders};
-use crate::domain::lock::{Idle, Lock, Place};
+use crate::domain::lock::{IdleSince, Lock, PositionRow};
 use crate::domain::namespace::Namespace;
 use crate::domain::replay::{Replay, ReplayAge};
 use crate::domain::session::Session;
@@ -362,12 +362,12 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
 
 /// Names with their bytes. Each record is also read back from the pinned bytes.
 #[derive(Default)]
-struct Lines {
+struct GoldenLines {
     written: Vec<String>,
     misread: Vec<String>,
 }
 
-impl Lines {
+impl GoldenLines {
     fn add(&mut self, name: &str, bytes: &[u8]) {
         self.written.push(format!("{name} = {}", hex(bytes)));
     }
@@ -386,7 +386,7 @@ impl Lines {
     }
 }
 
-impl Lines {
+impl GoldenLines {
     fn claim(&mut self, name: &str, claim: &Claim) {
         let known = KnownClaim::<Claim, ClaimTombstone>::Live(claim.clone());
         self.record(&format!("claim {name}"), Table::Claim, &known);
@@ -397,7 +397,7 @@ fn numbered<'n>(kind: &str, names: impl Iterator<Item = &'n str>) -> Vec<String>
     names.enumerate().map(|(at, name)| format!("{kind} {at} {name}")).collect()
 }
 
-fn add_records(lines: &mut Lines) {
+fn add_records(lines: &mut GoldenLines) {
     let time = LogTime::from_ms(70_000);
     let node = |number| NodeId::new(number).unwrap();
     let meta = Meta {
@@ -446,7 +446,7 @@ fn add_records(lines: &mut Lines) {
     let claims_from = rev(299);
     let ended = SessionTombstone { reason: EndReason::Expired, revision: rev(300), time, claims_from };
     lines.record("session-tombstone", Table::SessionTombstone, &ended);
-    let idle = Some(Idle { time, revision: rev(300) });
+    let idle = Some(IdleSince { time, revision: rev(300) });
     let holder = Grant { token: token(300), claim: claim_ref("a/lock", "x").claim };
     let lock = Lock {
         last_token: token(300),
@@ -457,27 +457,27 @@ fn add_records(lines: &mut Lines) {
         queue_from: rev(301),
         delay_until: Some(time),
         idle,
-        aged: Some(Idle { time, revision: rev(299) }),
+        aged: Some(IdleSince { time, revision: rev(299) }),
     };
     lines.record("lock", Table::Lock, &lock);
-    let place = Place { claim: claim_ref("a/lock", "x").claim };
+    let place = PositionRow { claim: claim_ref("a/lock", "x").claim };
     lines.record("holder", Table::Holder, &place);
     lines.record("queue", Table::Queue, &place);
     let held = Claim {
         session: id("s"),
         own_ttl_ms: Some(5_000),
-        takes: Takes::Lock(LockMode::Exclusive),
+        target: ClaimTarget::Lock(LockMode::Exclusive),
         label: "label".to_owned(),
-        standing: Standing::Held { token: token(300), since: time },
+        status: ClaimStatus::Held { token: token(300), since: time },
     };
     lines.claim("held", &held);
-    let standing = Standing::Queued { enqueued: rev(300), since: time, wait_ms: 300, keep_waiting: true };
-    let queued = Claim { standing, own_ttl_ms: None, ..held };
+    let status = ClaimStatus::Queued { enqueued: rev(300), since: time, wait_ms: 300, keep_waiting: true };
+    let queued = Claim { status, own_ttl_ms: None, ..held };
     lines.claim("queued", &queued);
-    let part = Claim { takes: Takes::Part(LockMode::Shared), ..queued };
+    let part = Claim { target: ClaimTarget::Part(LockMode::Shared), ..queued };
     lines.claim("part", &part);
     let locks = BTreeMap::from([(lock_ref("a").lock, LockMode::Shared)]);
-    lines.claim("set", &Claim { takes: Takes::Set(locks), ..part });
+    lines.claim("set", &Claim { target: ClaimTarget::Set(locks), ..part });
     let ended = ClaimTombstone {
         reason: EndReason::Forced,
         token: Some(token(299)),
@@ -610,7 +610,7 @@ fn proposals() -> Vec<Proposal> {
 
 #[test]
 fn every_format_is_as_it_is_pinned() {
-    let mut lines = Lines::default();
+    let mut lines = GoldenLines::default();
     let proposals = proposals();
     let names = numbered("proposal", proposals.iter().map(|proposal| command_name(&proposal.command)));
     for (name, proposal) in names.iter().zip(&proposals) {

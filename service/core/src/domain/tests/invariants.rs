@@ -6,21 +6,21 @@ use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Store, claim_ref, config_key, create_delayed, default_ns, expire, id, lock_ref, ns, put, queue, release,
-    rev, scope, token, try_lock, try_own,
+    CheckedStore, claim_ref, config_key, create_delayed, default_ns, expire, id, lock_ref, ns, put, queue,
+    release, rev, scope, token, try_lock, try_own,
 };
 use crate::domain::batch::RemovedNode;
-use crate::domain::claim::{Claim, KnownClaim, Standing, Takes};
+use crate::domain::claim::{Claim, ClaimStatus, ClaimTarget, KnownClaim};
 use crate::domain::compaction::Superseded;
 use crate::domain::config::{ConfigHead, ConfigVersion};
 use crate::domain::election::ElectionValue;
 use crate::domain::holders::{Grant, Holders};
 use crate::domain::invariants::{Invariant, Violation, check};
-use crate::domain::lock::{Lock, Place};
+use crate::domain::lock::{Lock, PositionRow};
 use crate::domain::namespace::Namespace;
 use crate::domain::session::Session;
 use crate::domain::session_claims::group_of;
-use crate::domain::tombstone::{Age, Aged, ClaimTombstone, SessionTombstone};
+use crate::domain::tombstone::{Age, AgedItem, ClaimTombstone, SessionTombstone};
 use crate::domain::{
     Acquire, AcquireSet, ClaimRef, Command, DeleteConfig, EndReason, IfHeld, LockMode, LockRef, MemoryTables,
     Meta, Precondition, Proclaim, PutConfig, Success, Table, key, record,
@@ -28,9 +28,9 @@ use crate::domain::{
 use crate::{LockName, LogTime, NodeId};
 
 /// Tables whose rows a test writes directly.
-struct Rows(MemoryTables);
+struct RawTables(MemoryTables);
 
-impl Rows {
+impl RawTables {
     fn put<R: Serialize>(&mut self, table: Table, key: Vec<u8>, record: &R) {
         let value = record::seal(table, &key, record);
         self.0.write([((table, key), Some(value))].into());
@@ -87,12 +87,12 @@ impl Rows {
         });
     }
 
-    fn age(&mut self, time: u64, revision: u64, aged: Aged) {
+    fn age(&mut self, time: u64, revision: u64, aged: AgedItem) {
         let age = Age { time: LogTime::from_ms(time), revision: rev(revision), aged };
         self.put(Table::Age, age.key(), &());
     }
 
-    fn delete_age(&mut self, time: u64, revision: u64, aged: Aged) {
+    fn delete_age(&mut self, time: u64, revision: u64, aged: AgedItem) {
         let age = Age { time: LogTime::from_ms(time), revision: rev(revision), aged };
         self.delete(Table::Age, age.key());
     }
@@ -101,14 +101,14 @@ impl Rows {
         let (revision, time) = (rev(3), LogTime::ZERO);
         let tombstone = SessionTombstone { reason, revision, time, claims_from: revision };
         self.put(Table::SessionTombstone, key::session(&id(session)), &tombstone);
-        self.age(0, 3, Aged::Session(id(session)));
+        self.age(0, 3, AgedItem::Session(id(session)));
         self.meta(|meta| meta.counters.tombstones += 1);
     }
 }
 
 /// A state with everything in it: holders, waits, delays, tombstones of each kind, idle locks, versions and records.
 fn sound() -> MemoryTables {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(create_delayed("a", 500)).unwrap();
     store.session("b");
     store.outcome(try_lock("held", "x", "a")).unwrap();
@@ -174,15 +174,15 @@ fn by_revision(revision: u64, key: &str) -> Vec<u8> {
 }
 
 /// Breaks one invariant of the sound state and no other.
-fn break_one(invariant: Invariant, rows: &mut Rows) {
+fn break_one(invariant: Invariant, rows: &mut RawTables) {
     match invariant {
         Invariant::RowsReadable => {
             rows.0.write([((Table::RemovedNode, removed()), Some(vec![1, 2, 3, 4, 5, 6]))].into());
         }
         Invariant::WithinUnits => {
-            let standing = Standing::Held { token: token(9), since: LogTime::ZERO };
-            let (session, takes) = (id("b"), Takes::Lock(LockMode::Exclusive));
-            let claim = Claim { session, own_ttl_ms: None, takes, label: String::new(), standing };
+            let status = ClaimStatus::Held { token: token(9), since: LogTime::ZERO };
+            let (session, target) = (id("b"), ClaimTarget::Lock(LockMode::Exclusive));
+            let claim = Claim { session, own_ttl_ms: None, target, label: String::new(), status };
             let second = claim_ref("held", "second");
             rows.put(Table::Claim, key::claim(&second), &KnownClaim::<Claim, ClaimTombstone>::Live(claim));
             rows.lock("held", |lock| {
@@ -205,7 +205,7 @@ fn break_one(invariant: Invariant, rows: &mut Rows) {
             rows.lock("held", |lock| lock.queued -= 1);
         }
         Invariant::PlaceHasClaim => {
-            let place = Place { claim: claim_ref("held", "nobody").claim };
+            let place = PositionRow { claim: claim_ref("held", "nobody").claim };
             rows.put(Table::Queue, key::queue(&lock_ref("held"), rev(9)), &place);
             rows.lock("held", |lock| lock.queued += 1);
         }
@@ -260,7 +260,7 @@ fn break_one(invariant: Invariant, rows: &mut Rows) {
         }
         Invariant::StoreCounted => rows.meta(|meta| meta.counters.sessions += 1),
         Invariant::NamespaceCounted => rows.namespace(|namespace| namespace.keys += 1),
-        Invariant::AgeIndexed => rows.delete_age(0, 13, Aged::Claim(claim_ref("idle", "u"))),
+        Invariant::AgeIndexed => rows.delete_age(0, 13, AgedItem::Claim(claim_ref("idle", "u"))),
         Invariant::SessionTombstonesIndexed => rows.session("b", |session| session.tombstones += 1),
         Invariant::ReplayIndexed => rows.delete(Table::ReplayAge, key::replay_age(0)),
         Invariant::ReservedId => rows.end_session("c-99", EndReason::DeletedUnseen),
@@ -289,12 +289,12 @@ fn break_one(invariant: Invariant, rows: &mut Rows) {
         }
         Invariant::EventsKept => rows.meta(|meta| meta.events_compacted_revision = rev(5)),
         Invariant::KindKept => rows.claim("held", "y", |claim| {
-            claim.takes = Takes::Lock(LockMode::Permits { permits: 1, of: 1 });
+            claim.target = ClaimTarget::Lock(LockMode::Permits { permits: 1, of: 1 });
         }),
         Invariant::SetWhole => {
             let set_ref = ClaimRef::lock_set(default_ns(), claim_ref("of-set", "set").claim);
             rows.live(&set_ref, |set| {
-                set.takes = Takes::Set(BTreeMap::from([(lock_ref("of-set").lock, LockMode::Shared)]));
+                set.target = ClaimTarget::Set(BTreeMap::from([(lock_ref("of-set").lock, LockMode::Shared)]));
             });
         }
         Invariant::ValueOfLeader => {
@@ -317,7 +317,7 @@ fn empty_tables_are_sound() {
 #[test]
 fn each_broken_invariant_is_reported_and_no_other() {
     for invariant in Invariant::ALL {
-        let mut rows = Rows(sound());
+        let mut rows = RawTables(sound());
         break_one(invariant, &mut rows);
         let violations = check(&rows.0);
         let reported: BTreeSet<Invariant> = violations.iter().map(|found| found.invariant).collect();

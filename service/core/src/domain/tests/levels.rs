@@ -1,6 +1,6 @@
 //! Data of a higher cluster level is recognized before it is decoded.
 
-use super::{Store, leader};
+use super::{CheckedStore, leader};
 use crate::domain::{
     Command, Fault, LEVEL, Level, Machine, MemoryTables, Proposal, ProposalError, Recount, Table, Tables,
     View, key, record,
@@ -11,7 +11,7 @@ const TOO_HIGH: Fault = Fault::LevelTooHigh { needed: NEXT.0, known: LEVEL.0 };
 
 #[test]
 fn the_level_of_a_proposal_is_checked_before_its_command_is_decoded() {
-    let store = Store::founded();
+    let store = CheckedStore::founded();
     let with_unknown_command = |level| {
         let mut bytes = Proposal { level, ..store.proposal(Command::Tick, None) }.encode().to_vec();
         *bytes.last_mut().unwrap() = 0x7f;
@@ -24,7 +24,7 @@ fn the_level_of_a_proposal_is_checked_before_its_command_is_decoded() {
 
 #[test]
 fn a_raised_state_loads_only_in_a_build_that_supports_its_level() {
-    let store = Store::founded();
+    let store = CheckedStore::founded();
     let mut tables = store.tables.clone();
     let mut machine = Machine::load_up_to(&tables, NEXT).unwrap();
     let revision = machine.meta().revision;
@@ -45,7 +45,8 @@ fn a_raised_state_loads_only_in_a_build_that_supports_its_level() {
 
 #[test]
 fn the_level_of_a_state_is_checked_before_its_meta_row_is_decoded() {
-    let row = record::Sealer::default().seal_as(NEXT.format(), Table::Meta, key::META, &"other fields");
+    let row =
+        record::RecordEncoder::default().seal_as(NEXT.format(), Table::Meta, key::META, &"other fields");
     let mut tables = MemoryTables::default();
     tables.write(vec![((Table::Meta, key::META.to_vec()), Some(row))]);
     assert_eq!(Machine::load(&tables).unwrap_err(), TOO_HIGH);

@@ -1,14 +1,15 @@
 //! Tests of lock queues, lock delays and idle locks.
 
 use super::{
-    Store, claim_ref, create_delayed, end, expire, grants, lock_ref, queue, release, rev, token, try_lock,
+    CheckedStore, claim_ref, create_delayed, end, expire, grants, lock_ref, queue, release, rev, token,
+    try_lock,
 };
 use crate::domain::{Command, LockView, Rejection, Success};
 use crate::limits::DUE_DELAYS_PER_ENTRY_MAX;
 
 /// A lock held by a session with this delay, and one claim that waits for it.
-fn contended(lock_delay_ms: u64) -> Store {
-    let mut store = Store::founded();
+fn contended(lock_delay_ms: u64) -> CheckedStore {
+    let mut store = CheckedStore::founded();
     store.outcome(create_delayed("a", lock_delay_ms)).unwrap();
     store.session("b");
     store.outcome(try_lock("lock", "x", "a")).unwrap();
@@ -36,7 +37,7 @@ fn a_forced_release_closes_the_lock_too() {
 }
 
 #[test]
-fn who_gives_a_lock_back_leaves_it_open() {
+fn a_voluntary_release_has_no_lock_delay() {
     let mut store = contended(500);
     assert_eq!(grants(&store.apply(release("lock", "x"))), [("y".to_owned(), 7)]);
     let mut store = contended(500);
@@ -79,7 +80,7 @@ fn the_delay_ends_before_the_command_of_the_entry() {
 
 #[test]
 fn a_bounded_number_of_delays_ends_in_one_entry_the_longest_due_first() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let more = DUE_DELAYS_PER_ENTRY_MAX + 1;
     store.outcome(create_delayed("a", 100)).unwrap();
     store.session("b");
@@ -100,7 +101,7 @@ fn a_bounded_number_of_delays_ends_in_one_entry_the_longest_due_first() {
 
 #[test]
 fn locks_that_one_entry_frees_are_granted_in_the_order_of_their_names() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.session("b");
     for lock in ["m", "z", "b", "k"] {
@@ -115,7 +116,7 @@ fn locks_that_one_entry_frees_are_granted_in_the_order_of_their_names() {
 
 #[test]
 fn a_lock_shows_its_last_token_while_it_is_remembered() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     assert_eq!(store.view().lock(&lock_ref("lock"), 10).unwrap(), LockView::default());
     store.session("a");
     store.outcome(try_lock("lock", "x", "a")).unwrap();
@@ -131,7 +132,7 @@ fn a_lock_shows_its_last_token_while_it_is_remembered() {
 
 #[test]
 fn a_lock_that_is_used_again_is_not_forgotten() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let tombstone_ms = store.machine.meta().settings.tombstone_ms;
     store.session("a");
     store.outcome(try_lock("lock", "x", "a")).unwrap();

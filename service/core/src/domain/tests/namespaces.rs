@@ -1,6 +1,6 @@
 //! Namespaces: created, deleted when empty, created again.
 
-use super::{Store, config_key, default_ns, expire, ns, put, rev, token};
+use super::{CheckedStore, config_key, default_ns, expire, ns, put, rev, token};
 use crate::domain::{
     Acquire, Change, ClaimOwner, ClaimRef, Command, ConfigAt, ConfigQuery, DeleteConfig, EndReason, Event,
     IfHeld, LockMode, LockRef, LockView, Precondition, PutConfig, Rejection, SessionSpec, Success,
@@ -41,8 +41,8 @@ fn delete_in(namespace: &str, key: &str) -> Command {
 }
 
 #[test]
-fn founding_takes_revision_1_and_makes_the_default_namespace() {
-    let mut store = Store::unfounded();
+fn bootstrap_takes_revision_1_and_creates_the_default_namespace() {
+    let mut store = CheckedStore::unfounded();
     let found = Command::Found {
         cluster_id: "cluster".to_owned(),
         history_id: 7,
@@ -59,7 +59,7 @@ fn founding_takes_revision_1_and_makes_the_default_namespace() {
 
 #[test]
 fn a_store_without_identity_refuses_everything_else() {
-    let mut store = Store::unfounded();
+    let mut store = CheckedStore::unfounded();
     for command in [Command::Tick, put("k", "v"), super::create("a"), create("other")] {
         let applied = store.at(10).apply(command);
         assert_eq!((applied.outcome, applied.revision), (Err(Rejection::NotFounded), rev(0)));
@@ -68,8 +68,8 @@ fn a_store_without_identity_refuses_everything_else() {
 }
 
 #[test]
-fn a_store_is_founded_once() {
-    let mut store = Store::founded();
+fn a_store_is_bootstrapped_once() {
+    let mut store = CheckedStore::founded();
     let settings = crate::domain::Settings { queue_max: 1, ..Default::default() };
     let again = Command::Found { cluster_id: "other".to_owned(), history_id: 8, settings };
     let applied = store.apply(again);
@@ -81,7 +81,7 @@ fn a_store_is_founded_once() {
 
 #[test]
 fn a_namespace_is_created_once() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let created = |created| Ok(Success::Namespace { create_revision: rev(2), created });
     assert_eq!(store.outcome(create("other")), created(true));
     let again = store.apply(create("other"));
@@ -91,7 +91,7 @@ fn a_namespace_is_created_once() {
 
 #[test]
 fn a_namespace_is_deleted_only_when_nothing_lives_in_it() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let spec = SessionSpec { lock_delay_ms: 100, ..super::spec() };
     store.outcome(Command::CreateSession { id: super::id("a"), spec }).unwrap();
     store.outcome(create("other")).unwrap();
@@ -111,13 +111,13 @@ fn a_namespace_is_deleted_only_when_nothing_lives_in_it() {
 
 #[test]
 fn the_default_namespace_is_never_deleted() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     assert_eq!(store.refusal(delete("default")), Rejection::NamespaceNotEmpty);
 }
 
 #[test]
 fn what_was_before_a_namespace_was_created_again_is_invisible_but_its_ended_ids_stay_ended() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.outcome(create("other")).unwrap();
     store.outcome(put_in("other", "k")).unwrap();
@@ -125,7 +125,7 @@ fn what_was_before_a_namespace_was_created_again_is_invisible_but_its_ended_ids_
     store.outcome(Command::Release { claim: claim_in("other") }).unwrap();
     store.outcome(delete_in("other", "k")).unwrap();
     store.outcome(delete("other")).unwrap();
-    let at = |store: &Store| {
+    let at = |store: &CheckedStore| {
         let place = (ns("other"), config_key("k"));
         store.view().config_at(&place.0, &place.1, rev(4), Revision::ZERO).unwrap()
     };

@@ -16,7 +16,7 @@ use crate::domain::{
 
 /// A proposal and whether a batch ends with it, and whether the machine is loaded anew then.
 #[derive(Debug, Clone)]
-struct Step {
+struct BatchStep {
     proposal: Proposal,
     ends: bool,
     reloads: bool,
@@ -91,7 +91,7 @@ fn commands() -> impl Strategy<Value = Command> {
 /// A fixed command, or one that is derived from the state when it is applied, because random names
 /// and revisions seldom match.
 #[derive(Debug, Clone)]
-enum Plan {
+enum CommandPlan {
     Given(Command),
     /// The expiry of a live session and of a wait.
     ExpireLive(usize, usize),
@@ -101,7 +101,7 @@ enum Plan {
     CancelQueued(usize),
 }
 
-impl Plan {
+impl CommandPlan {
     fn command(&self, tables: &MemoryTables) -> Command {
         let view = View::new(tables);
         let waits = view.queued_waits().unwrap();
@@ -131,24 +131,24 @@ impl Plan {
     }
 }
 
-fn plans() -> impl Strategy<Value = Plan> {
+fn plans() -> impl Strategy<Value = CommandPlan> {
     prop_oneof![
-        12 => commands().prop_map(Plan::Given),
-        2 => (0_usize..4, 0_usize..4).prop_map(|(session, wait)| Plan::ExpireLive(session, wait)),
-        1 => prop::sample::select(vec!["l", "m"]).prop_map(Plan::ForceHolder),
-        1 => (0_usize..4).prop_map(Plan::CancelQueued),
+        12 => commands().prop_map(CommandPlan::Given),
+        2 => (0_usize..4, 0_usize..4).prop_map(|(session, wait)| CommandPlan::ExpireLive(session, wait)),
+        1 => prop::sample::select(vec!["l", "m"]).prop_map(CommandPlan::ForceHolder),
+        1 => (0_usize..4).prop_map(CommandPlan::CancelQueued),
     ]
 }
 
 /// A history whose commands were chosen while it was applied, entry by entry.
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<BatchStep>> {
     let step = (plans(), 0_u64..30, prop::option::weighted(0.3, 0_u8..4), any::<bool>(), any::<bool>());
     prop::collection::vec(step, 1..120).prop_map(|steps| {
         let mut tables = MemoryTables::default();
         let mut machine = Machine::load(&tables).unwrap();
         let mut now_ms = 0;
         let found = Command::Found { cluster_id: "cluster".to_owned(), history_id: 7, settings: tight() };
-        let first = (Plan::Given(found), 0, None, false, false);
+        let first = (CommandPlan::Given(found), 0, None, false, false);
         let mut chosen = Vec::new();
         for (plan, passed_ms, replay, ends, reloads) in std::iter::once(first).chain(steps) {
             now_ms += passed_ms;
@@ -159,13 +159,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
             let _ = batch.apply(leader(), &proposal).unwrap();
             let changes = batch.finish();
             tables.write(changes);
-            chosen.push(Step { proposal, ends, reloads });
+            chosen.push(BatchStep { proposal, ends, reloads });
         }
         chosen
     })
 }
 
-fn apply_in_batches(steps: &[Step]) -> (MemoryTables, Vec<Applied>) {
+fn apply_in_batches(steps: &[BatchStep]) -> (MemoryTables, Vec<Applied>) {
     let mut tables = MemoryTables::default();
     let mut machine = Machine::load(&tables).unwrap();
     let mut applied = Vec::new();
@@ -189,8 +189,8 @@ proptest! {
 
     #[test]
     fn neither_outcomes_nor_state_depend_on_batch_borders(steps in steps()) {
-        let alone = steps.iter().cloned().map(|step| Step { ends: true, reloads: true, ..step });
-        let at_once = steps.iter().cloned().map(|step| Step { ends: false, ..step });
+        let alone = steps.iter().cloned().map(|step| BatchStep { ends: true, reloads: true, ..step });
+        let at_once = steps.iter().cloned().map(|step| BatchStep { ends: false, ..step });
         let reference = apply_in_batches(&alone.collect::<Vec<_>>());
         prop_assert_eq!(&apply_in_batches(&steps), &reference);
         prop_assert_eq!(&apply_in_batches(&at_once.collect::<Vec<_>>()), &reference);
@@ -214,7 +214,7 @@ proptest! {
 
 #[test]
 fn a_clock_that_goes_back_in_the_log_stands_still() {
-    let mut store = super::Store::founded();
+    let mut store = super::CheckedStore::founded();
     store.at(500).pass();
     store.at(100).pass();
     assert_eq!(store.machine.meta().time, LogTime::from_ms(500));
@@ -222,7 +222,7 @@ fn a_clock_that_goes_back_in_the_log_stands_still() {
 
 #[test]
 fn an_entry_of_a_higher_level_stops_the_node_before_it_is_applied() {
-    let mut store = super::Store::founded();
+    let mut store = super::CheckedStore::founded();
     let level = Level(LEVEL.0 + 1);
     let proposal = Proposal { level, ..store.proposal(Command::Tick, None) };
     let fault = store.machine.batch(&store.tables).apply(leader(), &proposal).unwrap_err();
@@ -230,8 +230,8 @@ fn an_entry_of_a_higher_level_stops_the_node_before_it_is_applied() {
 }
 
 #[test]
-fn a_batch_that_is_dropped_never_was() {
-    let mut store = super::Store::founded();
+fn a_dropped_batch_has_no_effect() {
+    let mut store = super::CheckedStore::founded();
     let proposal = store.proposal(create("a"), None);
     assert!(store.machine.batch(&store.tables).apply(leader(), &proposal).unwrap().outcome.is_ok());
     assert_eq!(store.apply(create("b")).revision, rev(2));
@@ -239,7 +239,7 @@ fn a_batch_that_is_dropped_never_was() {
 
 #[test]
 fn a_batch_without_effects_writes_nothing() {
-    let mut store = super::Store::founded();
+    let mut store = super::CheckedStore::founded();
     let proposal = store.proposal(release("lock", "x"), None);
     store.apply_proposal(&proposal).outcome.unwrap();
     let mut batch = store.machine.batch(&store.tables);
@@ -249,13 +249,13 @@ fn a_batch_without_effects_writes_nothing() {
 
 #[test]
 fn a_config_write_reads_and_writes_few_rows() {
-    let mut store = super::Store::founded();
+    let mut store = super::CheckedStore::founded();
     store.outcome(create("a")).unwrap();
     store.outcome(end("a")).unwrap();
     store.outcome(try_own("l", "x")).unwrap();
     store.outcome(release("l", "x")).unwrap();
     store.outcome(super::put("k", "one")).unwrap();
-    let counted = Counted { tables: &store.tables, gets: 0.into(), scans: 0.into() };
+    let counted = CountingTables { tables: &store.tables, gets: 0.into(), scans: 0.into() };
     let proposal = store.proposal(super::put("k", "two"), None);
     let mut batch = store.machine.batch(&counted);
     assert!(batch.apply(leader(), &proposal).unwrap().outcome.is_ok());
@@ -266,13 +266,13 @@ fn a_config_write_reads_and_writes_few_rows() {
 }
 
 /// Tables that count their reads.
-struct Counted<'a> {
+struct CountingTables<'a> {
     tables: &'a MemoryTables,
     gets: std::cell::Cell<u32>,
     scans: std::cell::Cell<u32>,
 }
 
-impl Tables for Counted<'_> {
+impl Tables for CountingTables<'_> {
     fn get(&self, table: crate::domain::Table, key: &[u8]) -> Result<Option<Vec<u8>>, crate::domain::Fault> {
         self.gets.set(self.gets.get() + 1);
         self.tables.get(table, key)

@@ -1,19 +1,19 @@
 //! Tests of idempotency records: retries, key reuse and retention.
 
-use super::{Store, create, end, put, put_if, rev, scope, try_lock};
+use super::{CheckedStore, create, end, put, put_if, rev, scope, try_lock};
 use crate::domain::{
     Applied, Command, Holder, Precondition, Rejection, ReplayKey, Settings, Success, Table, key, record,
 };
 use crate::limits::{DROPPED_PER_ENTRY_MAX, REPLAY_ANSWER_BYTES_MAX};
 
-fn stored(store: &Store) -> (u64, u64) {
+fn stored(store: &CheckedStore) -> (u64, u64) {
     let counters = &store.machine.meta().counters;
     (counters.replay_records, counters.replay_bytes)
 }
 
 #[test]
-fn a_keyed_request_is_answered_with_its_first_answer_and_runs_once() {
-    let mut store = Store::founded();
+fn an_idempotent_request_runs_once_and_repeats_its_first_response() {
+    let mut store = CheckedStore::founded();
     let first = store.apply_keyed(scope(1), put("k", "one"));
     store.outcome(put("k", "two")).unwrap();
     let again = store.apply_keyed(scope(1), put("k", "one"));
@@ -22,8 +22,8 @@ fn a_keyed_request_is_answered_with_its_first_answer_and_runs_once() {
 }
 
 #[test]
-fn a_refusal_is_the_answer_too() {
-    let mut store = Store::founded();
+fn a_rejection_is_replayed_too() {
+    let mut store = CheckedStore::founded();
     let first = store.apply_keyed(scope(1), put_if("k", "one", Precondition::Exists));
     let refused = Err(Rejection::RevisionMismatch { current: None });
     assert_eq!(first.outcome, refused);
@@ -33,8 +33,8 @@ fn a_refusal_is_the_answer_too() {
 }
 
 #[test]
-fn a_key_used_for_another_request_is_refused_and_keeps_its_answer() {
-    let mut store = Store::founded();
+fn a_reused_key_is_rejected_and_keeps_its_response() {
+    let mut store = CheckedStore::founded();
     let first = store.apply_keyed(scope(1), put("k", "one"));
     let other = ReplayKey { fingerprint: [2; 32], ..scope(1) };
     let applied = store.apply_keyed(other, put("k", "two"));
@@ -43,8 +43,8 @@ fn a_key_used_for_another_request_is_refused_and_keeps_its_answer() {
 }
 
 #[test]
-fn a_record_that_is_too_old_answers_no_more_and_is_replaced() {
-    let mut store = Store::founded();
+fn an_expired_record_is_ignored_and_replaced() {
+    let mut store = CheckedStore::founded();
     let replay_ms = store.machine.meta().settings.replay_ms;
     store.apply_keyed(scope(1), put("k", "one")).outcome.unwrap();
     let young = store.at(replay_ms - 1).apply_keyed(scope(1), put("k", "one"));
@@ -57,7 +57,7 @@ fn a_record_that_is_too_old_answers_no_more_and_is_replaced() {
 
 #[test]
 fn records_are_dropped_by_age_a_bounded_number_an_entry() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let replay_ms = store.machine.meta().settings.replay_ms;
     let more = DROPPED_PER_ENTRY_MAX + 1;
     for number in 0..more {
@@ -74,7 +74,7 @@ fn records_are_dropped_by_age_a_bounded_number_an_entry() {
 
 #[test]
 fn records_are_bounded_by_number_the_oldest_go_first() {
-    let mut store = Store::with(Settings { replay_records_max: 2, ..Settings::default() });
+    let mut store = CheckedStore::with(Settings { replay_records_max: 2, ..Settings::default() });
     for number in 1..=3 {
         store.apply_keyed(scope(number), put("k", "v")).outcome.unwrap();
     }
@@ -85,10 +85,10 @@ fn records_are_bounded_by_number_the_oldest_go_first() {
 
 #[test]
 fn records_are_bounded_by_bytes_the_oldest_go_first() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.apply_keyed(scope(1), put("k", "v")).outcome.unwrap();
     let (_, bytes) = stored(&store);
-    let mut store = Store::with(Settings { replay_bytes_max: 2 * bytes, ..Settings::default() });
+    let mut store = CheckedStore::with(Settings { replay_bytes_max: 2 * bytes, ..Settings::default() });
     for number in 1..=3 {
         store.apply_keyed(scope(number), put("k", "v")).outcome.unwrap();
     }
@@ -98,7 +98,7 @@ fn records_are_bounded_by_bytes_the_oldest_go_first() {
 
 #[test]
 fn what_is_due_happens_in_a_replay_too() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(super::create_delayed("a", 100)).unwrap();
     store.session("b");
     store.outcome(try_lock("lock", "x", "a")).unwrap();
@@ -110,8 +110,8 @@ fn what_is_due_happens_in_a_replay_too() {
 }
 
 #[test]
-fn an_answer_that_is_too_large_is_not_kept() {
-    let mut store = Store::founded();
+fn a_response_that_is_too_large_is_not_stored() {
+    let mut store = CheckedStore::founded();
     let holder = Holder {
         claim: "x".repeat(REPLAY_ANSWER_BYTES_MAX),
         session: super::id("a"),
@@ -147,7 +147,7 @@ fn an_answer_that_is_too_large_is_not_kept() {
 
 #[test]
 fn a_session_is_ended_once_by_a_keyed_request() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.apply_keyed(scope(1), create("a")).outcome.unwrap();
     store.outcome(end("a")).unwrap();
     let again = store.apply_keyed(scope(1), create("a"));
@@ -157,7 +157,7 @@ fn a_session_is_ended_once_by_a_keyed_request() {
 
 #[test]
 fn records_made_after_all_others_were_dropped_are_dropped_too() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let replay_ms = store.machine.meta().settings.replay_ms;
     for round in 1..=2 {
         store.apply_keyed(scope(1), Command::Tick).outcome.unwrap();

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Store, claim_ref, config_key, create, create_delayed, default_ns, id, put, queue, rev, scope, try_lock,
-    try_own,
+    CheckedStore, claim_ref, config_key, create, create_delayed, default_ns, id, put, queue, rev, scope,
+    try_lock, try_own,
 };
 use crate::domain::invariants::check;
 use crate::domain::{
@@ -22,7 +22,7 @@ fn lineage() -> Lineage {
 }
 
 /// Restores the store in place, and returns the number of batches.
-fn restore(store: &mut Store) -> usize {
+fn restore(store: &mut CheckedStore) -> usize {
     for slice in 1.. {
         let mut batch = store.machine.batch(&store.tables);
         let more = batch.restore(&lineage()).unwrap();
@@ -43,7 +43,7 @@ fn put_owned(key: &str, session: &str) -> Command {
 
 #[test]
 fn a_restored_store_has_another_identity_and_only_its_own_member() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let mut batch = store.machine.batch(&store.tables);
     batch.note_membership(&BTreeSet::from([NodeId::new(1).unwrap(), NodeId::new(2).unwrap()])).unwrap();
     let changes = batch.finish();
@@ -58,7 +58,7 @@ fn a_restored_store_has_another_identity_and_only_its_own_member() {
 
 #[test]
 fn all_sessions_end_and_their_ids_stay_used() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.session("b");
     store.outcome(try_lock("lock", "x", "a")).unwrap();
@@ -85,7 +85,7 @@ fn all_sessions_end_and_their_ids_stay_used() {
 
 #[test]
 fn a_lock_delay_keeps_a_lost_lock_closed() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(create_delayed("a", 50)).unwrap();
     store.outcome(try_lock("lock", "x", "a")).unwrap();
     restore(&mut store);
@@ -95,8 +95,8 @@ fn a_lock_delay_keeps_a_lost_lock_closed() {
 }
 
 #[test]
-fn config_stays_with_its_past_and_answers_to_keys_stay() {
-    let mut store = Store::founded();
+fn config_history_and_idempotency_records_survive() {
+    let mut store = CheckedStore::founded();
     let first = store.apply(put("k", "one")).revision;
     store.outcome(put("k", "two")).unwrap();
     let answered = store.apply_keyed(scope(1), put("keyed", "v")).outcome;
@@ -113,7 +113,7 @@ fn config_stays_with_its_past_and_answers_to_keys_stay() {
 
 #[test]
 fn nothing_from_before_a_restore_can_be_watched_on() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.outcome(put("k", "v")).unwrap();
     restore(&mut store);
@@ -123,8 +123,8 @@ fn nothing_from_before_a_restore_can_be_watched_on() {
 }
 
 #[test]
-fn more_than_one_entry_may_end_goes_in_slices() {
-    let mut store = Store::founded();
+fn a_large_restore_runs_in_batches() {
+    let mut store = CheckedStore::founded();
     for number in 0..=2 * EXPIRE_SESSIONS_MAX {
         store.outcome(create(&format!("s{number}"))).unwrap();
     }

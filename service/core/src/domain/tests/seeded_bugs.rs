@@ -2,14 +2,14 @@
 //! find.
 
 use super::{
-    Store, claim_ref, create, expire, grants, id, leader, put, queue, release, rev, scope, session_ref,
-    token, try_lock,
+    CheckedStore, claim_ref, create, expire, grants, id, leader, put, queue, release, rev, scope,
+    session_ref, token, try_lock,
 };
 use crate::domain::{Applied, Command, Expire, LEVEL, Outcome, Proposal, SeededBugs, SessionState, Success};
 use crate::{LeaderId, LogTime, Term};
 
-fn store(bugs: SeededBugs) -> Store {
-    let mut store = Store::founded();
+fn store(bugs: SeededBugs) -> CheckedStore {
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.session("b");
     store.outcome(try_lock("lock", "x", "a")).unwrap();
@@ -19,11 +19,11 @@ fn store(bugs: SeededBugs) -> Store {
 }
 
 /// Applies without checking the invariants, which the defects break.
-fn apply(store: &mut Store, command: Command) -> Applied {
+fn apply(store: &mut CheckedStore, command: Command) -> Applied {
     apply_proposal(store, &Proposal { level: LEVEL, time: LogTime::ZERO, replay: None, command })
 }
 
-fn apply_proposal(store: &mut Store, proposal: &Proposal) -> Applied {
+fn apply_proposal(store: &mut CheckedStore, proposal: &Proposal) -> Applied {
     let mut batch = store.machine.batch(&store.tables);
     let applied = batch.apply(leader(), proposal).unwrap();
     let changes = batch.finish();
@@ -36,7 +36,7 @@ fn held(outcome: &Outcome) -> bool {
 }
 
 #[test]
-fn without_the_session_check_the_dead_take_locks() {
+fn without_the_session_check_ended_sessions_acquire_locks() {
     let mut store = store(SeededBugs { session_check_dropped: true, ..SeededBugs::default() });
     apply(&mut store, expire(&[("b", 3)], &[])).outcome.unwrap();
     assert_eq!(grants(&apply(&mut store, release("lock", "x"))), [("y".to_owned(), 8)]);
@@ -72,7 +72,7 @@ fn a_reevaluated_replay_writes_again() {
 }
 
 #[test]
-fn none_is_planted_by_default() {
+fn no_bug_is_enabled_by_default() {
     let mut store = store(SeededBugs::default());
     store.apply(release("lock", "never")).outcome.unwrap();
     let view = store.view().lock(&super::lock_ref("lock"), 10).unwrap();

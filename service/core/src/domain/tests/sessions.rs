@@ -1,7 +1,7 @@
 //! Sessions: created, replayed, ended with all that they own.
 
 use super::{
-    Store, claim_ref, create, default_ns, end, grants, id, queue, rev, spec, token, try_lock, try_own,
+    CheckedStore, claim_ref, create, default_ns, end, grants, id, queue, rev, spec, token, try_lock, try_own,
 };
 use crate::domain::{
     Change, Command, EndReason, Event, LockMode, Rejection, SessionSpec, SessionState, Settings, Success,
@@ -9,7 +9,7 @@ use crate::domain::{
 
 #[test]
 fn a_session_is_created_at_the_next_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let applied = store.apply(create("a"));
     let created = Success::Session { create_revision: rev(2), spec: spec(), created: true };
     assert_eq!(applied.outcome, Ok(created));
@@ -19,7 +19,7 @@ fn a_session_is_created_at_the_next_revision() {
 
 #[test]
 fn creating_a_session_again_finds_it_and_takes_no_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     let applied = store.apply(create("a"));
     let found = Success::Session { create_revision: rev(2), spec: spec(), created: false };
@@ -28,7 +28,7 @@ fn creating_a_session_again_finds_it_and_takes_no_revision() {
 
 #[test]
 fn a_session_with_another_body_is_a_conflict() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     let other = SessionSpec { ttl_ms: 16_000, ..spec() };
     let refusal = store.refusal(Command::CreateSession { id: id("a"), spec: other });
@@ -37,7 +37,7 @@ fn a_session_with_another_body_is_a_conflict() {
 
 #[test]
 fn an_ended_session_cannot_be_created_again() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.outcome(end("a")).unwrap();
     let refusal = store.refusal(create("a"));
@@ -46,7 +46,7 @@ fn an_ended_session_cannot_be_created_again() {
 
 #[test]
 fn a_session_deleted_before_it_was_seen_cannot_begin_later() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let applied = store.apply(end("a"));
     assert_eq!((applied.outcome, applied.revision), (Ok(Success::SessionEnded), rev(2)));
     let refusal = store.refusal(create("a"));
@@ -55,7 +55,7 @@ fn a_session_deleted_before_it_was_seen_cannot_begin_later() {
 
 #[test]
 fn ending_a_session_twice_takes_one_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     assert_eq!(store.apply(end("a")).revision, rev(3));
     let again = store.apply(end("a"));
@@ -65,7 +65,7 @@ fn ending_a_session_twice_takes_one_revision() {
 
 #[test]
 fn ending_a_session_releases_what_it_holds_and_leaves_the_queues() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     for session in ["a", "b", "c"] {
         store.session(session);
     }
@@ -100,7 +100,7 @@ fn ending_a_session_releases_what_it_holds_and_leaves_the_queues() {
 
 #[test]
 fn sessions_are_bounded() {
-    let mut store = Store::with(Settings { sessions_max: 1, ..Settings::default() });
+    let mut store = CheckedStore::with(Settings { sessions_max: 1, ..Settings::default() });
     store.session("a");
     assert_eq!(store.refusal(create("b")), Rejection::TooManySessions { max: 1 });
     assert_eq!(store.refusal(try_own("lock", "x")), Rejection::TooManySessions { max: 1 });
@@ -110,7 +110,7 @@ fn sessions_are_bounded() {
 
 #[test]
 fn a_session_owns_a_bounded_number_of_claims() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     let mut batch = store.machine.batch(&store.tables);
     for number in 0..crate::limits::SESSION_OWNED_MAX {
@@ -133,13 +133,13 @@ fn a_session_owns_a_bounded_number_of_claims() {
 
 #[test]
 fn a_reserved_id_cannot_be_created_by_a_client() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     assert_eq!(store.refusal(create("c-3")), Rejection::SessionExists);
 }
 
 #[test]
 fn deleting_a_reserved_id_ahead_of_its_revision_does_not_stand_in_the_way_of_its_claim() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let applied = store.apply(end("c-2"));
     assert_eq!((applied.outcome, applied.revision), (Ok(Success::SessionEnded), rev(1)));
     let held = Success::Held { token: token(2), session: id("c-2"), granted: true };
@@ -148,7 +148,7 @@ fn deleting_a_reserved_id_ahead_of_its_revision_does_not_stand_in_the_way_of_its
 
 #[test]
 fn ending_a_claim_made_session_ends_its_claim_and_lets_the_next_in() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(try_own("lock", "x")).unwrap();
     store.outcome(super::queue_own("lock", "y")).unwrap();
     let applied = store.apply(end("c-2"));

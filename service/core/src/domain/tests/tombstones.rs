@@ -1,23 +1,23 @@
 //! Tests of tombstones and their retention limits.
 
-use super::{Store, claim_ref, create, end, id, put, release, rev, try_lock, try_own};
+use super::{CheckedStore, claim_ref, create, end, id, put, release, rev, try_lock, try_own};
 use crate::domain::{ClaimState, EndReason, Rejection, Settings, Success};
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 
 const MIN: u64 = 60_000;
 const AGE: u64 = 86_400_000;
 
-fn small(tombstones_max: u64) -> Store {
-    Store::with(Settings { tombstones_max, ..Settings::default() })
+fn small(tombstones_max: u64) -> CheckedStore {
+    CheckedStore::with(Settings { tombstones_max, ..Settings::default() })
 }
 
-fn tombstones(store: &Store) -> u64 {
+fn tombstones(store: &CheckedStore) -> u64 {
     store.machine.meta().counters.tombstones
 }
 
 #[test]
 fn ended_ids_are_forgotten_after_their_time() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(end("a")).unwrap();
     store.outcome(release("lock", "x")).unwrap();
     store.outcome(try_own("lock", "y")).unwrap();
@@ -73,7 +73,7 @@ fn what_already_lives_may_end_beyond_the_bound() {
 
 #[test]
 fn one_entry_drops_a_bounded_number() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let more = DROPPED_PER_ENTRY_MAX + 1;
     for number in 0..more {
         store.outcome(end(&format!("s{number}"))).unwrap();
@@ -86,7 +86,7 @@ fn one_entry_drops_a_bounded_number() {
 
 #[test]
 fn claims_of_an_explicit_session_are_remembered_as_long_as_it_lives() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.outcome(try_lock("lock", "x", "a")).unwrap();
     store.outcome(release("lock", "x")).unwrap();
@@ -98,7 +98,7 @@ fn claims_of_an_explicit_session_are_remembered_as_long_as_it_lives() {
 
 #[test]
 fn the_newest_tombstones_of_a_live_session_are_kept() {
-    let mut store = Store::with(Settings { session_tombstones_max: 2, ..Settings::default() });
+    let mut store = CheckedStore::with(Settings { session_tombstones_max: 2, ..Settings::default() });
     store.session("a");
     for claim in ["x", "y", "z"] {
         store.outcome(try_lock("lock", claim, "a")).unwrap();
@@ -114,7 +114,7 @@ fn the_newest_tombstones_of_a_live_session_are_kept() {
 
 #[test]
 fn the_claims_of_an_ended_session_are_forgotten_before_the_session_is() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let more = DROPPED_PER_ENTRY_MAX + 1;
     store.session("a");
     for number in 0..more {
@@ -135,7 +135,7 @@ fn the_claims_of_an_ended_session_are_forgotten_before_the_session_is() {
 
 #[test]
 fn a_session_id_that_is_forgotten_begins_anew() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("a");
     store.outcome(try_lock("lock", "x", "a")).unwrap();
     store.outcome(end("a")).unwrap();
@@ -162,7 +162,7 @@ fn idle_locks_are_bounded_like_tombstones() {
 
 #[test]
 fn what_ends_after_all_else_is_forgotten_is_forgotten_too() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     for (round, claim) in ["x", "y"].into_iter().enumerate() {
         store.outcome(try_own("lock", claim)).unwrap();
         store.outcome(release("lock", claim)).unwrap();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Store, config_key, default_ns, id, lock_ref, ns, put, release, rev, token, try_own};
+use super::{CheckedStore, config_key, default_ns, id, lock_ref, ns, put, release, rev, token, try_own};
 use crate::domain::{
     Command, Compare, Comparison, Guard, KeyTest, Rejection, Success, Txn, TxnOp, TxnResult,
 };
@@ -31,7 +31,7 @@ fn txn(compare: Vec<Compare>, success: Vec<TxnOp>, failure: Vec<TxnOp>) -> Comma
     Command::Txn(Txn { namespace: default_ns(), guard: None, compare, success, failure })
 }
 
-fn holds(store: &mut Store, condition: Compare) -> bool {
+fn holds(store: &mut CheckedStore, condition: Compare) -> bool {
     let outcome = store.outcome(txn(vec![condition], vec![], vec![]));
     let Ok(Success::Txn { succeeded, revision: None, results }) = outcome else { panic!("{outcome:?}") };
     assert_eq!(results, []);
@@ -45,7 +45,7 @@ fn written(key: &str, (created, modified, version): (u64, u64, u64)) -> TxnResul
 
 #[test]
 fn the_writes_of_a_transaction_share_one_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(put("a", "1")).unwrap();
     store.outcome(put("gone", "1")).unwrap();
     let ops = vec![op_put("a", "2"), op_get("b"), op_delete("gone"), op_delete("absent"), op_put("b", "3")];
@@ -66,7 +66,7 @@ fn the_writes_of_a_transaction_share_one_revision() {
 
 #[test]
 fn a_transaction_that_changes_nothing_takes_no_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(put("a", "1")).unwrap();
     let done = store.apply(txn(vec![], vec![op_get("a"), op_delete("absent")], vec![]));
     assert_eq!(done.revision, rev(2));
@@ -74,8 +74,8 @@ fn a_transaction_that_changes_nothing_takes_no_revision() {
 }
 
 #[test]
-fn comparisons_look_at_what_was_before() {
-    let mut store = Store::founded();
+fn comparisons_see_the_state_before_the_transaction() {
+    let mut store = CheckedStore::founded();
     store.outcome(put("k", "b")).unwrap();
     store.outcome(put("k", "b")).unwrap();
     let value = |text: &'static str| Bytes::from_static(text.as_bytes());
@@ -105,7 +105,7 @@ fn comparisons_look_at_what_was_before() {
 
 #[test]
 fn one_condition_that_fails_takes_the_other_list() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let compare = vec![key_is("k", KeyTest::Exists(false)), key_is("k", KeyTest::Exists(true))];
     let done = store.outcome(txn(compare, vec![op_put("k", "yes")], vec![op_put("k", "no")])).unwrap();
     let results = vec![written("k", (2, 2, 1))];
@@ -116,7 +116,7 @@ fn one_condition_that_fails_takes_the_other_list() {
 
 #[test]
 fn a_lock_compares_only_while_exactly_that_claim_holds_it() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(try_own("l", "x")).unwrap();
     let lock = |number, claim: Option<&str>| Compare::Lock {
         lock: lock_ref("l").lock,
@@ -133,7 +133,7 @@ fn a_lock_compares_only_while_exactly_that_claim_holds_it() {
 
 #[test]
 fn a_refused_transaction_does_nothing_at_all() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let Command::Txn(plain) = txn(vec![], vec![op_put("a", "1")], vec![]) else { panic!("a txn") };
     let guard = Some(Guard { lock: lock_ref("l").lock, token: token(9) });
     let refusal = store.refusal(Command::Txn(Txn { guard, ..plain.clone() }));
@@ -149,7 +149,7 @@ fn a_refused_transaction_does_nothing_at_all() {
 
 #[test]
 fn a_transaction_that_reads_too_much_is_refused_as_a_whole() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     let large = "x".repeat(VALUE_BYTES_MAX);
     let keys = ["a", "b", "c", "d", "e"];
     for key in keys {

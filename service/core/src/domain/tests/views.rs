@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    QUEUE, Store, acquire, claim_ref, create, default_ns, end, id, lock_ref, ns, queue, release, rev, token,
-    try_lock, try_own, wait_ref,
+    CheckedStore, QUEUE, acquire, claim_ref, create, default_ns, end, id, lock_ref, ns, queue, release, rev,
+    token, try_lock, try_own, wait_ref,
 };
 use crate::domain::{
     ClaimOwner, ClaimState, ClaimView, Command, EndReason, IfHeld, LiveSession, LockMode, QueuedWait,
@@ -13,8 +13,8 @@ use crate::domain::{
 use crate::{ClaimId, NodeId};
 
 /// `a` holds since 100, `b` and then `c` wait since 200.
-fn contended() -> Store {
-    let mut store = Store::founded();
+fn contended() -> CheckedStore {
+    let mut store = CheckedStore::founded();
     for session in ["a", "b", "c"] {
         store.session(session);
     }
@@ -68,7 +68,7 @@ fn a_lock_shows_who_holds_and_who_waits() {
 
 #[test]
 fn locks_are_listed_by_prefix_in_pages() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     for lock in ["a/1", "a/2", "a/3", "b"] {
         store.outcome(try_own(lock, "x")).unwrap();
     }
@@ -103,7 +103,7 @@ fn sessions_show_what_they_own() {
 
 #[test]
 fn sessions_and_namespaces_are_listed_in_pages() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     for name in ["a", "b", "c"] {
         store.outcome(create(name)).unwrap();
         store.outcome(Command::CreateNamespace { name: ns(name) }).unwrap();
@@ -144,7 +144,7 @@ fn deadlines_are_rebuilt_from_live_sessions_and_queued_claims() {
 
 #[test]
 fn a_removed_member_is_remembered_for_ever() {
-    let mut store = Store::unfounded();
+    let mut store = CheckedStore::unfounded();
     let nodes: Vec<NodeId> = (1..=3).map(|number| NodeId::new(number).unwrap()).collect();
     for members in [&nodes[0..1], &nodes[0..2], &nodes[1..3], &nodes[0..3]] {
         let mut batch = store.machine.batch(&store.tables);

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Page, View};
-use crate::domain::claim::{self, Claim, KnownClaim, Standing, Takes};
+use crate::domain::claim::{self, Claim, ClaimStatus, ClaimTarget, KnownClaim};
 use crate::domain::election::ElectionValue;
 use crate::domain::key::{KeyRange, KeyReader};
-use crate::domain::lock::{Lock, Place, holders_of, position_of};
+use crate::domain::lock::{Lock, PositionRow, holders_of, position_of};
 use crate::domain::session::Session;
 use crate::domain::tombstone::ClaimTombstone;
 use crate::domain::{
@@ -182,13 +182,13 @@ impl<T: Tables> View<'_, T> {
             None => return Ok(None),
         };
         let now = self.meta()?.time;
-        let Claim { session, own_ttl_ms: _, takes, label, standing } = claim;
-        let mode = takes.mode();
-        Ok(Some(match standing {
-            Standing::Held { token, since } => {
+        let Claim { session, own_ttl_ms: _, target, label, status } = claim;
+        let mode = target.mode();
+        Ok(Some(match status {
+            ClaimStatus::Held { token, since } => {
                 ClaimState::Held { session, mode, label, token, held_ms: now.ms_since(since) }
             }
-            Standing::Queued { enqueued, since, wait_ms, keep_waiting } => {
+            ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting } => {
                 let (lock_ref, lock) = (&claim_ref.lock, self.lock_row(&claim_ref.lock)?);
                 ClaimState::Queued {
                     session,
@@ -220,15 +220,15 @@ impl<T: Tables> View<'_, T> {
             Some(KnownClaim::Ended(ended)) => return Ok(Some(LockSetState::Ended { reason: ended.reason })),
             None => return Ok(None),
         };
-        let Claim { session, own_ttl_ms: _, takes: Takes::Set(locks), label, standing } = set else {
+        let Claim { session, own_ttl_ms: _, target: ClaimTarget::Set(locks), label, status } = set else {
             return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
         };
-        Ok(Some(match standing {
-            Standing::Held { .. } => {
+        Ok(Some(match status {
+            ClaimStatus::Held { .. } => {
                 let mut tokens = BTreeMap::new();
                 for name in locks.keys() {
                     let part_ref = set_ref.of_lock(name);
-                    let Standing::Held { token, since: _ } = self.claim_row(&part_ref)?.standing else {
+                    let ClaimStatus::Held { token, since: _ } = self.claim_row(&part_ref)?.status else {
                         let key = key::claim(&part_ref);
                         return Err(Fault::damaged(
                             Table::Claim,
@@ -240,7 +240,7 @@ impl<T: Tables> View<'_, T> {
                 }
                 LockSetState::Held { session, label, locks, tokens }
             }
-            Standing::Queued { enqueued, .. } => {
+            ClaimStatus::Queued { enqueued, .. } => {
                 let mut positions = BTreeMap::new();
                 for name in locks.keys() {
                     let lock_ref = set_ref.of_lock(name).lock;
@@ -307,10 +307,10 @@ impl<T: Tables> View<'_, T> {
         let limit = usize::try_from(lock.queued).unwrap_or(limit).min(limit);
         let mut queue = Vec::new();
         for (key, value) in record::rows(self.0, Table::Queue, &lock.queue_range(lock_ref), limit)? {
-            let Place { claim } = record::open(Table::Queue, &key, &value)?;
+            let PositionRow { claim } = record::open(Table::Queue, &key, &value)?;
             let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
-            let Claim { session, own_ttl_ms: _, takes, label, standing } = self.claim_row(&claim_ref)?;
-            let Standing::Queued { enqueued, since, .. } = standing else {
+            let Claim { session, own_ttl_ms: _, target, label, status } = self.claim_row(&claim_ref)?;
+            let ClaimStatus::Queued { enqueued, since, .. } = status else {
                 let key = key::claim(&claim_ref);
                 return Err(Fault::damaged(
                     Table::Claim,
@@ -323,7 +323,7 @@ impl<T: Tables> View<'_, T> {
                 claim: claim_ref.claim,
                 session,
                 session_name: row.map(|row| row.spec.name).unwrap_or_default(),
-                mode: takes.mode(),
+                mode: target.mode(),
                 label,
                 enqueued,
                 waited_ms: meta.time.ms_since(since),

@@ -10,9 +10,9 @@ const WARM_UP_MS: u64 = 30_000;
 /// false.
 const QUIET_NODE_MS: u64 = 3_600_000;
 /// Duration of a partition, long enough for each half to consider the other dead.
-const CUT_MS: u64 = 30_000;
+const PARTITION_MS: u64 = 30_000;
 /// Time after which a detection counts as failed.
-const PATIENCE_MS: u64 = 120_000;
+const TIMEOUT_MS: u64 = 120_000;
 
 /// The parameters of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub fn observe(case: &HealthCase) -> HealthReport {
     let mut report = HealthReport::default();
     network.run(WARM_UP_MS, &mut |_| {});
     for _ in 0..faults {
-        rest(&mut network, &mut report);
+        run_without_faults(&mut network, &mut report);
 
         let host = random.index(nodes);
         network.stop(host);
@@ -71,7 +71,7 @@ pub fn observe(case: &HealthCase) -> HealthReport {
         report.restarts_ms.extend(wait(&mut network, Network::all_are_alive));
 
         network.cut(|from, to| from % 2 != to % 2);
-        network.run(CUT_MS, &mut |_| {});
+        network.run(PARTITION_MS, &mut |_| {});
         network.heal();
         report.healings_ms.extend(wait(&mut network, Network::all_are_alive));
     }
@@ -79,7 +79,7 @@ pub fn observe(case: &HealthCase) -> HealthReport {
 }
 
 /// Runs without faults, and counts the false suspicions and deaths.
-fn rest(network: &mut Network, report: &mut HealthReport) {
+fn run_without_faults(network: &mut Network, report: &mut HealthReport) {
     let nodes = network.hosts().len() as u64;
     let quiet_ms = QUIET_NODE_MS / nodes;
     network.run(quiet_ms, &mut |happening| match happening {
@@ -96,7 +96,7 @@ fn rest(network: &mut Network, report: &mut HealthReport) {
 fn wait(network: &mut Network, seen: impl Fn(&Network) -> bool) -> Option<u64> {
     let begun_ms = network.now_ms();
     while !seen(network) {
-        if PATIENCE_MS <= network.now_ms() - begun_ms {
+        if TIMEOUT_MS <= network.now_ms() - begun_ms {
             return None;
         }
         network.run(ROUND_MS, &mut |_| {});

@@ -13,7 +13,7 @@ use crate::{NodeId, Random, Term};
 /// The highest one-way latency in milliseconds, as between the zones of one region.
 const LATENCY_MS_MAX: u64 = 10;
 /// A stream takes this many one-way trips, because of the TCP handshake.
-const STREAM_WAYS: u64 = 3;
+const STREAM_TRIPS: u64 = 3;
 /// A lost packet of a stream is retransmitted after this delay (RFC 6298, with the timer that Linux
 /// uses).
 const RETRANSMISSION_MS: u64 = 200;
@@ -25,7 +25,7 @@ const FIRST_ADDRESS: u32 = 0x0a00_0000;
 /// Simulated hosts, each with one node. A host is named by its number.
 #[derive(Debug)]
 pub struct Network {
-    hosts: Vec<Host>,
+    hosts: Vec<SimulatedHost>,
     /// The blocked directed links, as (from, to).
     cuts: BTreeSet<(usize, usize)>,
     settings: Settings,
@@ -33,26 +33,26 @@ pub struct Network {
     random: Random,
     now_ms: u64,
     /// The scheduled events, by time and then by a sequence number.
-    agenda: BTreeMap<(u64, u64), Event>,
+    schedule: BTreeMap<(u64, u64), ScheduledEvent>,
     planned: u64,
 }
 
 #[derive(Debug)]
-struct Host {
+struct SimulatedHost {
     gossip: Gossip,
     is_up: bool,
     /// Number of restarts. Rounds scheduled by an earlier process are ignored.
-    life: u64,
+    incarnation: u64,
 }
 
 #[derive(Debug)]
-enum Event {
-    Round { host: usize, life: u64 },
-    Arrival { from: usize, to: usize, message: Message, way: Way },
+enum ScheduledEvent {
+    Round { host: usize, incarnation: u64 },
+    Arrival { from: usize, to: usize, message: Message, path: MessagePath },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum MessagePath {
     Datagram,
     Stream,
 }
@@ -101,12 +101,12 @@ impl Network {
             loss_percent,
             random,
             now_ms: 0,
-            agenda: BTreeMap::new(),
+            schedule: BTreeMap::new(),
             planned: 0,
         };
         for host in 0..nodes {
             let gossip = network.new_node(host);
-            network.hosts.push(Host { gossip, is_up: true, life: 0 });
+            network.hosts.push(SimulatedHost { gossip, is_up: true, incarnation: 0 });
             network.plan_first_round(host);
         }
         network
@@ -140,20 +140,20 @@ impl Network {
 
     /// The rounds of different hosts do not begin at the same time.
     fn plan_first_round(&mut self, host: usize) {
-        let life = self.hosts[host].life;
+        let incarnation = self.hosts[host].incarnation;
         let delay_ms = self.random.below(ROUND_MS);
-        self.plan(delay_ms, Event::Round { host, life });
+        self.plan(delay_ms, ScheduledEvent::Round { host, incarnation });
     }
 
-    fn plan(&mut self, delay_ms: u64, event: Event) {
+    fn plan(&mut self, delay_ms: u64, event: ScheduledEvent) {
         self.planned += 1;
-        self.agenda.insert((self.now_ms + delay_ms, self.planned), event);
+        self.schedule.insert((self.now_ms + delay_ms, self.planned), event);
     }
 
     /// Lets time pass.
     pub fn run(&mut self, ms: u64, observe: &mut impl FnMut(&Happening<'_>)) {
         let end_ms = self.now_ms + ms;
-        while let Some(next) = self.agenda.first_entry() {
+        while let Some(next) = self.schedule.first_entry() {
             let at_ms = next.key().0;
             if end_ms < at_ms {
                 break;
@@ -165,22 +165,22 @@ impl Network {
         self.now_ms = end_ms;
     }
 
-    fn happen(&mut self, event: Event, observe: &mut impl FnMut(&Happening<'_>)) {
+    fn happen(&mut self, event: ScheduledEvent, observe: &mut impl FnMut(&Happening<'_>)) {
         match event {
-            Event::Round { host, life } => {
-                if self.hosts[host].is_up && self.hosts[host].life == life {
+            ScheduledEvent::Round { host, incarnation } => {
+                if self.hosts[host].is_up && self.hosts[host].incarnation == incarnation {
                     let outputs = self.hosts[host].gossip.tick(self.now_ms);
                     self.act(host, outputs, observe);
-                    self.plan(ROUND_MS, Event::Round { host, life });
+                    self.plan(ROUND_MS, ScheduledEvent::Round { host, incarnation });
                 }
             }
-            Event::Arrival { from, to, message, way } => {
+            ScheduledEvent::Arrival { from, to, message, path } => {
                 if self.hosts[to].is_up && !self.cuts.contains(&(from, to)) {
                     observe(&Happening::Arrived { from, to, message: &message });
                     let gossip = &mut self.hosts[to].gossip;
-                    let outputs = match way {
-                        Way::Datagram => gossip.handle(message, address(from), self.now_ms),
-                        Way::Stream => gossip.handle_stream(message, self.now_ms),
+                    let outputs = match path {
+                        MessagePath::Datagram => gossip.handle(message, address(from), self.now_ms),
+                        MessagePath::Stream => gossip.handle_stream(message, self.now_ms),
                     };
                     self.act(to, outputs, observe);
                 }
@@ -190,9 +190,9 @@ impl Network {
 
     fn act(&mut self, host: usize, outputs: Vec<Output>, observe: &mut impl FnMut(&Happening<'_>)) {
         for output in outputs {
-            let (to, message, way) = match output {
-                Output::Datagram { to, message } => (to, message, Way::Datagram),
-                Output::Stream { to, message } => (to, message, Way::Stream),
+            let (to, message, path) = match output {
+                Output::Datagram { to, message } => (to, message, MessagePath::Datagram),
+                Output::Stream { to, message } => (to, message, MessagePath::Stream),
                 Output::Status { node, status } => {
                     observe(&Happening::Judged { observer: host, subject: host_of(node), status });
                     continue;
@@ -200,19 +200,19 @@ impl Network {
             };
             let to = host_at(&to);
             observe(&Happening::Sent { from: host, to, message: &message });
-            if let Some(delay_ms) = self.delay_ms(way) {
-                self.plan(delay_ms, Event::Arrival { from: host, to, message, way });
+            if let Some(delay_ms) = self.delay_ms(path) {
+                self.plan(delay_ms, ScheduledEvent::Arrival { from: host, to, message, path });
             }
         }
     }
 
     /// Returns the latency of a message, or `None` if it is lost.
-    fn delay_ms(&mut self, way: Way) -> Option<u64> {
+    fn delay_ms(&mut self, path: MessagePath) -> Option<u64> {
         let latency_ms = 1 + self.random.below(LATENCY_MS_MAX);
-        match way {
-            Way::Datagram => (!self.random.percent(self.loss_percent)).then_some(latency_ms),
-            Way::Stream => {
-                let mut delay_ms = STREAM_WAYS * latency_ms;
+        match path {
+            MessagePath::Datagram => (!self.random.percent(self.loss_percent)).then_some(latency_ms),
+            MessagePath::Stream => {
+                let mut delay_ms = STREAM_TRIPS * latency_ms;
                 while self.random.percent(self.loss_percent) {
                     delay_ms += RETRANSMISSION_MS;
                 }
@@ -235,8 +235,8 @@ impl Network {
     /// Starts a stopped host again. Its node remembers nothing.
     pub fn start(&mut self, host: usize) {
         let gossip = self.new_node(host);
-        let life = self.hosts[host].life + 1;
-        self.hosts[host] = Host { gossip, is_up: true, life };
+        let incarnation = self.hosts[host].incarnation + 1;
+        self.hosts[host] = SimulatedHost { gossip, is_up: true, incarnation };
         self.plan_first_round(host);
     }
 

@@ -68,7 +68,7 @@ fn push_pull_brings_both_up_to_date() {
 }
 
 #[test]
-fn nodes_that_know_the_same_have_nothing_to_say() {
+fn equal_tables_exchange_no_delta() {
     let (first, mut second, _) = compare(SyncMode::PushPull);
     let body = Body::PushPull(first.table.digest());
     assert_eq!(second.handle(Message { from: node(1), to: Some(node(2)), body }, socket(1), 0), []);

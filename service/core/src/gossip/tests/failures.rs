@@ -45,7 +45,7 @@ fn probe(subject: u64, asker: u64) -> Body {
 }
 
 #[test]
-fn a_silent_node_is_suspected_then_asked_directly_and_through_others_and_then_dead() {
+fn a_silent_node_is_suspected_then_probed_and_then_dead() {
     let mut gossip = acquainted(watching(), 2..=6);
     pass(&mut gossip, 0, 10_000, &[2, 3, 4, 5, 6]);
     let outputs = pass(&mut gossip, 10_000, 20_000, &[3, 4, 5, 6]);
@@ -73,7 +73,7 @@ fn a_suspect_that_answers_is_alive_again() {
 }
 
 #[test]
-fn questions_and_answers_are_passed_on_once() {
+fn probes_and_responses_are_forwarded_once() {
     let mut gossip = acquainted(watching(), 2..=4);
     let mut hear = |from: u64, body: Body| {
         sent(gossip.handle(Message { from: node(from), to: Some(node(1)), body }, socket(from), 0))
@@ -94,7 +94,7 @@ fn questions_and_answers_are_passed_on_once() {
 }
 
 #[test]
-fn a_node_that_leaves_is_dead_without_a_question() {
+fn a_leaving_node_is_dead_without_a_probe() {
     let mut gossip = acquainted(watching(), 2..=3);
     let leaving = Record { leaving: true, ..record(2) };
     let last = Arc::new(Statement { record: leaving, ..Statement::clone(&statement(2, 1, 2)) });
@@ -105,7 +105,7 @@ fn a_node_that_leaves_is_dead_without_a_question() {
 }
 
 #[test]
-fn one_late_statement_does_not_bring_back_the_dead_and_two_or_its_own_voice_do() {
+fn a_dead_node_is_revived_by_two_statements_or_a_direct_message() {
     let mut dead = acquainted(watching(), 2..=3);
     pass(&mut dead, 0, 10_000, &[3]);
     assert_eq!(dead.health.status(node(2)), Some(Status::Dead));
@@ -123,7 +123,7 @@ fn one_late_statement_does_not_bring_back_the_dead_and_two_or_its_own_voice_do()
 }
 
 #[test]
-fn a_node_that_stood_still_itself_blames_nobody() {
+fn a_stalled_node_suspects_no_other() {
     let mut gossip = acquainted(watching(), 2..=6);
     pass(&mut gossip, 0, 10_000, &[2, 3, 4, 5, 6]);
     let woken_ms = 3_600_000;
@@ -147,6 +147,6 @@ fn the_dead_are_forgotten_after_a_day_and_stay_so() {
 }
 
 #[test]
-fn silence_is_measured_in_rounds_that_the_shell_really_made() {
+fn silence_is_measured_in_rounds_that_the_driver_ran() {
     assert_eq!(1_000 % ROUND_MS, 0, "heartbeats fall on rounds");
 }

@@ -54,7 +54,7 @@ proptest! {
     #![proptest_config(property(300))]
 
     #[test]
-    fn whatever_a_node_hears_it_goes_on_and_sends_what_others_can_read(
+    fn any_input_leaves_a_node_sending_valid_messages(
         steps in prop::collection::vec((any_message(), 0_u64..20_000, any::<bool>()), 1..40),
     ) {
         let mut gossip = acquainted(Settings::default(), 2..=4);

@@ -13,7 +13,7 @@ fn stamp(gossip: &Gossip, id: u64) -> Option<(u64, u64)> {
 }
 
 #[test]
-fn a_restarted_node_beats_its_past_and_not_the_other_way_round() {
+fn a_new_generation_supersedes_the_old_one() {
     let mut gossip = acquainted(quiet(), [2]);
     for (generation, version, known) in [(1, 900, (1, 900)), (2, 1, (2, 1)), (1, 901, (2, 1)), (2, 2, (2, 2))]
     {
@@ -23,7 +23,7 @@ fn a_restarted_node_beats_its_past_and_not_the_other_way_round() {
 }
 
 #[test]
-fn a_node_whose_clock_went_back_outdoes_its_past_by_a_generation_that_the_next_process_is_told() {
+fn a_node_whose_clock_went_back_moves_to_a_higher_generation() {
     let past = Stamp { generation: 5_000, version: 70 };
     let known = || Digest::new(vec![(node(1), past)]).unwrap();
     let told = [
@@ -44,7 +44,7 @@ fn a_node_whose_clock_went_back_outdoes_its_past_by_a_generation_that_the_next_p
 }
 
 #[test]
-fn only_who_speaks_to_this_node_says_where_it_is_and_that_it_lives() {
+fn only_an_addressed_message_proves_address_and_liveness() {
     let mut gossip = acquainted(quiet(), [2]);
     let body = || Body::Probe { subject: node(1), asker: node(2) };
     for (to, place, heard_at) in [(None, 9, 2), (Some(node(1)), 3, 3)] {
@@ -56,7 +56,7 @@ fn only_who_speaks_to_this_node_says_where_it_is_and_that_it_lives() {
 }
 
 #[test]
-fn a_removed_node_is_neither_heard_nor_heard_of() {
+fn messages_from_and_about_a_removed_node_are_ignored() {
     let mut gossip = acquainted(quiet(), [2, 3]);
     gossip.remove(node(2));
     let news = [statement(2, 9, 9), statement(4, 1, 1)];
@@ -76,7 +76,7 @@ fn its_own_messages_change_nothing() {
 }
 
 #[test]
-fn a_full_table_takes_a_newcomer_for_the_longest_dead_and_for_nobody_else() {
+fn a_full_table_evicts_only_the_longest_dead_node() {
     let ids = NODES_MAX as u64;
     let settings = Settings { heartbeat_rounds: Some(5), ..quiet() };
     let mut gossip = super::gossip(settings);

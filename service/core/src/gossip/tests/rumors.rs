@@ -28,7 +28,7 @@ fn fall_silent(gossip: &mut Gossip) {
 }
 
 #[test]
-fn news_is_told_at_once_and_to_everybody_once() {
+fn an_update_is_sent_immediately_and_once_to_each_node() {
     let mut gossip = acquainted(rumors_to(2), 2..=6);
     fall_silent(&mut gossip);
     let mut told_to: Vec<Address> =
@@ -43,7 +43,7 @@ fn news_is_told_at_once_and_to_everybody_once() {
 }
 
 #[test]
-fn who_was_told_and_did_not_tell_it_back_is_asked_once_when_all_were_told() {
+fn an_unconfirmed_recipient_is_asked_once_after_all_were_reached() {
     let mut gossip = acquainted(rumors_to(3), 2..=4);
     fall_silent(&mut gossip);
     assert_eq!(gossip.publish(Record { term: Term(6), ..record(1) }).len(), 3);
@@ -56,7 +56,7 @@ fn who_was_told_and_did_not_tell_it_back_is_asked_once_when_all_were_told() {
 }
 
 #[test]
-fn measurements_alone_are_no_news() {
+fn changed_measurements_start_no_rumor() {
     let mut gossip = acquainted(rumors_to(2), 2..=6);
     fall_silent(&mut gossip);
     assert_eq!(gossip.publish(Record { applied_index: 101, lag: 0, ..record(1) }), []);
@@ -64,7 +64,7 @@ fn measurements_alone_are_no_news() {
 }
 
 #[test]
-fn who_leaves_says_so_at_once_and_does_not_take_it_back() {
+fn leaving_is_announced_immediately_and_is_irrevocable() {
     let mut gossip = acquainted(rumors_to(2), 2..=6);
     fall_silent(&mut gossip);
     assert_eq!(sent(gossip.leave()).len(), 2);
@@ -73,7 +73,7 @@ fn who_leaves_says_so_at_once_and_does_not_take_it_back() {
 }
 
 #[test]
-fn a_rumor_goes_neither_back_nor_to_others_who_told_it_nor_to_whom_it_is_about() {
+fn a_rumor_skips_its_senders_and_its_subject() {
     let mut gossip = acquainted(rumors_to(5), 2..=6);
     fall_silent(&mut gossip);
     let news = [statement(2, 1, 2)];
@@ -86,7 +86,7 @@ fn a_rumor_goes_neither_back_nor_to_others_who_told_it_nor_to_whom_it_is_about()
 }
 
 #[test]
-fn an_old_rumor_is_no_news() {
+fn an_old_rumor_is_not_spread() {
     let mut gossip = acquainted(rumors_to(5), 2..=6);
     let _ = gossip.handle(rumors(3, &[statement(2, 1, 9)]), socket(3), 0);
     fall_silent(&mut gossip);
@@ -98,7 +98,7 @@ fn an_old_rumor_is_no_news() {
 
 /// Checks all messages between nodes as they are sent.
 #[derive(Default)]
-struct Witness {
+struct RumorChecker {
     /// The statements that each node received, with their senders.
     heard: BTreeSet<(usize, usize, NodeId, Stamp)>,
     /// The rumors that each node sent, with their recipients.
@@ -106,7 +106,7 @@ struct Witness {
     rumors: usize,
 }
 
-impl Witness {
+impl RumorChecker {
     fn see(&mut self, happening: &Happening<'_>) {
         match happening {
             Happening::Sent { from, to, message } => {
@@ -141,7 +141,7 @@ proptest! {
     #![proptest_config(property(24))]
 
     #[test]
-    fn no_rumor_returns_to_whom_it_came_from_and_none_is_told_twice(
+    fn no_rumor_returns_to_its_sender_or_is_sent_twice(
         nodes in 2_usize..12,
         fanout in 1_usize..5,
         loss_percent in 0_u64..40,
@@ -149,17 +149,17 @@ proptest! {
     ) {
         let settings = Settings { fanout, ..Settings::default() };
         let mut network = Network::strangers(nodes, settings, loss_percent, seed);
-        let mut witness = Witness::default();
-        network.run(5_000, &mut |happening| witness.see(happening));
+        let mut checker = RumorChecker::default();
+        network.run(5_000, &mut |happening| checker.see(happening));
         network.cut(|from, to| from % 2 != to % 2);
-        network.run(10_000, &mut |happening| witness.see(happening));
+        network.run(10_000, &mut |happening| checker.see(happening));
         network.heal();
         network.stop(0);
-        network.run(1_000, &mut |happening| witness.see(happening));
-        witness.forget(0);
+        network.run(1_000, &mut |happening| checker.see(happening));
+        checker.forget(0);
         network.start(0);
-        network.run(5_000, &mut |happening| witness.see(happening));
-        prop_assert!(10 * nodes < witness.rumors, "vacuous: {} rumors", witness.rumors);
+        network.run(5_000, &mut |happening| checker.see(happening));
+        prop_assert!(10 * nodes < checker.rumors, "vacuous: {} rumors", checker.rumors);
     }
 }
 

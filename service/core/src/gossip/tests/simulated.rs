@@ -71,7 +71,7 @@ fn a_thousand_nodes_are_reached_as_fast() {
 }
 
 #[test]
-fn rumors_survive_losses_and_anti_entropy_finds_whom_they_miss() {
+fn rumors_survive_losses_and_anti_entropy_covers_the_rest() {
     for nodes in [3, 10, 30, 100, 300] {
         let rumors = simulated(nodes, Mode::Rumors { fanout: 3 }, 10);
         assert!(0.99 <= rumors.reach(), "{nodes}: {}", rumors.reach());
@@ -81,7 +81,7 @@ fn rumors_survive_losses_and_anti_entropy_finds_whom_they_miss() {
 }
 
 #[test]
-fn nobody_healthy_is_suspected_and_who_stops_is_found_out() {
+fn no_healthy_node_is_suspected_and_a_stopped_one_is_detected() {
     for (nodes, loss_percent) in [(3, 0), (5, 10), (10, 30)] {
         let report = observe(&HealthCase { nodes, loss_percent, faults: 5, seed: 1 });
         let HealthReport { false_suspicions, false_deaths, stops_ms, restarts_ms, healings_ms, .. } = &report;

@@ -7,7 +7,7 @@ use crate::gossip::{Gossip, Record, Role, Settings, Statement, Status, leader};
 use crate::{LeaderId, Term};
 
 #[test]
-fn a_death_is_shown_with_who_agrees() {
+fn a_death_is_shown_with_the_number_of_nodes_that_agree() {
     let mut gossip = acquainted(Settings { sync: None, ..Settings::default() }, 2..=5);
     for now_ms in (0..=10_000).step_by(200) {
         for id in 3..=5 {
@@ -29,7 +29,7 @@ fn a_death_is_shown_with_who_agrees() {
 }
 
 #[test]
-fn a_node_is_where_it_last_spoke_from_until_it_is_dead() {
+fn the_last_source_address_of_a_node_is_kept_until_it_is_dead() {
     let mut gossip = acquainted(Settings { sync: None, ..Settings::default() }, 2..=3);
     let heard_at = |gossip: &Gossip| gossip.heard_at().collect::<Vec<_>>();
     assert_eq!(heard_at(&gossip), [(node(2), socket(2)), (node(3), socket(3))]);
@@ -61,7 +61,7 @@ fn the_leader_of_the_highest_term_leads_and_nobody_while_it_has_none() {
 }
 
 #[test]
-fn a_dead_leader_leads_nobody() {
+fn a_dead_leader_is_not_reported_as_leader() {
     let mut gossip = acquainted(Settings { sync: None, ..Settings::default() }, 2..=3);
     let record = Record { role: Role::Leader, ..record(2) };
     let leads = Arc::new(Statement { record, ..Statement::clone(&statement(2, 1, 2)) });

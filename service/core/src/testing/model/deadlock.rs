@@ -10,7 +10,7 @@ use super::claims::fits_beside;
 
 /// A waiting claim or set. The new wait has no revision yet, and is the last.
 #[derive(Debug, Clone)]
-struct Wait {
+struct PendingWait {
     enqueued: Option<Revision>,
     session: SessionId,
     parts: BTreeMap<LockRef, LockMode>,
@@ -18,12 +18,12 @@ struct Wait {
 
 /// The holders and waiters that remain during the reduction.
 #[derive(Debug, Clone, Default)]
-struct Rest {
+struct Reduction {
     holds: Vec<(LockRef, SessionId, LockMode)>,
-    waits: Vec<Wait>,
+    waits: Vec<PendingWait>,
 }
 
-impl Rest {
+impl Reduction {
     fn head(&self, lock: &LockRef) -> Option<usize> {
         self.waits.iter().position(|w| w.parts.contains_key(lock))
     }
@@ -42,7 +42,7 @@ impl Rest {
             let next = (0..self.waits.len())
                 .find(|wait| self.waits[*wait].parts.keys().all(|lock| self.fits(*wait, lock)));
             if let Some(next) = next {
-                let Wait { session, parts, .. } = self.waits.remove(next);
+                let PendingWait { session, parts, .. } = self.waits.remove(next);
                 self.holds.extend(parts.into_iter().map(|(lock, mode)| (lock, session.clone(), mode)));
             } else if before == self.holds.len() + self.waits.len() {
                 return;
@@ -62,8 +62,8 @@ impl Rest {
 }
 
 impl Model {
-    fn rest(&self) -> Rest {
-        let mut rest = Rest::default();
+    fn rest(&self) -> Reduction {
+        let mut rest = Reduction::default();
         for claim in &self.claims {
             let (lock, session) = (claim.claim.lock.clone(), claim.session.clone());
             match claim.enqueued() {
@@ -71,14 +71,14 @@ impl Model {
                 Some(_) if claim.in_set => {}
                 Some(enqueued) => {
                     let parts = BTreeMap::from([(lock, claim.mode)]);
-                    rest.waits.push(Wait { enqueued: Some(enqueued), session, parts });
+                    rest.waits.push(PendingWait { enqueued: Some(enqueued), session, parts });
                 }
             }
         }
         for set in self.sets.iter().filter(|s| s.enqueued.is_some()) {
             let lock = |name| ClaimRef::of_lock(&set.claim, name).lock;
             let parts = set.locks.iter().map(|(name, mode)| (lock(name), *mode)).collect();
-            rest.waits.push(Wait { enqueued: set.enqueued, session: set.session.clone(), parts });
+            rest.waits.push(PendingWait { enqueued: set.enqueued, session: set.session.clone(), parts });
         }
         rest.waits.sort_by_key(|w| w.enqueued);
         rest
@@ -91,7 +91,7 @@ impl Model {
         wanted: &BTreeMap<LockRef, LockMode>,
     ) -> Result<(), Rejection> {
         let mut rest = self.rest();
-        rest.waits.push(Wait { enqueued: None, session: session.clone(), parts: wanted.clone() });
+        rest.waits.push(PendingWait { enqueued: None, session: session.clone(), parts: wanted.clone() });
         rest.reduce();
         let mut at = rest.waits.iter().position(|w| w.enqueued.is_none());
         if at.is_none() {
@@ -99,7 +99,7 @@ impl Model {
         }
         let (mut stuck, mut passed) = (Vec::new(), BTreeSet::new());
         while let Some(wait) = at.filter(|wait| passed.insert(*wait)) {
-            let Wait { session, parts, .. } = &rest.waits[wait];
+            let PendingWait { session, parts, .. } = &rest.waits[wait];
             let closed = parts.keys().find(|lock| !rest.fits(wait, lock));
             let Some(lock) = closed.filter(|_| stuck.len() < limits::STUCK_SHOWN_MAX) else { break };
             stuck.push(StuckWait {

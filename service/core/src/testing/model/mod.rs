@@ -7,7 +7,7 @@ mod ages;
 mod claims;
 mod config;
 mod deadlock;
-mod past;
+mod history;
 mod restore;
 mod sessions;
 mod sets;

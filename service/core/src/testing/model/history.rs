@@ -9,7 +9,7 @@ use super::{Model, ModelVersion};
 
 /// A version and the one that superseded it, as indexes into the retained versions.
 #[derive(Debug, Clone, Copy)]
-struct Pair {
+struct SupersededPair {
     version: usize,
     by: usize,
 }
@@ -29,7 +29,7 @@ impl Model {
     }
 
     /// All superseded versions, in the order of what superseded them.
-    fn superseded(&self) -> Vec<Pair> {
+    fn superseded(&self) -> Vec<SupersededPair> {
         let mut by_key: BTreeMap<(NamespaceName, ConfigKey), Vec<usize>> = BTreeMap::new();
         for (at, version) in self.versions.iter().enumerate() {
             by_key.entry((version.namespace.clone(), version.key.clone())).or_default().push(at);
@@ -37,7 +37,7 @@ impl Model {
         let mut pairs = Vec::new();
         for mut places in by_key.into_values() {
             places.sort_by_key(|at| self.versions[*at].revision);
-            let next = places.windows(2).map(|two| Pair { version: two[0], by: two[1] });
+            let next = places.windows(2).map(|two| SupersededPair { version: two[0], by: two[1] });
             pairs.extend(next.filter(|pair| self.versions[pair.version].item.is_some()));
         }
         pairs.sort_by_key(|pair| self.place(pair.by));
@@ -49,7 +49,7 @@ impl Model {
         (*revision, namespace.clone(), key.clone())
     }
 
-    fn bytes(&self, pair: Pair) -> u64 {
+    fn bytes(&self, pair: SupersededPair) -> u64 {
         let version = &self.versions[pair.version];
         let value = version.item.as_ref().map_or(0, |item| item.value.len());
         (version.key.as_str().len() + value) as u64
@@ -64,7 +64,7 @@ impl Model {
 
     /// Returns whether a version is retained only by age: a delete superseded it, or its key has
     /// enough newer versions since its creation.
-    fn is_prunable(&self, pair: Pair) -> bool {
+    fn is_prunable(&self, pair: SupersededPair) -> bool {
         let (version, by) = (&self.versions[pair.version], &self.versions[pair.by]);
         let Some(item) = &version.item else { return false };
         let places = self.versions_of(&version.namespace, &version.key);
@@ -79,7 +79,7 @@ impl Model {
     }
 
     /// Drops a version and, when that superseded it, a delete. Returns how many rows that are.
-    fn drop_pair(&mut self, pair: Pair) -> u64 {
+    fn drop_pair(&mut self, pair: SupersededPair) -> u64 {
         let (version, by) = (self.versions[pair.version].clone(), self.versions[pair.by].clone());
         self.compacted = self.compacted.max(by.revision);
         self.versions.retain(|kept| *kept != version);

@@ -10,7 +10,7 @@ use holdfast_core::domain::{
 use holdfast_core::testing::Random;
 use holdfast_core::{ClaimId, LeaderId, LockName, LogTime, NamespaceName, NodeId, SessionId, Term};
 
-use crate::borders::borders_change_nothing;
+use crate::batching::boundaries_change_nothing;
 use crate::cases::{History, cases, for_each_of};
 use crate::comparison::{equals_model, rows_stay_sound};
 use crate::replica::Replica;
@@ -18,7 +18,7 @@ use crate::replica::Replica;
 /// Long enough for the contention to rise and fall twice.
 const LENGTH: u64 = 400;
 /// Number of entries in which the contention rises or falls.
-const TIDE: u64 = 100;
+const PHASE_ENTRIES: u64 = 100;
 const SESSIONS: u64 = 6;
 
 /// Picks a mode for the most contended lock.
@@ -46,7 +46,7 @@ fn crowd(seed: u64) -> History {
     commands.extend((0..SESSIONS).map(create_session));
     let (mut live, mut sessions) = (Vec::new(), SESSIONS);
     for at in 0..LENGTH {
-        let gathers = (at / TIDE).is_multiple_of(2);
+        let gathers = (at / PHASE_ENTRIES).is_multiple_of(2);
         let claim = ClaimId::new(format!("c{at}")).expect("a valid id");
         let session = session(sessions - 1 - random.below(SESSIONS));
         if random.percent(if gathers { 15 } else { 75 }) && !live.is_empty() {
@@ -104,17 +104,17 @@ fn lock(name: &str) -> LockRef {
 }
 
 #[test]
-fn crowds_equal_the_model_and_leave_sound_rows_whatever_the_borders() {
+fn contended_histories_match_the_model_for_any_batch_boundaries() {
     for_each_of(cases().div_ceil(20), crowd, |seed, log| {
         equals_model(Replica::new(), seed, log)?;
         rows_stay_sound(Replica::new(), log)?;
-        borders_change_nothing(seed, log)
+        boundaries_change_nothing(seed, log)
     });
 }
 
 /// The histories must reach more holders, waiters and claims per session than fit inline.
 #[test]
-fn crowds_are_large() {
+fn contended_histories_exceed_the_inline_capacity() {
     let (mut holders, mut queued, mut owned) = (0, 0, 0);
     for seed in 0..3 {
         let mut replica = Replica::new();

@@ -23,13 +23,13 @@ type Marked = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Tables that keep all deletion markers.
 #[derive(Debug, Default)]
-struct Unforgetting {
+struct MarkerTables {
     tables: BTreeMap<Table, Marked>,
     /// Rows that were read or passed, deleted ones included.
     passed: Cell<u64>,
 }
 
-impl Unforgetting {
+impl MarkerTables {
     fn write(&mut self, changes: Changes) {
         for ((table, key), value) in changes {
             self.tables.entry(table).or_default().insert(key, value);
@@ -57,7 +57,7 @@ fn is_empty(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
     }
 }
 
-impl Tables for Unforgetting {
+impl Tables for MarkerTables {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         self.passed.set(self.passed.get() + 1);
         Ok(self.tables.get(&table).and_then(|rows| rows.get(key)).cloned().flatten())
@@ -91,8 +91,8 @@ impl Tables for Unforgetting {
 }
 
 /// A store whose entries come a millisecond after another.
-struct Store {
-    tables: Unforgetting,
+struct CostStore {
+    tables: MarkerTables,
     machine: Machine,
     now_ms: u64,
     /// The cost of this round's entries: rows read or skipped, and rows written.
@@ -103,9 +103,9 @@ fn leader() -> LeaderId {
     LeaderId { term: Term(1), node: NodeId::new(1).expect("1 is a node id") }
 }
 
-impl Store {
+impl CostStore {
     fn founded(settings: Settings) -> Self {
-        let tables = Unforgetting::default();
+        let tables = MarkerTables::default();
         let machine = Machine::load(&tables).expect("empty tables are sound");
         let mut store = Self { tables, machine, now_ms: 0, cost: 0 };
         let found = Command::Found { cluster_id: "leftovers".to_owned(), history_id: 1, settings };
@@ -129,7 +129,7 @@ impl Store {
         applied.outcome.unwrap_or_else(|refusal| panic!("{:?}: {refusal:?}", proposal.command))
     }
 
-    fn view(&self) -> View<'_, Unforgetting> {
+    fn view(&self) -> View<'_, MarkerTables> {
         View::new(&self.tables)
     }
 
@@ -153,7 +153,7 @@ impl Store {
 }
 
 /// Settings with short retentions, so that every round also deletes old rows.
-fn forgetful() -> Settings {
+fn short_retention() -> Settings {
     Settings {
         tombstone_ms: 300,
         tombstone_ms_min: 100,
@@ -194,7 +194,7 @@ fn release(claim: ClaimRef) -> Command {
 
 /// Passes one lock from claim to claim. The previous holder queues again.
 fn hand_over(waiters: u64) {
-    let mut store = Store::founded(forgetful());
+    let mut store = CostStore::founded(short_retention());
     let mut queue = VecDeque::new();
     for number in 0..=waiters {
         let _ = store.apply(create_session(number, 0));
@@ -227,7 +227,7 @@ fn a_hand_over_before_100_waiters_costs_the_same_for_ever() {
 
 #[test]
 fn shared_holders_that_come_and_go_cost_the_same_for_ever() {
-    let mut store = Store::founded(forgetful());
+    let mut store = CostStore::founded(short_retention());
     let mut holders = VecDeque::new();
     for number in 0..100 {
         let _ = store.apply(create_session(number, 0));
@@ -246,7 +246,7 @@ fn shared_holders_that_come_and_go_cost_the_same_for_ever() {
 
 /// Queues for a held lock and leaves again. The queue never advances, and each time the deadlock
 /// check reads the whole session.
-fn wait_in_vain(store: &mut Store, number: u64, session: u64) {
+fn wait_in_vain(store: &mut CostStore, number: u64, session: u64) {
     let wait = claim("held", number);
     let _ = store.apply(acquire(wait.clone(), session, LockMode::Exclusive));
     let _ = store.apply(release(wait));
@@ -257,7 +257,7 @@ fn a_session_that_takes_and_releases_claims_costs_the_same_for_ever() {
     // The number of claims that the session keeps, and that it holds at a time in addition: few
     // enough to be inline, or many more.
     for (kept, at_a_time) in [(0, 1), (30, 1), (0, 60)] {
-        let mut store = Store::founded(forgetful());
+        let mut store = CostStore::founded(short_retention());
         let _ = store.apply(create_session(0, 0));
         let _ = store.apply(create_session(1, 0));
         let _ = store.apply(acquire(claim("held", 0), 0, LockMode::Exclusive));
@@ -288,7 +288,7 @@ fn a_session_that_takes_and_releases_claims_costs_the_same_for_ever() {
 
 #[test]
 fn what_grows_old_costs_the_same_for_ever() {
-    let store = Store::founded(forgetful());
+    let store = CostStore::founded(short_retention());
     store.assert_steady(|store, round| {
         // A session that is lost with its lock, which stays closed for a while.
         let created = store.apply(create_session(round, 20));
@@ -319,7 +319,7 @@ fn what_grows_old_costs_the_same_for_ever() {
 /// Counts the rows that an acquisition and its release write, each in its own entry.
 #[test]
 fn a_lock_of_ones_own_changes_few_rows() {
-    let mut store = Store::founded(Settings::default());
+    let mut store = CostStore::founded(Settings::default());
     let _ = store.apply(create_session(0, 0));
     let mut written = |command: Command| {
         store.now_ms += 1;

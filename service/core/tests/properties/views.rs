@@ -22,9 +22,9 @@ const PREFIXES: [&str; 4] = ["", "a", "app", "app/"];
 /// Small enough that lists need several pages.
 const PAGE: usize = 2;
 
-type Seen = Result<(), String>;
+type CheckResult = Result<(), String>;
 
-fn same<T: PartialEq + Debug>(what: impl Fn() -> String, real: Result<T, Fault>, model: &T) -> Seen {
+fn same<T: PartialEq + Debug>(what: impl Fn() -> String, real: Result<T, Fault>, model: &T) -> CheckResult {
     match real {
         Ok(real) if real == *model => Ok(()),
         Ok(real) => Err(format!("{}: {real:?}, the model has {model:?}", what())),
@@ -65,7 +65,7 @@ fn locks() -> Vec<LockRef> {
 }
 
 /// Compares all views at the newest revision.
-pub(crate) fn equal_now(replica: &Replica, model: &Model) -> Seen {
+pub(crate) fn equal_now(replica: &Replica, model: &Model) -> CheckResult {
     let view = replica.view();
     equal_meta(replica, &view, model)?;
     equal_namespaces(&view, model)?;
@@ -87,7 +87,7 @@ pub(crate) fn equal_now(replica: &Replica, model: &Model) -> Seen {
 
 /// Compares the config at every revision, the versions of every key, and the events after every
 /// revision.
-pub(crate) fn equal_history(replica: &Replica, model: &Model) -> Seen {
+pub(crate) fn equal_history(replica: &Replica, model: &Model) -> CheckResult {
     let view = replica.view();
     for at in (0..=model.revision.as_u64()).map(Revision::new) {
         for namespace in namespaces() {
@@ -105,7 +105,7 @@ pub(crate) fn equal_history(replica: &Replica, model: &Model) -> Seen {
 }
 
 /// Checks that compaction is due exactly when an unlimited one would delete something.
-fn equal_due(view: &View<'_, MemoryTables>, model: &Model) -> Seen {
+fn equal_due(view: &View<'_, MemoryTables>, model: &Model) -> CheckResult {
     for later_ms in [0, 1, 1_000] {
         let now = model.clock.after_ms(later_ms);
         let due = view.compaction_due(now).map_err(|fault| fault.to_string())?;
@@ -122,7 +122,7 @@ fn equal_versions(
     model: &Model,
     namespace: &NamespaceName,
     key: &ConfigKey,
-) -> Seen {
+) -> CheckResult {
     let (mut real, mut before) = (Vec::new(), None);
     loop {
         let page = view.config_history(namespace, key, before, PAGE).map_err(|fault| fault.to_string())?;
@@ -157,7 +157,7 @@ fn equal_config_changes(
     model: &Model,
     namespace: &NamespaceName,
     after: Revision,
-) -> Seen {
+) -> CheckResult {
     if after < model.compacted {
         return Ok(());
     }
@@ -198,7 +198,7 @@ fn key_of(change: &Change) -> Option<ConfigKey> {
     }
 }
 
-fn equal_logged_changes(view: &View<'_, MemoryTables>, model: &Model, after: Revision) -> Seen {
+fn equal_logged_changes(view: &View<'_, MemoryTables>, model: &Model, after: Revision) -> CheckResult {
     if after < model.log_dropped {
         return Ok(());
     }
@@ -209,7 +209,7 @@ fn equal_logged_changes(view: &View<'_, MemoryTables>, model: &Model, after: Rev
     same(|| format!("changes of locks and sessions after {after}"), real, &expected)
 }
 
-fn equal_meta(replica: &Replica, view: &View<'_, MemoryTables>, model: &Model) -> Seen {
+fn equal_meta(replica: &Replica, view: &View<'_, MemoryTables>, model: &Model) -> CheckResult {
     let meta = view.meta().map_err(|fault| fault.to_string())?;
     if meta != *replica.machine.meta() {
         return Err(format!("the row has {meta:?}, the machine {:?}", replica.machine.meta()));
@@ -248,7 +248,7 @@ fn equal_meta(replica: &Replica, view: &View<'_, MemoryTables>, model: &Model) -
     Ok(())
 }
 
-fn equal_namespaces(view: &View<'_, MemoryTables>, model: &Model) -> Seen {
+fn equal_namespaces(view: &View<'_, MemoryTables>, model: &Model) -> CheckResult {
     let real = all(|after| view.namespaces(after, PAGE))
         .map(|list| list.into_iter().map(|n| (n.name, n.create_revision)).collect::<Vec<_>>());
     let expected: Vec<_> = model.namespaces.clone().into_iter().collect();
@@ -280,7 +280,7 @@ fn session_sight(model: &Model, session: &ModelSession) -> SessionView {
     }
 }
 
-fn equal_sessions(view: &View<'_, MemoryTables>, model: &Model) -> Seen {
+fn equal_sessions(view: &View<'_, MemoryTables>, model: &Model) -> CheckResult {
     let mut live: Vec<_> = model.sessions.iter().map(|s| session_sight(model, s)).collect();
     live.sort_by(|a, b| a.id.cmp(&b.id));
     same(|| "sessions".to_owned(), all(|after| view.sessions(after, PAGE)), &live)?;
@@ -325,7 +325,7 @@ fn since_ms(model: &Model, claim: &ModelClaim) -> u64 {
     }
 }
 
-fn equal_claim(view: &View<'_, MemoryTables>, model: &Model, claim: &ClaimRef) -> Seen {
+fn equal_claim(view: &View<'_, MemoryTables>, model: &Model, claim: &ClaimRef) -> CheckResult {
     let ended = || {
         model.claim_tombstone(claim).map(|t| ClaimState::Ended {
             session: t.session.clone(),
@@ -361,7 +361,7 @@ fn claim_sight(model: &Model, live: &ModelClaim) -> ClaimState {
     }
 }
 
-fn equal_lock(view: &View<'_, MemoryTables>, model: &Model, lock: &LockRef) -> Seen {
+fn equal_lock(view: &View<'_, MemoryTables>, model: &Model, lock: &LockRef) -> CheckResult {
     let expected = model.lock(lock).map(|sight| LockView {
         mode: mode_of_all(&sight.holders),
         holders: model.holders_shown(lock),
@@ -387,7 +387,7 @@ fn mode_of_all(holders: &[ModelClaim]) -> Option<LockMode> {
 }
 
 /// Compares the state of every lock set and the value of every election.
-fn equal_sets_and_values(view: &View<'_, MemoryTables>, model: &Model) -> Seen {
+fn equal_sets_and_values(view: &View<'_, MemoryTables>, model: &Model) -> CheckResult {
     for namespace in namespaces() {
         for claim in names(&CLAIMS, ClaimId::new) {
             let set_ref = ClaimRef::lock_set(namespace.clone(), claim.clone());
@@ -432,7 +432,7 @@ fn waiter_sight(model: &Model, waiter: &ModelClaim) -> Waiter {
     }
 }
 
-fn equal_waits(view: &View<'_, MemoryTables>, model: &Model) -> Seen {
+fn equal_waits(view: &View<'_, MemoryTables>, model: &Model) -> CheckResult {
     let mut waiting: Vec<_> = model.claims.iter().filter(|c| c.enqueued().is_some()).collect();
     waiting.sort_by_key(|c| (c.claim.lock.clone(), c.enqueued()));
     let mut waits = Vec::new();
@@ -455,7 +455,7 @@ fn equal_waits(view: &View<'_, MemoryTables>, model: &Model) -> Seen {
     same(|| "queued waits".to_owned(), view.queued_waits(), &waits)
 }
 
-fn equal_lock_lists(view: &View<'_, MemoryTables>, model: &Model, namespace: &NamespaceName) -> Seen {
+fn equal_lock_lists(view: &View<'_, MemoryTables>, model: &Model, namespace: &NamespaceName) -> CheckResult {
     for prefix in PREFIXES {
         let mut expected = Vec::new();
         let locks = model.known_locks().into_iter().filter(|l| l.lock.as_election().is_none());
@@ -485,7 +485,7 @@ fn equal_config(
     model: &Model,
     namespace: &NamespaceName,
     at: Option<Revision>,
-) -> Seen {
+) -> CheckResult {
     let model_at = at.unwrap_or(model.revision);
     for key in names(&KEYS, ConfigKey::new) {
         let what = || format!("{namespace}/{key} at {at:?}");

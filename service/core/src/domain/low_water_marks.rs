@@ -58,25 +58,25 @@ impl Index {
 
 /// For each index, a key below which it has no row.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Fronts([Vec<u8>; Index::ALL.len()]);
+pub(crate) struct LowWaterMarks([Vec<u8>; Index::ALL.len()]);
 
-impl Fronts {
+impl LowWaterMarks {
     /// Returns the range in which an index can have rows.
     pub(crate) fn range(&self, index: Index) -> KeyRange {
         KeyRange::prefix(index.prefix().to_vec()).not_before(&self.0[index as usize])
     }
 
     /// Raises the mark to the first row of an index.
-    pub(crate) fn found(&mut self, index: Index, first: &[u8]) {
+    pub(crate) fn raise(&mut self, index: Index, first: &[u8]) {
         self.0[index as usize] = first.to_vec();
     }
 
     /// Lowers the mark if a written row is the new first one.
-    pub(crate) fn written(&mut self, table: Table, key: &[u8]) {
+    pub(crate) fn lower_to(&mut self, table: Table, key: &[u8]) {
         for index in Index::ALL {
-            let front = &mut self.0[index as usize];
-            if index.table() == table && key < front.as_slice() && key.starts_with(index.prefix()) {
-                *front = key.to_vec();
+            let mark = &mut self.0[index as usize];
+            if index.table() == table && key < mark.as_slice() && key.starts_with(index.prefix()) {
+                *mark = key.to_vec();
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Tests of history retention, compaction, and keys that belong to sessions.
 
-use super::{Store, config_key, default_ns, end, expire, id, ns, put, rev, try_own};
+use super::{CheckedStore, config_key, default_ns, end, expire, id, ns, put, rev, try_own};
 use crate::domain::{
     Change, Command, Compact, ConfigAt, ConfigVersionView, DeleteConfig, Event, Precondition, PutConfig,
     Rejection, RollbackConfig, Settings, Success, Table,
@@ -35,7 +35,7 @@ fn rollback(key: &str, to: u64) -> Command {
 
 /// Runs one due compaction batch of at most `rows` rows. Returns the deleted rows, the compacted
 /// revision, and whether more is left.
-fn compact(store: &mut Store, rows: u64) -> (u64, u64, bool) {
+fn compact(store: &mut CheckedStore, rows: u64) -> (u64, u64, bool) {
     let due = store.view().compaction_due(LogTime::from_ms(store.now_ms)).unwrap();
     let Some(due) = due else { return (0, compacted(store), false) };
     let outcome = store.outcome(Command::Compact(Compact { rows, ..due }));
@@ -43,12 +43,12 @@ fn compact(store: &mut Store, rows: u64) -> (u64, u64, bool) {
     (rows, compacted_revision.as_u64(), more)
 }
 
-fn compacted(store: &Store) -> u64 {
+fn compacted(store: &CheckedStore) -> u64 {
     store.view().meta().unwrap().compacted_revision.as_u64()
 }
 
 /// The revisions of a key's kept versions, the newest first.
-fn kept(store: &Store, key: &str) -> Vec<u64> {
+fn kept(store: &CheckedStore, key: &str) -> Vec<u64> {
     let history = store.view().config_history(&default_ns(), &config_key(key), None, 100).unwrap();
     let revision = |version: &ConfigVersionView| match version {
         ConfigVersionView::Put { item, .. } => item.mod_revision.as_u64(),
@@ -57,7 +57,7 @@ fn kept(store: &Store, key: &str) -> Vec<u64> {
     history.versions.iter().map(revision).collect()
 }
 
-fn at(store: &Store, key: &str, revision: u64) -> Result<Option<String>, Revision> {
+fn at(store: &CheckedStore, key: &str, revision: u64) -> Result<Option<String>, Revision> {
     let meta = store.view().meta().unwrap();
     let found =
         store.view().config_at(&default_ns(), &config_key(key), rev(revision), meta.compacted_revision);
@@ -68,13 +68,13 @@ fn at(store: &Store, key: &str, revision: u64) -> Result<Option<String>, Revisio
     }
 }
 
-fn rows(store: &Store, table: Table) -> usize {
+fn rows(store: &CheckedStore, table: Table) -> usize {
     store.tables.rows().filter(|(of, _, _)| *of == table).count()
 }
 
 #[test]
-fn a_version_goes_once_it_is_old_and_has_enough_newer_ones() {
-    let mut store = Store::with(small());
+fn a_version_is_compacted_once_it_is_old_and_has_enough_newer_ones() {
+    let mut store = CheckedStore::with(small());
     for value in ["one", "two", "three", "four"] {
         store.outcome(put("k", value)).unwrap();
     }
@@ -92,7 +92,7 @@ fn a_version_goes_once_it_is_old_and_has_enough_newer_ones() {
 
 #[test]
 fn a_kept_version_is_readable_below_the_compacted_revision_and_can_be_rolled_back_to() {
-    let mut store = Store::with(small());
+    let mut store = CheckedStore::with(small());
     store.outcome(put("calm", "old")).unwrap();
     store.outcome(put("calm", "new")).unwrap();
     for value in ["one", "two", "three", "four"] {
@@ -111,8 +111,8 @@ fn a_kept_version_is_readable_below_the_compacted_revision_and_can_be_rolled_bac
 }
 
 #[test]
-fn a_deleted_key_goes_whole_once_its_delete_is_old() {
-    let mut store = Store::with(small());
+fn a_deleted_key_is_compacted_entirely_once_its_delete_is_old() {
+    let mut store = CheckedStore::with(small());
     store.outcome(put("k", "one")).unwrap();
     store.outcome(put("k", "two")).unwrap();
     store.at(500).outcome(delete("k")).unwrap();
@@ -129,7 +129,7 @@ fn a_deleted_key_goes_whole_once_its_delete_is_old() {
 
 #[test]
 fn a_delete_can_be_rolled_back_while_its_versions_are_kept() {
-    let mut store = Store::with(small());
+    let mut store = CheckedStore::with(small());
     store.outcome(put("k", "one")).unwrap();
     store.outcome(delete("k")).unwrap();
     assert_eq!(store.refusal(rollback("k", 3)), Rejection::KeyNotFound);
@@ -140,9 +140,9 @@ fn a_delete_can_be_rolled_back_while_its_versions_are_kept() {
 }
 
 #[test]
-fn superseded_versions_that_are_too_large_together_go_whatever_their_age() {
+fn versions_above_the_size_limit_are_compacted_regardless_of_age() {
     // A key of one byte and values of nine: each superseded version has ten bytes.
-    let mut store = Store::with(Settings { history_bytes_max: 20, ..Settings::default() });
+    let mut store = CheckedStore::with(Settings { history_bytes_max: 20, ..Settings::default() });
     for value in ["aaaaaaaaa", "bbbbbbbbb", "ccccccccc", "ddddddddd"] {
         store.outcome(put("k", value)).unwrap();
     }
@@ -152,8 +152,8 @@ fn superseded_versions_that_are_too_large_together_go_whatever_their_age() {
 }
 
 #[test]
-fn a_compaction_goes_in_slices_and_each_leaves_a_sound_store() {
-    let mut store = Store::with(Settings { history_versions: 1, ..small() });
+fn each_compaction_batch_leaves_a_valid_store() {
+    let mut store = CheckedStore::with(Settings { history_versions: 1, ..small() });
     for value in 0..6 {
         store.outcome(put("a", &value.to_string())).unwrap();
         store.outcome(put("b", &value.to_string())).unwrap();
@@ -181,7 +181,7 @@ fn a_compaction_goes_in_slices_and_each_leaves_a_sound_store() {
 
 #[test]
 fn a_watch_reads_whole_revisions_from_where_it_stopped() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(put("a/1", "one")).unwrap();
     store.outcome(put("b/1", "x")).unwrap();
     store.outcome(delete("a/1")).unwrap();
@@ -197,7 +197,7 @@ fn a_watch_reads_whole_revisions_from_where_it_stopped() {
 
 #[test]
 fn the_keys_of_a_session_go_with_it_at_one_revision() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.session("s");
     store.outcome(put_owned("a", "s")).unwrap();
     store.outcome(put_owned("b", "s")).unwrap();
@@ -213,14 +213,14 @@ fn the_keys_of_a_session_go_with_it_at_one_revision() {
 }
 
 #[test]
-fn a_put_says_anew_who_owns_the_key() {
-    let mut store = Store::founded();
+fn every_put_sets_the_owner_of_the_key() {
+    let mut store = CheckedStore::founded();
     store.session("s");
     store.session("t");
     store.outcome(put_owned("k", "s")).unwrap();
     store.outcome(put_owned("k", "t")).unwrap();
     store.outcome(put_owned("k", "t")).unwrap();
-    let owned = |store: &Store| {
+    let owned = |store: &CheckedStore| {
         let live = store.view().live_sessions().unwrap();
         live.iter().map(|session| session.owned).collect::<Vec<u64>>()
     };
@@ -235,7 +235,7 @@ fn a_put_says_anew_who_owns_the_key() {
 
 #[test]
 fn a_key_of_a_claims_own_session_goes_with_the_claim() {
-    let mut store = Store::founded();
+    let mut store = CheckedStore::founded();
     store.outcome(try_own("l", "x")).unwrap();
     store.outcome(put_owned("k", "c-2")).unwrap();
     store.outcome(super::release("l", "x")).unwrap();
@@ -244,11 +244,11 @@ fn a_key_of_a_claims_own_session_goes_with_the_claim() {
 
 #[test]
 fn changes_of_locks_and_sessions_are_kept_for_a_while() {
-    let mut store = Store::with(Settings { events_max: 4, events_ms: 1_000, ..Settings::default() });
+    let mut store = CheckedStore::with(Settings { events_max: 4, events_ms: 1_000, ..Settings::default() });
     store.session("a");
     store.session("b");
     store.session("c");
-    let logged = |store: &Store, after| {
+    let logged = |store: &CheckedStore, after| {
         let page = store.view().logged_events(rev(after), |_| true).unwrap();
         page.events.iter().map(|event| event.revision.as_u64()).collect::<Vec<u64>>()
     };

@@ -58,7 +58,7 @@ fn equal(
     Ok(())
 }
 
-pub(crate) fn borders_change_nothing(seed: u64, log: &History) -> Result<(), String> {
+pub(crate) fn boundaries_change_nothing(seed: u64, log: &History) -> Result<(), String> {
     let steps = steps(seed, log);
     let mut singly = Replica::new();
     let singly_answers = run(&mut singly, &steps, &[1])?;
@@ -73,8 +73,8 @@ pub(crate) fn borders_change_nothing(seed: u64, log: &History) -> Result<(), Str
 }
 
 #[test]
-fn any_batch_borders_give_equal_answers_and_rows() {
-    for_each_history(borders_change_nothing);
+fn any_batch_boundaries_give_equal_outcomes_and_rows() {
+    for_each_history(boundaries_change_nothing);
 }
 
 fn a_restored_replica_goes_on_equally(seed: u64, log: &History) -> Result<(), String> {
@@ -105,7 +105,7 @@ fn a_replica_restored_from_rows_goes_on_as_the_original() {
 
 /// A batch that is dropped, as when its write fails, leaves the machine and the rows as they were.
 #[test]
-fn a_dropped_batch_never_was() {
+fn a_dropped_batch_leaves_machine_and_rows_unchanged() {
     for_each_history(|seed, log| {
         let steps = steps(seed, log);
         let mut steady = Replica::new();

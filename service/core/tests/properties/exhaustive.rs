@@ -23,7 +23,7 @@ const MODES: [LockMode; 4] = [
 
 /// A claim of a lock, or of several.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Want {
+struct OracleClaim {
     session: usize,
     parts: BTreeMap<usize, LockMode>,
     held: bool,
@@ -32,11 +32,11 @@ struct Want {
 
 /// The canonical form of an oracle state, independent of names: for each claim its session, its
 /// locks, and whether it holds them.
-type Shape = Vec<(usize, Vec<(usize, LockMode)>, bool)>;
+type CanonicalState = Vec<(usize, Vec<(usize, LockMode)>, bool)>;
 
 /// All claims in the order in which they came.
 #[derive(Debug, Clone, Default)]
-struct World(Vec<Want>);
+struct LockOracle(Vec<OracleClaim>);
 
 /// Whether a claim may hold a lock beside another.
 fn may_share(one: LockMode, other: LockMode) -> bool {
@@ -49,7 +49,7 @@ fn may_share(one: LockMode, other: LockMode) -> bool {
     }
 }
 
-impl World {
+impl LockOracle {
     fn fits(&self, at: usize) -> bool {
         self.0[at].parts.iter().all(|(lock, mode)| {
             let others = self.0.iter().enumerate().filter(|(other, _)| *other != at);
@@ -96,16 +96,16 @@ impl World {
     /// and the others release their claims one by one.
     fn can_end(&self, id: u64) -> bool {
         let (mut seen, mut next) = (BTreeSet::new(), vec![self.clone()]);
-        while let Some(world) = next.pop() {
-            let Some(wanted) = world.0.iter().find(|want| want.id == id) else { continue };
+        while let Some(oracle) = next.pop() {
+            let Some(wanted) = oracle.0.iter().find(|want| want.id == id) else { continue };
             if wanted.held {
                 return true;
             }
-            if !seen.insert(world.0.clone()) {
+            if !seen.insert(oracle.0.clone()) {
                 continue;
             }
-            let free = world.0.iter().filter(|want| !world.waits(want.session));
-            next.extend(free.map(|want| world.without(want.id)));
+            let free = oracle.0.iter().filter(|want| !oracle.waits(want.session));
+            next.extend(free.map(|want| oracle.without(want.id)));
         }
         false
     }
@@ -116,21 +116,21 @@ impl World {
     }
 
     /// Adds a claim and returns the expected outcome.
-    fn add(&mut self, want: Want) -> Answer {
+    fn add(&mut self, want: OracleClaim) -> ExpectedOutcome {
         if want.parts.iter().any(|(lock, mode)| self.conflicts(*lock, *mode)) {
-            return Answer::OtherKind;
+            return ExpectedOutcome::OtherKind;
         }
         let before = self.clone();
         let id = want.id;
         self.0.push(want);
         self.settle();
         if self.0.iter().any(|want| want.id == id && want.held) {
-            Answer::Held
+            ExpectedOutcome::Held
         } else if self.can_end(id) {
-            Answer::Queued
+            ExpectedOutcome::Queued
         } else {
             *self = before;
-            Answer::Deadlock
+            ExpectedOutcome::Deadlock
         }
     }
 
@@ -143,12 +143,12 @@ impl World {
 
     /// Returns the same value for states that differ only in the names of sessions, locks and
     /// claims.
-    fn shape(&self, sessions: usize) -> Shape {
+    fn shape(&self, sessions: usize) -> CanonicalState {
         let orders = permutations(sessions);
         let swaps = [[0, 1], [1, 0]];
         let named = orders.iter().flat_map(|order| {
             swaps.iter().map(|swap| {
-                let one = |want: &Want| {
+                let one = |want: &OracleClaim| {
                     let parts = want.parts.iter().map(|(lock, mode)| (swap[*lock], *mode));
                     let mut parts: Vec<_> = parts.collect();
                     parts.sort_unstable();
@@ -185,32 +185,36 @@ fn permutations(of: usize) -> Vec<Vec<usize>> {
 
 /// The expected outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Answer {
+enum ExpectedOutcome {
     Held,
     Queued,
     OtherKind,
     Deadlock,
 }
 
-fn answer(outcome: &Outcome) -> Answer {
+fn answer(outcome: &Outcome) -> ExpectedOutcome {
     match outcome {
-        Ok(Success::Held { granted: true, .. } | Success::SetHeld { granted: true, .. }) => Answer::Held,
-        Ok(Success::Queued { queued: true, .. } | Success::SetQueued { queued: true, .. }) => Answer::Queued,
-        Err(Rejection::LockModeConflict { .. }) => Answer::OtherKind,
-        Err(Rejection::WouldDeadlock { .. }) => Answer::Deadlock,
+        Ok(Success::Held { granted: true, .. } | Success::SetHeld { granted: true, .. }) => {
+            ExpectedOutcome::Held
+        }
+        Ok(Success::Queued { queued: true, .. } | Success::SetQueued { queued: true, .. }) => {
+            ExpectedOutcome::Queued
+        }
+        Err(Rejection::LockModeConflict { .. }) => ExpectedOutcome::OtherKind,
+        Err(Rejection::WouldDeadlock { .. }) => ExpectedOutcome::Deadlock,
         other => panic!("not an answer of a small world: {other:?}"),
     }
 }
 
 /// A real machine and its oracle.
 #[derive(Clone)]
-struct Pair {
+struct CheckedMachine {
     tables: MemoryTables,
-    world: World,
+    oracle: LockOracle,
     steps: usize,
 }
 
-impl Pair {
+impl CheckedMachine {
     fn founded(sessions: usize) -> Self {
         // Retain no history, so that equal oracle states have equal rows.
         let settings = Settings {
@@ -221,7 +225,7 @@ impl Pair {
             events_max: 0,
             ..Settings::default()
         };
-        let mut pair = Self { tables: MemoryTables::default(), world: World::default(), steps: 0 };
+        let mut pair = Self { tables: MemoryTables::default(), oracle: LockOracle::default(), steps: 0 };
         let found = Command::Found { cluster_id: "worlds".to_owned(), history_id: 1, settings };
         pair.apply(found).expect("a store is founded once");
         for session in 0..sessions {
@@ -243,13 +247,13 @@ impl Pair {
     }
 
     /// Requests locks and returns the outcome.
-    fn ask(&mut self, session: usize, parts: &BTreeMap<usize, LockMode>, as_set: bool) -> Answer {
+    fn ask(&mut self, session: usize, parts: &BTreeMap<usize, LockMode>, as_set: bool) -> ExpectedOutcome {
         let id = self.steps as u64;
-        let want = Want { session, parts: parts.clone(), held: false, id };
-        let expected = self.world.add(want);
+        let want = OracleClaim { session, parts: parts.clone(), held: false, id };
+        let expected = self.oracle.add(want);
         let if_held = IfHeld::Queue { wait_ms: 1_000, keep_waiting: true };
         let outcome = self.apply(request(session, parts, as_set, if_held, id));
-        assert_eq!(answer(&outcome), expected, "{session} asks for {parts:?} in {:#?}", self.world);
+        assert_eq!(answer(&outcome), expected, "{session} asks for {parts:?} in {:#?}", self.oracle);
         if let Err(Rejection::WouldDeadlock { stuck }) = &outcome {
             assert_eq!(stuck[0].session, session_id(session));
         }
@@ -257,12 +261,12 @@ impl Pair {
     }
 
     fn release(&mut self, id: u64) {
-        let want = self.world.0.iter().find(|want| want.id == id).expect("only what is there is released");
+        let want = self.oracle.0.iter().find(|want| want.id == id).expect("only what is there is released");
         let claim = match want.parts.keys().next() {
             Some(lock) => ClaimRef { lock: lock_ref(*lock), claim: claim_id(id) },
             None => panic!("a claim of nothing"),
         };
-        self.world = self.world.without(id);
+        self.oracle = self.oracle.without(id);
         // Releasing a part of a set ends the set.
         assert_eq!(self.apply(Command::Release { claim }), Ok(Success::Released));
     }
@@ -274,7 +278,7 @@ impl Pair {
             let number = |text: &str| text.trim_start_matches('n').parse::<u64>().expect("a claim's number");
             let held = real.holders.iter().map(|holder| number(&holder.claim)).collect();
             let queue = real.queue.iter().map(|waiter| number(waiter.claim.as_str())).collect();
-            assert_eq!((held, queue), self.world.lock(lock), "lock {lock} of {:#?}", self.world);
+            assert_eq!((held, queue), self.oracle.lock(lock), "lock {lock} of {:#?}", self.oracle);
         }
         assert_eq!(invariants::check(&self.tables), []);
     }
@@ -328,11 +332,11 @@ const DEPTH: usize = 8;
 
 /// Returns all possible requests: one lock or both as a set, by a session that has none of them
 /// yet.
-fn asks(world: &World) -> Vec<(usize, BTreeMap<usize, LockMode>)> {
+fn asks(oracle: &LockOracle) -> Vec<(usize, BTreeMap<usize, LockMode>)> {
     let mut asks = Vec::new();
     for session in 0..SESSIONS {
         let has = |lock: usize| {
-            world.0.iter().any(|want| want.session == session && want.parts.contains_key(&lock))
+            oracle.0.iter().any(|want| want.session == session && want.parts.contains_key(&lock))
         };
         for lock in (0..2).filter(|lock| !has(*lock)) {
             asks.extend(MODES.map(|mode| (session, BTreeMap::from([(lock, mode)]))));
@@ -349,29 +353,29 @@ fn asks(world: &World) -> Vec<(usize, BTreeMap<usize, LockMode>)> {
 /// with sets, holders and waiters match the oracle, and exactly the waits that could never end are
 /// rejected.
 #[test]
-fn every_small_world_goes_as_it_should() {
-    let first = Pair::founded(SESSIONS);
-    let mut seen = BTreeSet::from([first.world.shape(SESSIONS)]);
+fn every_small_state_matches_the_oracle() {
+    let first = CheckedMachine::founded(SESSIONS);
+    let mut seen = BTreeSet::from([first.oracle.shape(SESSIONS)]);
     let mut next = VecDeque::from([(0, first)]);
-    let mut answers: BTreeMap<Answer, u64> = BTreeMap::new();
+    let mut answers: BTreeMap<ExpectedOutcome, u64> = BTreeMap::new();
     while let Some((depth, pair)) = next.pop_front() {
         if depth == DEPTH {
             continue;
         }
-        let mut visit = |pair: Pair| {
-            if seen.insert(pair.world.shape(SESSIONS)) {
+        let mut visit = |pair: CheckedMachine| {
+            if seen.insert(pair.oracle.shape(SESSIONS)) {
                 pair.check(2);
                 next.push_back((depth + 1, pair));
             }
         };
-        for (session, parts) in asks(&pair.world) {
+        for (session, parts) in asks(&pair.oracle) {
             let mut after = pair.clone();
             after.steps += 1;
             let answer = after.ask(session, &parts, 1 < parts.len());
             *answers.entry(answer).or_default() += 1;
             visit(after);
         }
-        for id in pair.world.0.iter().map(|want| want.id) {
+        for id in pair.oracle.0.iter().map(|want| want.id) {
             let mut after = pair.clone();
             after.steps += 1;
             after.release(id);
@@ -384,15 +388,15 @@ fn every_small_world_goes_as_it_should() {
 /// The same check on random states of up to six sessions and four locks, with several claims of one
 /// session on one lock.
 #[test]
-fn random_worlds_go_as_they_should() {
-    let mut answers: BTreeMap<Answer, u64> = BTreeMap::new();
+fn random_states_match_the_oracle() {
+    let mut answers: BTreeMap<ExpectedOutcome, u64> = BTreeMap::new();
     for seed in 0..crate::cases::cases() {
         let mut random = Random::new(seed);
         let (sessions, locks) = (2 + random.index(5), 1 + random.index(4));
-        let mut pair = Pair::founded(sessions);
+        let mut pair = CheckedMachine::founded(sessions);
         for _ in 0..60 {
             pair.steps += 1;
-            let ids: Vec<_> = pair.world.0.iter().map(|want| want.id).collect();
+            let ids: Vec<_> = pair.oracle.0.iter().map(|want| want.id).collect();
             if let Some(id) = random.pick(&ids).copied().filter(|_| random.percent(35)) {
                 pair.release(id);
             } else {
