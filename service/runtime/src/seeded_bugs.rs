@@ -1,52 +1,53 @@
-//! Known bugs that can be put back, one at a time, to show that the checkers notice them.
+//! Known bugs that tests enable one at a time, to show that the checkers detect them.
 //!
-//! Only the test program `holdfast-seeded` calls [`choose_seeded_bug`], so `holdfast` has no way to enable one. In a release
-//! build [`active`] is the constant `false`.
+//! Only the test program `holdfast-seeded` calls [`choose_seeded_bug`], so `holdfast` has no way to
+//! enable one. In a release build [`active`] is the constant `false`.
 
 use std::sync::OnceLock;
 
-/// A bug that some version of some lock service really had.
+/// A bug of a kind that real lock services have had, or an injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeededBug {
-    /// The vote's row is written outside the write-ahead log: a crash forgets for whom this node voted.
+    /// The vote is written without the write-ahead log, so a crash loses it.
     VoteNotFsynced,
     /// An append is reported durable before it is.
     AnswerBeforeFsync,
-    /// A claim is granted without a look at its session.
+    /// A claim is granted without checking its session.
     SessionCheckDropped,
-    /// An expiry counts although another node leads.
+    /// An expiry takes effect although another node leads.
     ExpiryWithoutLeaderCheck,
     /// A queue is ordered by the arrival of requests instead of by the log.
     FifoByArrival,
     /// A release names the lock instead of the claim.
     ReleaseByLockName,
-    /// A replayed request is evaluated again instead of answered from its record.
+    /// A retried request is evaluated again instead of returning its stored response.
     ReplayReevaluated,
     /// A guard is checked when its request is proposed instead of when it is applied.
     GuardBeforePropose,
-    /// A keepalive is answered from the leader's memory, without a leadership round.
+    /// A keepalive is acknowledged from the leader's memory, without a leadership check.
     KeepaliveFromMemory,
-    /// The guard of `lock run` lets the command run on whatever becomes of the lease.
+    /// The guard of `lock run` keeps the command running after the lease has ended.
     GuardIgnoresDeadline,
-    /// A stream that is behind the ring goes on with the oldest revision in it.
+    /// A watch that is behind the ring skips to the ring's oldest revision.
     WatchPastSkipped,
-    /// A stream that is resumed is told its last event again.
+    /// A resumed watch delivers its last event again.
     WatchResumeInclusive,
     /// Nothing is written while the membership changes.
     ChangeStopsWrites,
-    /// No bug but an ill-timed death: that of a leader between the two entries of a change that it makes.
+    /// An injected fault: the leader crashes between the two entries of a membership change.
     ChangeLeftHalfDone,
-    /// The log is dropped below each new snapshot, also while a member installs the one before.
+    /// The log is purged below each new snapshot, even while a member installs the previous one.
     LogDroppedUnderJoin,
-    /// No bug but a bad disk: every sync of the log takes 400 ms.
+    /// An injected fault: every fsync of the log takes 400 ms.
     SlowDisk,
     /// A row that an entry writes is missing on one node, as after an applied index that was stored without its rows.
     RowLost,
     /// A row that was written is not on the disk of one node.
     RowUnwritten,
-    /// A restored store goes on from the revision of its backup.
+    /// A restored store continues from the revision of its backup.
     RestoreKeepsRevision,
-    /// A leader answers for the cluster without asking whether it still leads, however long no majority has answered it.
+    /// A leader serves linearizable requests without confirming its leadership, however long it has
+    /// had no quorum.
     LeadershipUnconfirmed,
     /// The compaction task panics once its node leads.
     TaskPanics,
