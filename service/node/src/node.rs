@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_core::domain::Command;
 use holdfast_peer::{self as peer, PeerIdentity, PeerMetrics, PeerPool};
-use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, Started};
+use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, StartedRaft};
 use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
@@ -93,10 +93,10 @@ impl Node {
         if let Some(cluster) = &identity.cluster_id {
             pool.join_cluster(cluster).map_err(|other| Fatal::new(ExitReason::DataForeign, other))?;
         }
-        settle_restored(&config, &data).await?;
+        bootstrap_restored(&config, &data).await?;
         let counters = Arc::new(RaftCounters::default());
         let started = raft::start(Arc::clone(&data), &config.raft, pool.clone(), Arc::clone(&counters)).await;
-        let Started { handle, notices, snapshots, watcher, rounds } =
+        let StartedRaft { handle, notices, snapshots, watcher, read_index_task } =
             started.map_err(|error| start_failed(&config, &error))?;
         let (control, drain) = drain();
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
@@ -144,7 +144,7 @@ impl Node {
         loops.spawn(space.run(handle.clone()));
         loops.spawn(disk::reclaim_space(handle, data, kept));
         loops.spawn(async { drop(watcher.await) });
-        loops.spawn(async { drop(rounds.await) });
+        loops.spawn(async { drop(read_index_task.await) });
         start_background_tasks(&service, &mut loops);
         Ok(Self {
             service,
@@ -342,9 +342,9 @@ async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
 }
 
 /// Makes the node of a restored backup the first member of its cluster.
-async fn settle_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(), Fatal> {
+async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(), Fatal> {
     let (data, member) = (Arc::clone(data), config.member());
-    match tokio::task::spawn_blocking(move || raft::settle_restored(&data, member)).await {
+    match tokio::task::spawn_blocking(move || raft::bootstrap_restored(&data, member)).await {
         Ok(settled) => settled.map_err(|error| start_failed(config, &error)),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
@@ -402,13 +402,13 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     let silence_max = silence_max(settings.election_ms_max);
     loops.spawn(handle.clone().watch_quorum(silence_max));
     loops.spawn(handle.clone().finish_joint_changes());
-    loops.spawn(handle.clone().learn_removal(peers.clone(), silence_max));
+    loops.spawn(handle.clone().detect_removal(peers.clone(), silence_max));
     loops.spawn(forget_removed(handle.clone(), peers.clone()));
     loops.spawn(handle.clone().follow_addresses(service.config.member()));
 
     loops.spawn(handle.clone().bound_log(*settings));
-    loops.spawn(handle.clone().scan_state());
-    loops.spawn(handle.clone().compare_states(peers.clone()));
+    loops.spawn(handle.clone().run_integrity_scan());
+    loops.spawn(handle.clone().run_consistency_check(peers.clone()));
     loops.spawn(handle.clone().avoid_leading_while_withdrawn(settings.election_ms_max));
     let slow = Duration::from_millis(settings.election_ms_min / 2);
     loops.spawn(disk::transfer_on_bad_disk(handle.clone(), peers.clone(), slow));

@@ -110,7 +110,7 @@ impl Handle {
     }
 
     /// Runs the consistency check periodically, for the life of the node.
-    pub async fn compare_states(self, peers: PeerPool) {
+    pub async fn run_consistency_check(self, peers: PeerPool) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let status = self.status();

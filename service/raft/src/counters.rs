@@ -13,11 +13,11 @@ pub struct RaftCounters {
     snapshots_built: AtomicU64,
     snapshots_installed: AtomicU64,
     snapshots_resumed: AtomicU64,
-    arriving: Mutex<Option<IncomingBytes>>,
+    incoming_snapshot: Mutex<Option<IncomingBytes>>,
     leader_changes: AtomicU64,
     apply_ns: AtomicU64,
     hash_ns: AtomicU64,
-    state_counts: AtomicU64,
+    integrity_scans: AtomicU64,
 }
 
 /// The progress of an incoming snapshot.
@@ -60,23 +60,23 @@ impl RaftCounters {
 
     /// Records the start of an incoming snapshot of `total` bytes.
     pub(super) fn snapshot_started(&self, total: u64) {
-        *self.lock_arriving() = Some(IncomingBytes { done: 0, total });
+        *self.lock_incoming() = Some(IncomingBytes { done: 0, total });
     }
 
     /// Records the bytes received so far.
     pub(super) fn snapshot_advanced(&self, done: u64) {
-        if let Some(arriving) = &mut *self.lock_arriving() {
-            arriving.done = done;
+        if let Some(incoming_snapshot) = &mut *self.lock_incoming() {
+            incoming_snapshot.done = done;
         }
     }
 
     /// Records that the snapshot was installed or its transfer ended.
     pub(super) fn snapshot_ended(&self) {
-        *self.lock_arriving() = None;
+        *self.lock_incoming() = None;
     }
 
-    fn lock_arriving(&self) -> MutexGuard<'_, Option<IncomingBytes>> {
-        self.arriving.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_incoming(&self) -> MutexGuard<'_, Option<IncomingBytes>> {
+        self.incoming_snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the time that applying a batch took, and the part of it spent hashing.
@@ -129,17 +129,17 @@ impl RaftCounters {
     }
 
     /// The progress of the snapshot that this node is receiving or installing.
-    pub fn arriving(&self) -> Option<IncomingBytes> {
-        *self.lock_arriving()
+    pub fn incoming_snapshot(&self) -> Option<IncomingBytes> {
+        *self.lock_incoming()
     }
 
     pub(super) fn scan_completed(&self) {
-        self.state_counts.fetch_add(1, Ordering::Relaxed);
+        self.integrity_scans.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Completed integrity scans.
-    pub fn state_counts(&self) -> u64 {
-        self.state_counts.load(Ordering::Relaxed)
+    pub fn integrity_scans(&self) -> u64 {
+        self.integrity_scans.load(Ordering::Relaxed)
     }
 
     /// The time spent applying entries.

@@ -37,7 +37,7 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskReport {
     /// Whether it has free space for more data.
-    pub takes_data: bool,
+    pub has_space: bool,
     /// The log sync latency: the maximum, over the last few seconds, of the fastest sync in each second. `None` if
     /// there were too few syncs.
     pub sync: Option<Duration>,
@@ -48,20 +48,20 @@ impl Encoded for DiskReport {
 
     fn write(&self, out: &mut Vec<u8>) {
         let micros = self.sync.and_then(|sync| u64::try_from(sync.as_micros()).ok()).unwrap_or(u64::MAX);
-        out.push(u8::from(self.takes_data));
+        out.push(u8::from(self.has_space));
         out.extend_from_slice(&micros.to_le_bytes());
     }
 
     fn read(input: &mut PayloadReader) -> Result<Self, Malformed> {
         let payload = input.rest();
-        let [takes_data, micros @ ..] = <[u8; 9]>::try_from(&payload[..]).map_err(|_| Malformed)?;
-        let takes_data = match takes_data {
+        let [has_space, micros @ ..] = <[u8; 9]>::try_from(&payload[..]).map_err(|_| Malformed)?;
+        let has_space = match has_space {
             0 => false,
             1 => true,
             _ => return Err(Malformed),
         };
         let micros = Some(u64::from_le_bytes(micros)).filter(|micros| *micros != u64::MAX);
-        Ok(Self { takes_data, sync: micros.map(Duration::from_micros) })
+        Ok(Self { has_space, sync: micros.map(Duration::from_micros) })
     }
 }
 
@@ -82,12 +82,12 @@ impl Handle {
     }
 
     /// Sets the sync latency that this node reports to the leader.
-    pub fn note_sync(&self, sync: Option<Duration>) {
+    pub fn set_sync_latency(&self, sync: Option<Duration>) {
         *self.inner.disks.own_sync.lock().unwrap_or_else(PoisonError::into_inner) = sync;
     }
 
     /// Records whether so many other members are full that no quorum can store more data. Returns the previous value.
-    pub fn note_others_full(&self, full: bool) -> bool {
+    pub fn set_others_full(&self, full: bool) -> bool {
         self.inner.disks.others_are_full.swap(full, Ordering::Relaxed)
     }
 
@@ -100,7 +100,7 @@ impl Handle {
     /// Returns this node's disk report.
     pub fn disk_report(&self) -> DiskReport {
         let sync = *self.inner.disks.own_sync.lock().unwrap_or_else(PoisonError::into_inner);
-        DiskReport { takes_data: self.inner.data.space().fullness == Fullness::Ample, sync }
+        DiskReport { has_space: self.inner.data.space().fullness == Fullness::Ample, sync }
     }
 
     /// Fetches the disk report of another member. Returns `None` if the call fails.
@@ -198,11 +198,11 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_a_report() {
-        let report = DiskReport { takes_data: true, sync: Some(Duration::from_micros(0x0201)) };
+        let report = DiskReport { has_space: true, sync: Some(Duration::from_micros(0x0201)) };
         let record = codec::encode(&[], &report);
         assert_eq!((record[0], &record[5..]), (1, &[1, 1, 2, 0, 0, 0, 0, 0, 0][..]));
         assert_eq!(codec::decode(&[], &record), Ok(report));
-        let unknown = DiskReport { takes_data: false, sync: None };
+        let unknown = DiskReport { has_space: false, sync: None };
         assert_eq!(codec::decode(&[], &codec::encode(&[], &unknown)), Ok(unknown));
     }
 }

@@ -52,7 +52,7 @@ impl Export<'_> {
     }
 
     /// Returns an estimate of the number of rows.
-    pub fn rows_about(&self) -> u64 {
+    pub fn estimated_rows(&self) -> u64 {
         self.view.pairs_about()
     }
 }

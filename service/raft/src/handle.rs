@@ -284,8 +284,8 @@ impl Handle {
     }
 
     /// Returns the progress of the snapshot that this node is receiving or installing.
-    pub fn arriving(&self) -> Option<IncomingBytes> {
-        self.inner.counters.arriving()
+    pub fn incoming_snapshot(&self) -> Option<IncomingBytes> {
+        self.inner.counters.incoming_snapshot()
     }
 
     /// Returns the position up to which this node has applied the log.

@@ -22,7 +22,7 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
 
 impl Handle {
     /// Scans the state periodically, for the life of the node.
-    pub async fn scan_state(self) {
+    pub async fn run_integrity_scan(self) {
         // The scanning thread keeps the database open, so it must stop with this task.
         let stop = CancellationToken::new();
         let _stopped = stop.clone().drop_guard();

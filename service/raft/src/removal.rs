@@ -35,7 +35,7 @@ impl Handle {
     /// Waits until this node is found to be removed. It then serves no clients and never campaigns, but the process
     /// keeps running so that it can report the removal. Probing starts after `silence_max` without contact from a
     /// leader.
-    pub async fn learn_removal(self, peers: PeerPool, silence_max: Duration) {
+    pub async fn detect_removal(self, peers: PeerPool, silence_max: Duration) {
         let started = Instant::now();
         let mut interval = tokio::time::interval(CHECK_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);

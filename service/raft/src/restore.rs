@@ -1,7 +1,7 @@
 //! Bootstraps a cluster from the rows of a backup instead of a log.
 //!
 //! ```text
-//!   rows ─▶ begin_lineage: the state after the first entry ─▶ settle_restored: its node is the only voter ─▶ start
+//!   rows ─▶ begin_lineage: the state after the first entry ─▶ bootstrap_restored: its node is the only voter ─▶ start
 //!             holdfast restore                                  the first start, which knows the addresses
 //! ```
 //!
@@ -56,7 +56,7 @@ pub fn begin_lineage(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
 ///
 /// # Errors
 /// [`StartError`] names the file. The next start tries again.
-pub fn settle_restored(data: &DataDir, member: Member) -> Result<(), StartError> {
+pub fn bootstrap_restored(data: &DataDir, member: Member) -> Result<(), StartError> {
     if data.restored()?.is_none() {
         return Ok(());
     }

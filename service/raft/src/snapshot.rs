@@ -125,7 +125,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         tracing::debug!(bytes = snapshot.size(), "built snapshot");
         let snapshot = stored(snapshot)?;
         // This snapshot makes a partly received older one obsolete, unless that is still arriving for a rebuild.
-        if counters.arriving().is_none() {
+        if counters.incoming_snapshot().is_none() {
             let (store, last) = (Arc::clone(snapshots), snapshot.meta.last_log_id);
             tokio::task::spawn_blocking(move || remove_obsolete_incoming(&store, last))
                 .await

@@ -187,9 +187,9 @@ mod tests {
         let stop = CancellationToken::new();
         let dir = snapshot_receiver.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
         let total = sent.size();
-        assert_eq!(counters.arriving(), Some(IncomingBytes { done: 0, total }));
+        assert_eq!(counters.incoming_snapshot(), Some(IncomingBytes { done: 0, total }));
         snapshot_receiver.advance(7);
-        assert_eq!(counters.arriving(), Some(IncomingBytes { done: 7, total }));
+        assert_eq!(counters.incoming_snapshot(), Some(IncomingBytes { done: 7, total }));
         std::fs::create_dir(&dir).unwrap();
         std::fs::copy(sent.file_path(&sent.files()[0]), dir.join(&files[0].name)).unwrap();
 
@@ -216,16 +216,16 @@ mod tests {
             std::fs::copy(sent.file_path(file), dir.join(&file.name)).unwrap();
         }
         assert!(snapshot_receiver.take_verified().await.is_err(), "a file is missing");
-        assert_eq!(counters.arriving(), None);
+        assert_eq!(counters.incoming_snapshot(), None);
         assert!(snapshot_receiver.take_verified().await.is_err(), "nothing is received");
 
         snapshot_receiver.begin(sent.manifest().clone(), &files, &stop).await.unwrap();
         std::fs::copy(sent.file_path(&sent.files()[0]), dir.join(&files[0].name)).unwrap();
         let (incoming, permit) = snapshot_receiver.take_verified().await.unwrap();
         assert_eq!(incoming.meta(), "meta");
-        assert!(counters.arriving().is_some(), "it is being installed");
+        assert!(counters.incoming_snapshot().is_some(), "it is being installed");
         drop((incoming, permit));
         snapshot_receiver.clear().await;
-        assert_eq!((counters.arriving(), dir.exists()), (None, false));
+        assert_eq!((counters.incoming_snapshot(), dir.exists()), (None, false));
     }
 }

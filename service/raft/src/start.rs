@@ -106,7 +106,7 @@ fn finding_of_load(error: &std::io::Error) -> Finding {
 }
 
 /// A running Raft instance.
-pub struct Started {
+pub struct StartedRaft {
     /// The interface to it.
     pub handle: Handle,
     /// The changes of the state, in order.
@@ -116,7 +116,7 @@ pub struct Started {
     /// Keeps the status up to date, sends the heartbeats and polls the members' levels; ends when Raft stops.
     pub watcher: JoinHandle<()>,
     /// Confirms the leadership for reads; ends with the last [`Handle`].
-    pub rounds: JoinHandle<()>,
+    pub read_index_task: JoinHandle<()>,
 }
 
 fn consensus_config(settings: &RaftConfig) -> Config {
@@ -149,7 +149,7 @@ pub async fn start(
     settings: &RaftConfig,
     pool: PeerPool,
     counters: Arc<RaftCounters>,
-) -> Result<Started, StartError> {
+) -> Result<StartedRaft, StartError> {
     let opened = tokio::task::spawn_blocking({
         let data = Arc::clone(&data);
         move || open(&data)
@@ -208,7 +208,7 @@ pub async fn start(
     let (read_index, requests) = ReadIndexBatcher::new();
     let confirming = raft.clone();
     let (quorum_lost, quorum_lost_watch) = watch::channel(false);
-    let rounds_task = tokio::spawn(read_index::run(requests, async move || {
+    let read_index_task = tokio::spawn(read_index::run(requests, async move || {
         let mut quorum_lost_watch = quorum_lost_watch.clone();
         tokio::select! {
             confirmed = confirm(&confirming) => confirmed,
@@ -229,7 +229,7 @@ pub async fn start(
         read_index,
         quorum_lost,
     });
-    Ok(Started { handle, notices: notice_receiver, snapshots, watcher, rounds: rounds_task })
+    Ok(StartedRaft { handle, notices: notice_receiver, snapshots, watcher, read_index_task })
 }
 
 /// Runs openraft's startup, which replays entries lost in a crash, and discards the notices of the replay. No client

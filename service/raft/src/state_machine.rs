@@ -159,8 +159,8 @@ impl StateMachine {
     /// that is catching up, or by this node for an incoming rebuild. A nearly full disk takes precedence.
     fn defers_snapshot(&self) -> bool {
         let is_worth_it = !self.catch_up_tracker.is_over_budget() && !self.data.space().is_low;
-        let is_needed =
-            self.catch_up_tracker.is_any_catching_up(Instant::now()) || self.counters.arriving().is_some();
+        let is_needed = self.catch_up_tracker.is_any_catching_up(Instant::now())
+            || self.counters.incoming_snapshot().is_some();
         is_worth_it && is_needed && !active(SeededBug::LogDroppedUnderJoin)
     }
 

@@ -153,7 +153,7 @@ impl Manifest {
             stale,
             layout: IDENTITY_RECORD.version,
             level: meta.level.0,
-            rows_about: export.rows_about(),
+            rows_about: export.estimated_rows(),
         })
     }
 

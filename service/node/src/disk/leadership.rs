@@ -68,7 +68,7 @@ type DiskReports = BTreeMap<NodeId, DiskReport>;
 /// Returns the voter to transfer leadership to, with the reason, or `None` if no voter is better.
 /// Compares the leader's fastest second with the slowest second of each other voter.
 fn transfer_target(own: DiskReport, others: &DiskReports, slow: Duration) -> Option<(NodeId, &'static str)> {
-    let why = if !own.takes_data {
+    let why = if !own.has_space {
         "leader's disk is full"
     } else if own.sync.is_some_and(|sync| slow < sync) {
         "leader's disk is slow"
@@ -80,7 +80,7 @@ fn transfer_target(own: DiskReport, others: &DiskReports, slow: Duration) -> Opt
             (Some(own), Some(other)) => other * SPEEDUP_MIN <= own,
             (None, _) | (_, None) => false,
         };
-        other.takes_data && (is_faster || !own.takes_data)
+        other.has_space && (is_faster || !own.has_space)
     };
     let better = others.iter().filter(|(_, other)| is_better(other));
     let best = better.min_by_key(|(node, other)| (other.sync.unwrap_or(Duration::MAX), **node));
@@ -91,9 +91,9 @@ fn transfer_target(own: DiskReport, others: &DiskReports, slow: Duration) -> Opt
 /// leader's own disk. A voter that does not respond counts neither as full nor as having space.
 fn quorum_lacks_space(leader: NodeId, voter_sets: &[BTreeSet<NodeId>], others: &DiskReports) -> bool {
     voter_sets.iter().any(|voters| {
-        let is_full = |voter: &&NodeId| others.get(*voter).is_some_and(|other| !other.takes_data);
+        let is_full = |voter: &&NodeId| others.get(*voter).is_some_and(|other| !other.has_space);
         let has_space =
-            |voter: &&NodeId| **voter == leader || others.get(*voter).is_some_and(|other| other.takes_data);
+            |voter: &&NodeId| **voter == leader || others.get(*voter).is_some_and(|other| other.has_space);
         voters.iter().any(|voter| is_full(&voter))
             && voters.iter().filter(has_space).count() <= voters.len() / 2
     })
@@ -134,11 +134,11 @@ pub(crate) async fn transfer_on_bad_disk(handle: Handle, peers: PeerPool, slow: 
     loop {
         ticks.tick().await;
         let latency = window.record(syncs.take_quickest(PERIOD));
-        handle.note_sync(latency.map(|(_, of_slowest_second)| of_slowest_second));
+        handle.set_sync_latency(latency.map(|(_, of_slowest_second)| of_slowest_second));
         let status = handle.status();
         let Some(leader) = status.leading else {
             received.clear();
-            handle.note_others_full(false);
+            handle.set_others_full(false);
             continue;
         };
         let since = match settled {
@@ -148,7 +148,7 @@ pub(crate) async fn transfer_on_bad_disk(handle: Handle, peers: PeerPool, slow: 
         settled = Some((leader, since));
         let others = poll_voters(&handle, &peers, &status, &mut received).await;
         let full = quorum_lacks_space(status.node, &status.membership.voter_sets, &others);
-        match (handle.note_others_full(full), full) {
+        match (handle.set_others_full(full), full) {
             (false, true) => {
                 tracing::warn!(
                     "too many voters have full disks to form a quorum; rejecting writes that add data"
@@ -193,8 +193,8 @@ mod tests {
         NodeId::new(n).unwrap()
     }
 
-    fn disk(takes_data: bool, sync: Option<Duration>) -> DiskReport {
-        DiskReport { takes_data, sync }
+    fn disk(has_space: bool, sync: Option<Duration>) -> DiskReport {
+        DiskReport { has_space, sync }
     }
 
     #[test]

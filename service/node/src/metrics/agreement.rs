@@ -56,7 +56,7 @@ impl AgreementGauges {
         self.differs.set(i64::from(service.raft.is_withdrawn()));
         let is_disputed = service.raft.consistency_of(service.node_id) == Some(Standing::Disputed);
         self.disputed.set(i64::from(is_disputed));
-        self.counts.set(counters.state_counts());
+        self.counts.set(counters.integrity_scans());
         self.apply_seconds.set(counters.apply_seconds());
         self.hash_seconds.set(counters.hash_seconds());
     }

@@ -36,9 +36,9 @@ impl ArrivalGauges {
     }
 
     pub(super) fn observe(&self, counters: &RaftCounters) {
-        let arriving = counters.arriving();
+        let incoming_snapshot = counters.incoming_snapshot();
         self.resumed.set(counters.snapshots_resumed());
-        self.bytes_done.set(arriving.map_or(0, |bytes| bytes.done));
-        self.bytes_total.set(arriving.map_or(0, |bytes| bytes.total));
+        self.bytes_done.set(incoming_snapshot.map_or(0, |bytes| bytes.done));
+        self.bytes_total.set(incoming_snapshot.map_or(0, |bytes| bytes.total));
     }
 }

@@ -81,7 +81,7 @@ impl Service {
             quorum_ack_ms: status.quorum_ack_ms(),
             snapshot_progress: self
                 .raft
-                .arriving()
+                .incoming_snapshot()
                 .map(|bytes| SnapshotProgress { bytes_done: bytes.done, bytes_total: bytes.total }),
             version: Some(version(SOFTWARE)),
         };
