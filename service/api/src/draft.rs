@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Advice, CWD, FlockOperation, OFlags, RenameFlags};
 use rustix::io::Errno;
 
-/// Why a file is not replaced.
+/// The error message for a target that may not be replaced.
 const ALREADY_EXISTS: &str = "the file already exists; use --force to replace it";
 
 /// A temporary file, `<target>.partial`, that [`keep`](Self::keep) renames to its target. It is deleted if it
@@ -55,7 +55,7 @@ impl Draft {
     /// Any I/O error from the sync or the seek.
     pub fn read_back(&mut self) -> io::Result<&File> {
         self.file.sync_all()?;
-        // A kernel that keeps its own copy all the same is no reason to fail.
+        // Drop the page cache for the file. If the kernel keeps it, that is no reason to fail.
         let _ = rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed);
         self.file.rewind()?;
         Ok(&self.file)
@@ -71,7 +71,7 @@ impl Draft {
             fs::rename(&self.path, &self.target)?;
         } else {
             match rustix::fs::renameat_with(CWD, &self.path, CWD, &self.target, RenameFlags::NOREPLACE) {
-                // Not every file system looks and renames in one step.
+                // Not every file system supports `RENAME_NOREPLACE`.
                 Err(Errno::INVAL | Errno::NOSYS) => {
                     check_target(&self.target, false)?;
                     fs::rename(&self.path, &self.target)?;
@@ -89,7 +89,7 @@ impl Draft {
 impl Drop for Draft {
     fn drop(&mut self) {
         if !self.kept {
-            // What stays is written over by the next one.
+            // If this fails, the next draft overwrites the file.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -110,11 +110,11 @@ fn already_exists(why: &str) -> io::Error {
     io::Error::new(ErrorKind::AlreadyExists, why)
 }
 
-/// An empty file that no other process writes.
+/// Opens an empty file under an exclusive `flock`.
 fn open_exclusive(path: &Path) -> io::Result<File> {
     loop {
         let mut options = OpenOptions::new();
-        // What a link leads to is somebody else's file, and would never be found under this name.
+        // A symbolic link leads to an unrelated file, and would never pass the inode check below.
         options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
         let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -124,7 +124,7 @@ fn open_exclusive(path: &Path) -> io::Result<File> {
             }
             Err(error) => return Err(error.into()),
         }
-        // Whoever had it before may have given it its name meanwhile.
+        // The previous lock holder may have renamed the file in the meantime.
         let is_same_file = fs::symlink_metadata(path)
             .is_ok_and(|now| Some(now.ino()) == file.metadata().ok().map(|own| own.ino()));
         if is_same_file {

@@ -336,14 +336,15 @@ impl ErrorCode {
     #[must_use]
     pub const fn default_retryable(self) -> bool {
         match self {
-            // Passing conditions of the node or of the cluster.
+            // Transient conditions of the node or the cluster.
             Self::QueueFull
             | Self::Overloaded
             | Self::NoLeader
             | Self::ShuttingDown
             | Self::NotBootstrapped
             | Self::RevisionNotReached => true,
-            // Passing conditions of what the request wants; a refused try leaves nothing behind, so its id stays usable.
+            // Transient conditions of the requested resource. A rejected request leaves no record, so its id
+            // stays usable.
             Self::LockHeld
             | Self::LockModeConflict
             | Self::IdempotencyInFlight
@@ -363,7 +364,7 @@ impl ErrorCode {
             | Self::UnsupportedMediaType
             | Self::OutOfRange
             | Self::IdempotencyKeyReused => false,
-            // Somebody has to decide what to do next.
+            // The caller has to decide what to do next.
             Self::NamespaceNotFound
             | Self::SessionNotFound
             | Self::ClaimNotFound
@@ -381,13 +382,13 @@ impl ErrorCode {
             | Self::TokenMismatch
             | Self::MembershipChanged
             | Self::DiskReserve => false,
-            // An id or a revision that is gone stays gone.
+            // An ended id or a compacted revision never comes back.
             Self::WaitTimeout
             | Self::ClaimEnded
             | Self::SessionExpired
             | Self::RevisionCompacted
             | Self::HistoryChanged => false,
-            // Depends on whether the request replays.
+            // Depends on whether the request is idempotent.
             Self::OutcomeUnknown => false,
         }
     }

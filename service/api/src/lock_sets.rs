@@ -28,7 +28,7 @@ pub struct LockSetRequest {
     pub label: Option<String>,
 }
 
-/// serde hands `skip_serializing_if` a reference.
+/// Takes a reference, as `skip_serializing_if` requires.
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature that serde asks for")]
 const fn is_zero(number: &u64) -> bool {
     *number == 0

@@ -1,7 +1,7 @@
 //! Parsing of `--log-level` for the programs of this project.
 
 const LEVELS: [&str; 6] = ["error", "warn", "info", "debug", "trace", "off"];
-/// The crates that log. A filter takes any other single word for a crate too, and then logs nothing.
+/// The crates that log. `tracing` would read any other single word as a crate name too, and then log nothing.
 const CRATES: [&str; 6] = ["holdfast", "openraft", "kube", "hyper", "reqwest", "tower"];
 
 /// The error returned for an unknown level.

@@ -1,7 +1,8 @@
-//! The bodies as JSON schemas (feature `schema`), which the description of the API is made of.
+//! JSON schemas of the bodies (feature `schema`), from which the OpenAPI document is built.
 //!
-//! Most types derive theirs. Here is what does not follow from the shape of a type: those that serde writes as another type,
-//! ids that are texts of a form, and the conditions of a transaction. Bounds are not here: this package does not know them.
+//! Most types derive their schema. This module covers the rest: types that serde converts to another type,
+//! ids that are strings with a pattern, and transaction conditions. Limits are added elsewhere, because this
+//! crate does not know them.
 
 use std::borrow::Cow;
 
@@ -97,7 +98,7 @@ impl PartialSchema for TxnCompare {
     }
 }
 
-/// A condition on a key, without what it is compared with.
+/// Builds the schema of a condition on a key, without its operand.
 fn key_condition(about: &str, targets: &[&str], op: RefOr<Schema>) -> ObjectBuilder {
     let target = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(targets.iter().copied()));
     ObjectBuilder::new()

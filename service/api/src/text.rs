@@ -1,4 +1,4 @@
-//! Reading text files as people and their editors save them, for command-line tools.
+//! Reads text files in the encodings that editors use, for command-line tools.
 //!
 //! The encoding is UTF-8 or UTF-16, with or without a byte order mark. Lines end with LF, CRLF or CR.
 

@@ -1,5 +1,5 @@
-//! Every body of the API, byte for byte. A difference here is a change of the protocol: run with `HOLDFAST_BLESS=1` to
-//! accept it, and say so in the commit.
+//! Golden files of every API body, byte for byte. A difference is a protocol change: run with
+//! `HOLDFAST_BLESS=1` to accept it, and say so in the commit message.
 
 use std::{collections::BTreeMap, fmt::Debug, fs, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! Every process that a command starts, in whatever process group or session.
+//! Tracks every process that a command starts, in any process group or session.
 //!
 //! A process that adopts its descendants (`PR_SET_CHILD_SUBREAPER`) inherits their orphans, so the whole tree stays below it
 //! in `/proc`, where it can be found and signalled.
@@ -54,12 +54,12 @@ impl Descendants {
     /// Sends a signal to the leader's process group.
     pub(crate) fn signal_group(&self, signal: Signal) {
         if let Some(leader) = self.leader {
-            // This fails if the group is empty or belongs to another user, and neither can be helped.
+            // This fails if the group is empty or belongs to another user, and neither can be fixed here.
             let _: rustix::io::Result<()> = kill_process_group(leader, signal);
         }
     }
 
-    /// Sends a signal to each of them, once.
+    /// Sends a signal to each descendant, once.
     pub(crate) fn signal(&self, signal: Signal) {
         // The group goes first: that takes no scan, and no fork can escape it.
         self.signal_group(signal);

@@ -1,4 +1,4 @@
-//! `holdfast elect`: run a command while this process leads an election, and see who leads one.
+//! `holdfast elect`: runs a command while this process is the leader of an election, and shows the leader.
 
 use std::process::ExitCode;
 
@@ -93,7 +93,7 @@ enum Command {
 /// Runs the command.
 ///
 /// # Errors
-/// [`Fatal`] says what failed, where, and what to do.
+/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: ElectArgs, target: &Target) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Run(args) => lock_run::run(args, ShareArgs::default(), ContestKind::Election, target).await,
@@ -133,7 +133,7 @@ async fn leader(target: &Target, name: &str) -> Result<(), Fatal> {
     Err(target.refused(ExitReason::NotFound, &operation(target, name), &why, advice))
 }
 
-/// A published value for people.
+/// Formats a published value for display.
 fn printable_value(published: &Published) -> String {
     match std::str::from_utf8(&published.value) {
         Ok(text) => printable(text),
@@ -157,7 +157,7 @@ fn operation(target: &Target, name: &str) -> String {
     format!("get the leader of election {name} in namespace {}", target.namespace)
 }
 
-/// The election, as it is at this revision or later.
+/// Reads the election at `min_revision` or later.
 async fn read_election(
     target: &Target,
     name: &str,
@@ -167,7 +167,7 @@ async fn read_election(
     Ok(target.client().get_election(&target.namespace, name, &query).await?.value)
 }
 
-/// Prints who leads whenever that has changed, until this process is told to stop.
+/// Prints the leader on every change, until a stop signal arrives.
 async fn follow(target: &Target, name: &str) -> Result<(), Fatal> {
     let query = EventsQuery { initial: Some(Initial::State), ..EventsQuery::default() };
     let mut watch = target.client().watch_election(&target.namespace, name, &query);
@@ -199,7 +199,7 @@ async fn follow(target: &Target, name: &str) -> Result<(), Fatal> {
     }
 }
 
-/// The election after the next event: an event names claims, and people want to see labels.
+/// Waits for the next event and reads the election, because events have claim ids but no labels.
 async fn next_view(
     target: &Target,
     name: &str,
@@ -216,7 +216,7 @@ async fn next_view(
     loop {
         match read_election(target, name, Some(revision)).await {
             Ok(view) => return Ok(view),
-            // The watch goes on through a time without a majority, and so does this.
+            // The watch outlasts a loss of quorum, so this read retries too.
             Err(error) if error.is_retryable() => {}
             Err(error) => return Err(target.failed(&operation(target, name), &error)),
         }

@@ -1,4 +1,4 @@
-//! The one place that says what a failed call means: its exit code, and what to do about it.
+//! Maps a failed call to an exit code, a description and advice.
 
 use std::error::Error;
 
@@ -7,7 +7,7 @@ use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode, Problem, duration};
 use holdfast_runtime::exit::ExitReason;
 
-/// The exit codes of client commands, for the help.
+/// Returns the help text that lists the exit codes of client commands.
 pub fn exit_codes() -> String {
     let mut text = "Exit codes:\n  0  success\n".to_owned();
     for exit_reason in ExitReason::OF_CLIENT_COMMANDS {
@@ -21,7 +21,7 @@ pub fn exit_codes() -> String {
     text
 }
 
-/// What an exit code tells a script. Only client commands end in these ways.
+/// Returns the meaning of an exit code, or an empty string for one that client commands do not use.
 const fn meaning(exit_reason: ExitReason) -> &'static str {
     match exit_reason {
         ExitReason::Refused => {
@@ -47,13 +47,13 @@ const fn meaning(exit_reason: ExitReason) -> &'static str {
     }
 }
 
-/// How a client command ends after this.
+/// Returns the exit reason for a failed call.
 pub fn exit_reason(error: &ClientError) -> ExitReason {
     match error {
         ClientError::Problem(problem) => {
             problem.known_code().map_or_else(|| exit_reason_of_status(problem.status()), exit_reason_of)
         }
-        // What answers is not this service, so the service was not reached.
+        // A foreign response means that Holdfast was not reached.
         ClientError::OutcomeUnknown { .. }
         | ClientError::Unreachable { .. }
         | ClientError::Protocol { .. } => ExitReason::Unavailable,
@@ -73,7 +73,7 @@ const fn exit_reason_of_status(status: u16) -> ExitReason {
     }
 }
 
-/// How a client command ends that was refused with this code.
+/// Returns the exit reason for an error code.
 const fn exit_reason_of(code: ErrorCode) -> ExitReason {
     match code {
         ErrorCode::InvalidJson
@@ -115,7 +115,7 @@ const fn exit_reason_of(code: ErrorCode) -> ExitReason {
         | ErrorCode::RevisionNotReached
         | ErrorCode::OutcomeUnknown
         | ErrorCode::DiskReserve => ExitReason::Unavailable,
-        // A revision that cannot be read is not an absent key: a script must be able to tell the two apart.
+        // Scripts must be able to distinguish an unreadable revision from a missing key.
         ErrorCode::FutureRevision
         | ErrorCode::RevisionCompacted
         | ErrorCode::HistoryChanged
@@ -126,7 +126,7 @@ const fn exit_reason_of(code: ErrorCode) -> ExitReason {
     }
 }
 
-/// What happened, with what the service told beside its message.
+/// Describes the error, including the details that the server sent with its message.
 pub fn describe(error: &ClientError) -> String {
     let mut text = error.to_string();
     match error {
@@ -153,7 +153,7 @@ pub(crate) fn describe_attempt(attempt: &AttemptError) -> String {
     }
 }
 
-/// What is at the bottom of a failed attempt, such as "Connection refused".
+/// Returns the root cause of a failed attempt, such as "Connection refused".
 fn root_cause(attempt: &AttemptError) -> Option<String> {
     // The attempt's own source is part of its message.
     let mut cause = attempt.source()?.source()?;
@@ -163,7 +163,7 @@ fn root_cause(attempt: &AttemptError) -> Option<String> {
     Some(cause.to_string())
 }
 
-/// Who holds the lock that was asked for.
+/// Lists the holders of the requested lock.
 fn holders(problem: &Problem) -> String {
     let mut text = String::new();
     for holder in problem.holders.iter().flatten() {
@@ -177,7 +177,7 @@ fn holders(problem: &Problem) -> String {
     text
 }
 
-/// What to do about it, where there is more to say than the message does.
+/// Returns advice, if there is any beyond the error message.
 pub fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
         ClientError::Problem(problem) => problem.known_code().map_or(

@@ -44,7 +44,7 @@ pub(crate) async fn run(cluster: &Cluster, format: Format) -> Result<(), Fatal> 
     outcome.and(printed)
 }
 
-/// Lists what is wrong with a cluster that has a quorum.
+/// Lists the problems of a cluster that has a quorum.
 async fn problems(cluster: &Cluster) -> Result<Vec<String>, Fatal> {
     // A node's status can be seconds out of date, but a linearizable read needs a quorum now.
     let (client, namespace) = (cluster.status_client(), NamespaceName::default_namespace());

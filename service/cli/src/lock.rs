@@ -1,4 +1,4 @@
-//! `holdfast lock`: run a command under a lock, see who holds one and who waits, and take one away from its holder.
+//! `holdfast lock`: runs a command under a lock, shows holders and waiters, and force-releases a lock.
 
 use std::process::ExitCode;
 
@@ -125,7 +125,7 @@ enum Command {
 /// Runs the command.
 ///
 /// # Errors
-/// [`Fatal`] says what failed, where, and what to do.
+/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: LockArgs, target: &Target) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Run { args, share } => return lock_run::run(args, share, ContestKind::Lock, target).await,
@@ -167,7 +167,7 @@ fn row(lock: &LockView) -> Vec<String> {
     ]
 }
 
-/// How many wait, as far as the list tells.
+/// Formats the number of waiters, with a `+` if the list may be truncated.
 fn queue_length(lock: &LockView) -> String {
     let more = if lock.queue.len() < QUEUE_SHOWN_IN_LIST_MAX { "" } else { "+" };
     format!("{}{more}", lock.queue.len())
@@ -181,7 +181,7 @@ async fn get(target: &Target, name: &str) -> Result<(), Fatal> {
     output::answer(target.output, &view, show)
 }
 
-/// How a claim shares its lock.
+/// Formats the mode of a claim, with its permits.
 fn mode(mode: ClaimMode, permits: Option<u32>) -> String {
     match permits {
         Some(permits) => format!("{permits} {mode}"),

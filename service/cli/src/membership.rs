@@ -1,4 +1,5 @@
-//! A cluster as the command line works with it: over the client alone, with errors that a person can act on.
+//! Cluster status and membership operations for the commands, using only the REST API, with actionable
+//! errors.
 
 mod address;
 
@@ -15,36 +16,36 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::target::Endpoints;
 
-/// How long a look may take before it is given up.
+/// The default timeout of a status request.
 const STATUS_DEADLINE: Duration = Duration::from_secs(5);
-/// How long the leader itself is asked; without its view there is still that of the node that answered.
+/// The timeout for the leader's view. Without it, the view of the responding node is used.
 const LEADER_DEADLINE: Duration = Duration::from_secs(2);
-/// How long the joining node is asked how far it is; it may just restart.
+/// The timeout for a joining node's progress. The node may be restarting.
 const PROGRESS_DEADLINE: Duration = Duration::from_secs(1);
-/// Pause between two looks at a node that is catching up.
+/// The interval between checks of a node that is catching up.
 const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long nothing may change while a node joins.
+/// The time without progress after which a join fails.
 const JOIN_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a joining node is to become.
+/// The role that a joining node should reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
-    /// A member that copies the log.
+    /// A member that replicates the log and can be promoted.
     Learner,
     /// A member that votes.
     Voter,
-    /// A member that copies the log and never votes.
+    /// A member that replicates the log and never votes.
     Observer,
 }
 
-/// How far a node is that joins.
+/// The progress of a joining node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joining {
     name: String,
     is_member: bool,
-    /// The snapshot that it receives or installs.
+    /// The snapshot that the node is receiving or installing.
     pub snapshot: Option<SnapshotProgress>,
-    /// How many entries of the log it has still to copy, if the leader said.
+    /// The number of log entries that the node lacks, if the leader reported it.
     pub lag: Option<u64>,
 }
 
@@ -65,7 +66,7 @@ impl fmt::Display for Joining {
                 if bytes_total <= bytes_done {
                     return write!(f, "{name}: learner, installing a snapshot of {mb} MB");
                 }
-                // Where each text is a line of its own, ten are enough.
+                // Steps of 10 %, because each change is a new line when standard error is not a terminal.
                 let tens = 10 * bytes_done / bytes_total;
                 write!(f, "{name}: learner, received {} % of a snapshot of {mb} MB", 10 * tens)
             }
@@ -75,14 +76,14 @@ impl fmt::Display for Joining {
     }
 }
 
-/// A cluster behind some endpoints.
+/// A client for the status and membership of a cluster.
 #[derive(Debug)]
 pub struct Cluster {
     endpoints: Endpoints,
 }
 
 impl Cluster {
-    /// The cluster behind these endpoints; nothing is sent yet.
+    /// Creates a client for these endpoints without sending a request.
     ///
     /// # Errors
     /// As [`Endpoints::at`].
@@ -90,12 +91,12 @@ impl Cluster {
         Endpoints::at(endpoints).map(Self::behind)
     }
 
-    /// The cluster behind these endpoints.
+    /// Wraps existing endpoints.
     pub(crate) const fn behind(endpoints: Endpoints) -> Self {
         Self { endpoints }
     }
 
-    /// The client, for calls of which there is no more to say.
+    /// Returns the underlying client.
     pub const fn client(&self) -> &Client {
         self.endpoints.client()
     }
@@ -115,16 +116,17 @@ impl Cluster {
         self.endpoints.refused(exit_reason, what, why, advice)
     }
 
-    /// The cluster as the endpoint that answers sees it.
+    /// Returns the cluster status as seen by the endpoint that responds.
     ///
     /// # Errors
-    /// [`Fatal`] when none answers.
+    /// [`Fatal`] if no endpoint responds.
     pub async fn view(&self) -> Result<ClusterView, Fatal> {
         let response = self.status_client().cluster().await;
         Ok(response.map_err(|error| self.failed("get the cluster status", &error))?.value)
     }
 
-    /// The same, with the members as the leader sees them if it can be asked: only it knows how they do.
+    /// Returns the cluster status with the leader's view of the members, if the leader is reachable. Only the
+    /// leader knows their health.
     ///
     /// # Errors
     /// As [`Cluster::view`].
@@ -139,7 +141,7 @@ impl Cluster {
         Ok(view)
     }
 
-    /// The membership that a change starts from, as the server compares it.
+    /// Returns the cluster status and the membership log id that a change must expect.
     ///
     /// # Errors
     /// [`Fatal`] when there is no cluster yet.
@@ -157,10 +159,10 @@ impl Cluster {
         }
     }
 
-    /// The member that a person names, by id or by a name that only one member has.
+    /// Finds a member by its id, or by a name that is unique.
     ///
     /// # Errors
-    /// [`Fatal`] lists the members when none or several fit.
+    /// [`Fatal`] with a list of the members if none or several match.
     pub fn member<'a>(
         &self,
         view: &'a ClusterView,
@@ -191,17 +193,17 @@ impl Cluster {
         }
     }
 
-    /// The snapshot that the node behind these endpoints receives, if it says so.
+    /// Returns the progress of the snapshot that this node is receiving, if it reports one.
     async fn incoming_snapshot(&self) -> Option<SnapshotProgress> {
         let view = self.client().with_deadline(PROGRESS_DEADLINE).cluster().await;
         view.ok()?.value.snapshot_progress
     }
 
-    /// Makes a node a member, step by step, and tells how far it is. A node that is one already stays one. `joining` is that
-    /// node alone, as it can be reached from here.
+    /// Adds a node and promotes it as far as `goal`, reporting progress. An existing member stays a member.
+    /// `joining` addresses that node alone, at a URL that is reachable from here.
     ///
     /// # Errors
-    /// [`Fatal`] when a step is refused for good, or when nothing changes for long.
+    /// [`Fatal`] if a step is rejected permanently, or the join stalls.
     pub async fn join(
         &self,
         joining: &Self,
@@ -239,7 +241,7 @@ impl Cluster {
                     let request = PromoteRequest { expected_membership_log_id: expected.clone() };
                     Some(self.client().promote_member(node.id, &request).await)
                 }
-                // A change that is half done finishes by itself.
+                // A joint configuration completes by itself.
                 Some(_) => Some(Err(change_in_flight())),
                 None => Some(self.client().add_member(&join_request(node, goal, expected.clone())).await),
             };
@@ -265,7 +267,7 @@ impl Cluster {
     }
 }
 
-/// The leader's own view, if it is another node than the one that answered and can be reached from here.
+/// Returns the leader's view, if the leader is not the responding node and is reachable from here.
 async fn leader_view(view: &ClusterView) -> Option<ClusterView> {
     let leader = view.leader.filter(|leader| *leader != view.node_id)?;
     let member = view.members.iter().find(|member| member.id == leader)?;
@@ -289,7 +291,7 @@ fn join_request(node: &NodeView, goal: Goal, expected_membership_log_id: String)
     }
 }
 
-/// Whether another look may find the step done or possible.
+/// Returns whether the step may turn out to be done or possible after the status is read again.
 fn is_transient(error: &ClientError) -> bool {
     let passing = [ErrorCode::ChangeInFlight, ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged];
     error.code().is_some_and(|code| passing.contains(&code))

@@ -1,4 +1,4 @@
-//! `holdfast namespace`: the name spaces that locks and keys live in.
+//! `holdfast namespace`: manages the namespaces that contain locks and keys.
 
 use clap::{Args, Subcommand};
 use holdfast_api::namespaces::{NamespaceList, NamespaceView};
@@ -55,7 +55,7 @@ enum Command {
 /// Runs the command.
 ///
 /// # Errors
-/// [`Fatal`] says what failed, where, and what to do.
+/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: NamespaceArgs, target: &Target) -> Result<(), Fatal> {
     match args.command {
         Command::List { prefix } => list(target, prefix).await,

@@ -1,7 +1,7 @@
-//! What commands print: the only place that writes to standard output and standard error.
+//! Command output. Only this module writes to standard output and standard error.
 //!
-//! Data goes to standard output, everything else to standard error. Standard output that cannot take the data is an
-//! error, such as a full disk; a reader that has gone away (`holdfast … | head`) ends the command without a complaint.
+//! Data goes to standard output, and everything else to standard error. A failed write to standard output,
+//! such as on a full disk, is an error. A closed pipe (`holdfast … | head`) ends the command silently.
 
 use std::io::{ErrorKind, IsTerminal, Stdin, Write};
 
@@ -24,7 +24,7 @@ pub enum Format {
 /// Prints bytes as they are.
 ///
 /// # Errors
-/// [`Fatal`] when standard output does not take them.
+/// [`Fatal`] if the write fails.
 pub fn bytes(bytes: &[u8]) -> Result<(), Fatal> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| {
@@ -44,7 +44,7 @@ pub fn line(text: &str) -> Result<(), Fatal> {
     bytes(format!("{text}\n").as_bytes())
 }
 
-/// Prints a command's one answer: for people as `table` does it, or as a document.
+/// Prints the result of a command: with `table` in the table format, and otherwise as JSON or YAML.
 ///
 /// # Errors
 /// As [`bytes()`].
@@ -60,7 +60,7 @@ pub fn answer<T: Serialize>(
     }
 }
 
-/// Tells people that something is done which the API answers with nothing.
+/// Confirms an operation whose response has no body. Prints nothing in JSON or YAML.
 ///
 /// # Errors
 /// As [`bytes()`].
@@ -71,8 +71,7 @@ pub fn done(format: Format, text: &str) -> Result<(), Fatal> {
     }
 }
 
-/// Prints one of many answers that come one after the other: a line for people, a line of JSON, or a YAML document that
-/// its `---` separates from the one before.
+/// Prints one event of a stream: a line of text, a line of JSON, or a YAML document that starts with `---`.
 ///
 /// # Errors
 /// As [`bytes()`].
@@ -116,6 +115,6 @@ pub(crate) fn warning(text: &str) {
 
 /// Prints to standard error.
 pub fn complaint(text: &str) {
-    // There is nobody left to tell when standard error is closed.
+    // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }

@@ -1,4 +1,4 @@
-//! Lists in one piece: the API gives them page by page.
+//! Collects all pages of a list.
 
 use holdfast_api::config::{ConfigItem, ConfigList};
 use holdfast_api::locks::{LockList, LockView};
@@ -11,10 +11,10 @@ use crate::names;
 
 /// One page of a list.
 pub(crate) trait ListPage {
-    /// What is listed.
+    /// The type of the items.
     type Item;
 
-    /// The page's items and where the next page begins.
+    /// Returns the page's items and the cursor of the next page.
     fn parts(&mut self) -> (&mut Vec<Self::Item>, &mut Option<String>);
 }
 
@@ -50,7 +50,7 @@ impl ListPage for SessionList {
     }
 }
 
-/// All pages as one, with the revision of the first: no item is older than that.
+/// Merges all pages. The result has the revision of the first page, so no item is older than that.
 ///
 /// # Errors
 /// As `fetch`.

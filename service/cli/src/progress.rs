@@ -1,5 +1,5 @@
-//! How far something is that takes long: on standard error, in one line that changes on a terminal, and in one line for
-//! each change elsewhere.
+//! Progress of long operations, on standard error: one updating line on a terminal, and one line per change
+//! elsewhere.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -8,34 +8,34 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
 use crate::output;
 
-/// How often the line moves, so that people see that the program lives.
+/// The interval of the spinner, which shows that the program is running.
 const TICK_PERIOD: Duration = Duration::from_millis(120);
-/// A line of words.
+/// The template of a line without a bar.
 const TEXT_TEMPLATE: &str = "{spinner} {msg}";
-/// A line of words after a bar.
+/// The template of a line with a bar.
 const BAR_TEMPLATE: &str = "{spinner} [{bar:30}] {msg}";
 
-/// Something that goes on. Dropping it takes its line off the terminal.
+/// A progress line. Dropping it clears the line from the terminal.
 #[derive(Debug)]
 pub struct Progress {
     line: ProgressBar,
     text: String,
-    /// The most that was ever left to do; the bar is full when nothing is.
+    /// The largest remaining amount seen so far. The bar is full when nothing remains.
     total: u64,
 }
 
 impl Progress {
-    /// Begins; nothing is shown before the first word.
+    /// Creates a line that stays hidden until the first update.
     pub fn start() -> Self {
         Self { line: ProgressBar::new_spinner(), text: String::new(), total: 0 }
     }
 
-    /// Begins, if people look: in a script's output it would be noise.
+    /// Creates a line only if standard error is a terminal. In a script's output it would be noise.
     pub(crate) fn on_terminal() -> Option<Self> {
         std::io::stderr().is_terminal().then(Self::start)
     }
 
-    /// Says how far it is, with a bar if it is known how much is left to do. The same again changes nothing.
+    /// Updates the text, and the bar if the remaining amount is known. Does nothing if the text is unchanged.
     pub fn tell(&mut self, text: &str, left: Option<u64>) {
         if self.text == text {
             return;
@@ -47,7 +47,7 @@ impl Progress {
         self.show(text);
     }
 
-    /// The same when all is known that there is to do. The bar moves on while the words stay the same.
+    /// Updates the text and the bar for a known total. The bar advances even if the text is unchanged.
     pub(crate) fn tell_share(&mut self, text: &str, done: u64, total: u64) {
         self.fill_bar(done, total);
         if self.text != text {
@@ -78,7 +78,7 @@ impl Drop for Progress {
     }
 }
 
-/// How many bytes have passed, for people only. It is told much more often than it shows.
+/// A byte counter that is shown only on a terminal. Updates are rate-limited.
 #[derive(Debug)]
 pub struct BytesPassed {
     progress: Option<Progress>,
@@ -86,12 +86,12 @@ pub struct BytesPassed {
 }
 
 impl BytesPassed {
-    /// Begins.
+    /// Creates the counter.
     pub fn start() -> Self {
         Self { progress: Progress::on_terminal(), shown_at: None }
     }
 
-    /// So many bytes have passed; `doing` says of what, and `left` how much there is still to do, in any unit.
+    /// Updates the count. `doing` names the operation, and `left` is the remaining work in any unit.
     pub fn tell(&mut self, doing: &str, bytes: u64, left: Option<u64>) {
         let Some(progress) = &mut self.progress else { return };
         if self.shown_at.is_none_or(|at| TICK_PERIOD <= at.elapsed()) {

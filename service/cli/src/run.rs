@@ -15,25 +15,26 @@ pub fn runtime() -> Result<Runtime, Fatal> {
     })
 }
 
-/// The exit code of a command that has ended. One that has more to say than "done" gives a code itself.
+/// Converts the result of a command to an exit code. A command with several successful results returns its
+/// own code.
 pub fn finish<T: Termination>(outcome: Result<T, Fatal>) -> ExitCode {
     outcome.map_or_else(|fatal| explain(&fatal), T::report)
 }
 
-/// Runs a command that asks a cluster.
+/// Runs a command that is a client of a cluster.
 pub fn ask<T: Termination>(
     globals: GlobalArgs,
     command: impl AsyncFnOnce(Target) -> Result<T, Fatal>,
 ) -> ExitCode {
     finish(runtime().and_then(|runtime| {
         let outcome = Target::of(globals).and_then(|target| runtime.block_on(Box::pin(command(target))));
-        // Nothing that is left of it is worth waiting for, and a read of the terminal would never end.
+        // No remaining task is worth waiting for, and a read from the terminal would block forever.
         runtime.shutdown_background();
         outcome
     }))
 }
 
-/// Says to the person at the terminal why a command failed.
+/// Prints the error and returns its exit code.
 fn explain(fatal: &Fatal) -> ExitCode {
     if fatal.exit != ExitReason::ReaderGone {
         output::complaint(&format!("error: {fatal}"));

@@ -1,4 +1,4 @@
-//! `holdfast session`: who lives, what it owns, and how to end it.
+//! `holdfast session`: lists sessions, shows their claims, and ends them.
 
 use clap::{Args, Subcommand};
 use holdfast_api::query::ReadQuery;
@@ -64,7 +64,7 @@ enum Command {
 /// Runs the command.
 ///
 /// # Errors
-/// [`Fatal`] says what failed, where, and what to do.
+/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: SessionArgs, target: &Target) -> Result<(), Fatal> {
     match args.command {
         Command::List { prefix } => list(target, prefix).await,

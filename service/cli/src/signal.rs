@@ -3,8 +3,8 @@
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The signals to stop: Ctrl-C, or SIGTERM as Kubernetes sends it. From its making on, a signal no longer kills the
-/// process but waits to be asked for.
+/// A handler for Ctrl-C and for SIGTERM, which Kubernetes sends. Once it is installed, these signals do not
+/// kill the process and are delivered through `received`.
 pub struct StopSignal {
     terminate: Signal,
     interrupt: Signal,
@@ -25,7 +25,7 @@ impl StopSignal {
         })
     }
 
-    /// Waits until one has come.
+    /// Waits for a stop signal.
     pub async fn received(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}

@@ -1,4 +1,4 @@
-//! What a client command works on: the flags that all of them share, and failures that a person can act on.
+//! The flags that all client commands share, the client built from them, and actionable error messages.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,11 +13,12 @@ use crate::failure;
 use crate::output::Format;
 use crate::warnings::ClientWarnings;
 
-/// How long a call is tried: several elections fit in, and a person still waits for the answer.
+/// The default timeout of a call: long enough for several elections, and short enough for interactive use.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
 /// Below this timeout, the client's default attempt timeout leaves no time for a second attempt.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The variable that may hold an admin token itself. There is no flag for that: everybody on a machine sees the flags.
+/// The variable that holds an admin token. There is no flag for it, because every local user can see a
+/// process's arguments.
 const TOKEN_ENV: &str = "HOLDFAST_TOKEN";
 
 /// The flags that all client commands share, accepted before and after the command's name.
@@ -68,7 +69,7 @@ pub struct GlobalArgs {
     token_file: Option<PathBuf>,
 }
 
-/// A cluster behind some endpoints.
+/// A client with its endpoints, admin token and retry settings.
 #[derive(Debug)]
 pub struct Endpoints {
     client: Client,
@@ -90,15 +91,15 @@ pub struct Retries {
 }
 
 impl Endpoints {
-    /// Nothing is sent yet.
+    /// Creates a client with default settings, without sending a request.
     ///
     /// # Errors
-    /// [`Fatal`] names the endpoint that is none.
+    /// [`Fatal`] if an endpoint is malformed.
     pub fn at(endpoints: &[String]) -> Result<Self, Fatal> {
         Self::asked(endpoints, None, Retries::default())
     }
 
-    /// The same, shown an admin token if there is one.
+    /// Creates a client with an optional admin token and these retry settings.
     ///
     /// # Errors
     /// As [`Endpoints::at`].
@@ -132,7 +133,7 @@ impl Endpoints {
         Self::asked(&[url.to_owned()], self.token.as_deref(), retries)
     }
 
-    /// The client.
+    /// Returns the client.
     pub const fn client(&self) -> &Client {
         &self.client
     }
@@ -142,14 +143,15 @@ impl Endpoints {
         limited(&self.base, self.retries.timeout.unwrap_or(timeout), self.count)
     }
 
-    /// Why a call failed: what was tried, where, and what to do. `what` follows "cannot", as in "get lock x".
+    /// Describes a failed call with its operation, endpoints and advice. `what` follows "cannot", as in "get
+    /// lock x".
     pub fn failed(&self, what: &str, error: &ClientError) -> Fatal {
         let reason = format!("cannot {what}: {}\n  tried: {}", failure::describe(error), self.listed);
         let advice = failure::advice(error).map(|advice| format!("\n  next:  {advice}")).unwrap_or_default();
         Fatal::new(failure::exit_reason(error), reason + &advice)
     }
 
-    /// A refusal that needs no request.
+    /// Describes an error that the command detected itself, in the same form.
     pub fn refused(&self, exit_reason: ExitReason, what: &str, why: &str, advice: &str) -> Fatal {
         Fatal::new(exit_reason, format!("cannot {what}: {why}\n  tried: {}\n  next:  {advice}", self.listed))
     }
@@ -173,21 +175,21 @@ fn parse_timeout(text: &str) -> Result<Duration, Fatal> {
     ))
 }
 
-/// What a client command works on.
+/// The cluster, namespace and output format of a client command.
 #[derive(Debug)]
 pub struct Target {
     endpoints: Endpoints,
     /// The namespace of the locks, elections and keys.
     pub namespace: String,
-    /// How the answer looks.
+    /// The output format.
     pub output: Format,
 }
 
 impl Target {
-    /// What the flags name; nothing is sent yet.
+    /// Builds the target from the flags, without sending a request.
     ///
     /// # Errors
-    /// [`Fatal`] names the endpoint that is none, or the file without a token.
+    /// [`Fatal`] if an endpoint or the timeout is malformed, or the token cannot be read.
     pub fn of(globals: GlobalArgs) -> Result<Self, Fatal> {
         let GlobalArgs { endpoint, namespace, output, timeout, token_file } = globals;
         let timeout = timeout.filter(|text| !text.is_empty()).as_deref().map(parse_timeout).transpose()?;
@@ -210,17 +212,17 @@ impl Target {
         self.endpoints.count
     }
 
-    /// The endpoints as the flag has them.
+    /// Returns the endpoints in the format of `--endpoint`.
     pub(crate) fn endpoint_list(&self) -> String {
         self.endpoints.listed.replace(", ", ",")
     }
 
-    /// The cluster alone.
+    /// Returns the endpoints, without the namespace and output format.
     pub(crate) fn into_endpoints(self) -> Endpoints {
         self.endpoints
     }
 
-    /// The client.
+    /// Returns the client.
     pub const fn client(&self) -> &Client {
         self.endpoints.client()
     }
@@ -236,8 +238,8 @@ impl Target {
         self.endpoints.retries.clone()
     }
 
-    /// Stops the warnings about failed attempts. While a command runs under a lock, standard error belongs to
-    /// it, and a keepalive must never block on a full pipe.
+    /// Stops the client's warnings. While a command runs under a lock, standard error belongs to it, and a
+    /// keepalive must never block on a full pipe.
     pub(crate) fn mute_retry_warnings(&self) {
         if let Some(warnings) = &self.endpoints.retries.warnings {
             warnings.mute();
@@ -249,7 +251,7 @@ impl Target {
         self.endpoints.failed(what, error)
     }
 
-    /// Why a watch cannot go on.
+    /// Describes a failed watch.
     pub(crate) fn watch_failed(&self, what: &str, error: WatchError) -> Fatal {
         match error {
             WatchError::Compacted(problem)
@@ -266,7 +268,7 @@ impl Target {
     }
 }
 
-/// The token that a client shows of a file that may be the nodes' own: the first, as with keys.
+/// Reads the first token of a file. The file may be the nodes' own, with several entries.
 fn first_token(path: &Path) -> Result<String, Fatal> {
     let unusable =
         |why: String| Fatal::new(ExitReason::Usage, format!("--token-file {}: {why}", path.display()));

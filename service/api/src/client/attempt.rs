@@ -1,4 +1,4 @@
-//! One request on the wire, and what its answer allows to conclude.
+//! A single HTTP attempt, and the classification of its failure.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::{
     error::{Applied, ErrorCode, Problem},
 };
 
-/// The largest answer that is read. The service's pages and values are far smaller; this bounds what anything else that
-/// listens there can make the client hold.
+/// The largest response that is read. The server's pages and values are far smaller; this bounds the memory
+/// that a foreign service at the endpoint can make the client use.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// A request as it goes out, the same at every attempt.
+/// An HTTP request, which is reused for every attempt.
 #[derive(Debug, Clone)]
 pub(crate) struct WireRequest {
     pub(crate) method: Method,
@@ -35,7 +35,7 @@ impl WireRequest {
     }
 }
 
-/// A success as it came in.
+/// An HTTP response with its complete body.
 #[derive(Debug)]
 pub(crate) struct WireResponse {
     pub(crate) status: u16,
@@ -43,29 +43,29 @@ pub(crate) struct WireResponse {
     pub(crate) body: Bytes,
 }
 
-/// What a failed attempt allows to conclude about the call.
+/// A failed attempt, classified by its meaning for the call.
 #[derive(Debug)]
 pub(crate) enum FailedAttempt {
-    /// It failed, and trying again would not change that.
+    /// The call has failed and is not retried.
     Final(ClientError),
-    /// This attempt certainly had no effect; another one may succeed.
+    /// The attempt was definitely not applied, and a retry may succeed.
     NotApplied { error: AttemptError, retry_after: Option<Duration>, retry_target: RetryTarget },
-    /// This attempt may have had its effect.
+    /// The attempt may have been applied.
     Uncertain { error: AttemptError, retry_after: Option<Duration>, replays: bool },
 }
 
-/// Where the next attempt goes.
+/// The destination of the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetryTarget {
     SameEndpoint,
     OtherEndpoint,
-    /// The other endpoint need not be spared: the condition is this node's alone.
+    /// No backoff is needed, because the failure concerns only this node.
     OtherEndpointImmediately,
     /// The node closed the connection because it cannot serve. Even the same endpoint may lead to another node.
     NewConnection,
 }
 
-/// Sends the request once. Never longer than `timeout`.
+/// Sends the request once, and waits at most `timeout` for the whole response.
 pub(crate) async fn attempt(
     http: &reqwest::Client,
     url: Url,
@@ -79,10 +79,11 @@ pub(crate) async fn attempt(
     read_response(send(builder).await?).await
 }
 
-/// Asks for a stream once. `timeout` is for the head of a success, which has no end, and for all of any other answer.
+/// Requests a stream once. `timeout` covers the head of a successful response, whose body is endless, and the
+/// whole of any other response.
 ///
 /// # Errors
-/// What an answer without a stream allows to conclude.
+/// [`FailedAttempt`] if the response is not a stream.
 pub(crate) async fn open(
     http: &reqwest::Client,
     url: Url,
@@ -121,7 +122,7 @@ async fn send(builder: reqwest::RequestBuilder) -> Result<reqwest::Response, Fai
 async fn read_response(response: reqwest::Response) -> Result<WireResponse, FailedAttempt> {
     let status = response.status().as_u16();
     let headers = response.headers().clone();
-    // Without its body a success cannot be told from another: the token or the revision is in it.
+    // A success without its body is an unknown outcome, because the token or revision is in the body.
     let body = read_body(response).await.map_err(uncertain)?;
     let response = WireResponse { status, headers, body };
     if matches!(status, 200..300 | 304) { Ok(response) } else { Err(classify(&response)) }
@@ -142,7 +143,8 @@ async fn read_body(mut response: reqwest::Response) -> Result<Bytes, AttemptErro
     Ok(body.freeze())
 }
 
-/// The status law, read from the client's side.
+/// Classifies an error response by its status and by the `applied` and `retryable` fields. An unknown code is
+/// retried only if the server calls it retryable.
 fn classify(response: &WireResponse) -> FailedAttempt {
     let status = response.status;
     let problem = ResponseDecoder::default().decode::<Problem>(&response.body).ok().filter(|problem| {
@@ -180,7 +182,7 @@ fn classify(response: &WireResponse) -> FailedAttempt {
             retry_after,
             retry_target: RetryTarget::SameEndpoint,
         },
-        // An earlier attempt with the same key is still under way: its outcome is this call's.
+        // An earlier attempt with the same key is still in progress, and its outcome is that of this call.
         409 if boxed.code() == ErrorCode::IdempotencyInFlight => {
             FailedAttempt::Uncertain { error: AttemptError::Problem(boxed), retry_after, replays: true }
         }
@@ -188,8 +190,8 @@ fn classify(response: &WireResponse) -> FailedAttempt {
     }
 }
 
-/// An error status that did not come from this service. A proxy may answer 502, 503 or 504 for a request that it had
-/// already passed on, so none of them is taken as "not applied".
+/// Classifies an error status that did not come from Holdfast. A proxy may return 502, 503 or 504 for a
+/// request that it has already forwarded, so none of them counts as "not applied".
 fn classify_foreign(status: u16) -> FailedAttempt {
     if status < 500 {
         FailedAttempt::Final(ClientError::Protocol { status, detail: ProtocolError::NotAProblem })

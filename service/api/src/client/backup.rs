@@ -20,7 +20,7 @@ use crate::{
     query::SnapshotQuery,
 };
 
-/// How long nothing may come: the service reads from its disk, and that may have much else to do.
+/// The idle timeout of a download. The server reads from its disk, which may be busy.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// A backup that is being downloaded.

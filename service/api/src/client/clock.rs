@@ -51,7 +51,7 @@ pub trait LeaseClock: Debug + Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BootClock;
 
-/// Timers of the runtime stop during a suspend, so a sleep looks at the clock at least this often.
+/// Tokio's timers stop during a suspend, so a sleep checks the clock at least this often.
 const SLEEP_SLICE_MAX: Duration = Duration::from_millis(500);
 
 impl LeaseClock for BootClock {
@@ -107,14 +107,14 @@ impl LeaseClock for ManualClock {
     }
 }
 
-/// A deadline of one call. Calls use the runtime's own clock: during a suspend there is nobody to answer.
+/// The deadline of a call. Unlike a lease, it does not count a suspend, during which no response can arrive.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallDeadline(Instant);
 
 impl CallDeadline {
     pub(crate) fn after(duration: Duration) -> Self {
         let now = Instant::now();
-        // A duration beyond what the clock can add is as good as the longest that it can.
+        // A duration that overflows the clock is treated as practically infinite.
         Self(now.checked_add(duration).unwrap_or(now + Duration::from_secs(u64::from(u32::MAX))))
     }
 

@@ -154,9 +154,9 @@ impl Client {
     }
 }
 
-/// Changes of the membership are guarded by what they expect of it, so a repetition never is a second change; but its
-/// refusal may be the echo of the first attempt, hence the law of writes by id. The key finds them in the logs and serves
-/// nodes that remember it.
+/// Creates a membership change. Its expected membership prevents a retry from applying twice, but an earlier
+/// attempt may be the cause of a retry's rejection, hence `ById`. The idempotency key identifies the change
+/// in the logs, and serves nodes that record it.
 fn membership_call(method: Method, path: String) -> Call {
     Call { replay: crate::client::Replay::ById, ..Call::keyed(method, path) }
 }

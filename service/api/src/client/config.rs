@@ -263,7 +263,7 @@ impl Client {
     }
 }
 
-/// Only a put can give an item an owner. Nothing that a caller asked for is dropped in silence.
+/// Rejects a session on a write other than a put, instead of ignoring it.
 fn refuse_session(options: &WriteOptions) -> Result<(), ClientError> {
     match options.session {
         None => Ok(()),

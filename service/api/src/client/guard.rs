@@ -16,9 +16,9 @@ use crate::{
     error::{Applied, Problem},
 };
 
-/// The TTL of a guard that has a session of its own, unless the request says otherwise.
+/// The default TTL of a guard's own session.
 const TTL_DEFAULT: Duration = Duration::from_secs(15);
-/// How long the clean-up after a failed or unclear acquisition may take.
+/// The timeout for deleting a claim after an acquire that failed or had an unknown outcome.
 const CLEAN_UP_MAX: Duration = Duration::from_secs(5);
 
 /// A builder for acquiring a lock or campaigning in an election. Created by [`Client::lock`] and
@@ -34,7 +34,7 @@ pub struct LockRequest {
     ttl: Duration,
     wait: Duration,
     label: Option<String>,
-    /// Mode, permits and their number.
+    /// The mode, the number of permits and the semaphore size.
     share: (Option<ClaimMode>, Option<u32>, Option<u32>),
 }
 
@@ -51,16 +51,16 @@ pub struct LockGuard {
     client: Client,
     claim: Arc<WatchedClaim>,
     owner: LeaseOwner,
-    /// Whether the lock still has to be given up when the guard is dropped.
+    /// Whether dropping the guard still has to give up the lock.
     armed: bool,
 }
 
-/// Whose lease the guard lives on.
+/// The session whose lease a guard depends on.
 #[derive(Debug)]
 enum LeaseOwner {
-    /// A session that the service made for this claim and that ends with it.
+    /// A session that the server created for this claim, and that ends with it.
     Own { session: String, handle: KeepaliveHandle },
-    /// A session that the caller gave.
+    /// The caller's session.
     Given(Session),
 }
 
@@ -165,7 +165,7 @@ impl LockRequest {
         };
         let fencing_token = held.fencing_token;
         let claim = WatchedClaim { path, fencing_token, known_at: client.clock().now() };
-        // Only a grant that was neither waited for nor replayed says when the session was last renewed.
+        // Only a grant without a wait or a retry shows when the session was last renewed.
         let fresh = wait.is_zero() && reply.wire.status == 201 && !reply.repeated;
         match Box::pin(ensure_lease(&client, &claim, held.session, session, ttl, fresh.then_some(&reply)))
             .await
@@ -196,7 +196,7 @@ async fn grant(
     }
 }
 
-/// Makes sure that the granted claim has a lease that is known to run.
+/// Ensures that the granted claim has a lease with a known start, sending a keepalive if necessary.
 async fn ensure_lease(
     client: &Client,
     claim: &WatchedClaim,
@@ -234,7 +234,7 @@ fn ensure_held(claim: &WatchedClaim, claims: &[crate::sessions::ClaimRef]) -> Re
     Err(Problem::new(ErrorCode::ClaimEnded, detail).into())
 }
 
-/// A claim that may exist although nobody holds a guard of it.
+/// A claim that may exist on the server but has no guard yet.
 pub(super) struct PendingClaim {
     client: Client,
     session: Option<Session>,
@@ -262,7 +262,7 @@ impl PendingClaim {
         result
     }
 
-    /// Makes sure that the claim is not held, and can never be.
+    /// Deletes the claim, so that it is not held and cannot be granted later.
     async fn delete(&mut self) {
         let Some(ClaimAddress { target, claim }) = &self.path else { return };
         let client = self.client.with_deadline(CLEAN_UP_MAX);
@@ -364,7 +364,7 @@ impl Drop for LockGuard {
         if !self.armed {
             return;
         }
-        // An own session needs nothing: its keeper is dropped with the guard and stops.
+        // A guard's own session needs no action: its keepalive task stops when the guard is dropped.
         if let LeaseOwner::Given(session) = &self.owner {
             session.abandon(self.claim.path.clone());
         }

@@ -1,12 +1,13 @@
-//! What a holder may believe about its session.
+//! The local lease: the time for which a client may assume that its session is alive.
 //!
-//! The service ends a session no earlier than one TTL after it *received* the last renewal that it answered. Receiving
-//! comes after sending, so a lease that runs from the moment of sending ends first, whatever the network did in between:
+//! The server ends a session no earlier than one TTL after it *received* the last keepalive that it
+//! acknowledged. A request is sent before it is received, so a lease that starts at the send time ends first,
+//! whatever the network delay:
 //!
 //! ```text
-//!   client   send ──────────────── answer ───────── local lease ends
+//!   client   send ─────────────── response ──────── local lease ends
 //!              ╲                  ╱                  ↓  (send + TTL − 1 % − 10 ms)
-//!   service     receive ─────────────────────────────────── earliest end (receive + TTL)
+//!   server      receive ─────────────────────────────────── earliest end (receive + TTL)
 //! ```
 
 use std::{future::Future, sync::Arc, time::Duration};
@@ -19,7 +20,8 @@ use crate::{
     sessions::{ClaimRef, LiveState},
 };
 
-/// Taken off every lease besides 1 % of its TTL: the step between looking at the clock and acting on it.
+/// Subtracted from every lease, in addition to 1 % of its TTL, for the delay between checking the clock and
+/// acting.
 const MARGIN: Duration = Duration::from_millis(10);
 
 /// The reason why a session or lock was lost.
@@ -36,17 +38,17 @@ pub enum Lost {
     GivenUp,
 }
 
-/// The part of a TTL that a holder may use: 1 % is left to clocks that run at different speeds, and a margin.
+/// Returns the part of a TTL that a holder may use: all but 1 % for clock drift, and the margin.
 fn usable(ttl: Duration) -> Duration {
     (ttl - ttl / 100).saturating_sub(MARGIN)
 }
 
 #[derive(Debug)]
 struct LeaseState {
-    /// Invariant: once the clock has passed it or `end` is set, the lease never lives again.
+    /// Invariant: once this time has passed or `end` is set, the lease never becomes live again.
     expires_at: LeaseTime,
     end: Option<Lost>,
-    /// What the newest answered keepalive listed, and when it was sent.
+    /// The claims that the latest acknowledged keepalive listed, and its send time.
     listed: Option<ClaimList>,
 }
 
@@ -56,7 +58,7 @@ struct ClaimList {
     claims: Vec<ClaimRef>,
 }
 
-/// The lease of one session. All who hold something by that session share it.
+/// The lease of one session, shared by all guards that use the session.
 #[derive(Debug)]
 pub(crate) struct Lease {
     clock: Arc<dyn LeaseClock>,
@@ -65,7 +67,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// A lease that was granted or renewed by a request sent at `sent_at`.
+    /// Creates a lease that was granted or renewed by a request sent at `sent_at`.
     pub(crate) fn new(clock: Arc<dyn LeaseClock>, ttl: Duration, sent_at: LeaseTime) -> Self {
         let state = LeaseState { expires_at: sent_at + usable(ttl), end: None, listed: None };
         Self { clock, ttl, state: watch::Sender::new(state) }
@@ -75,7 +77,8 @@ impl Lease {
         self.ttl
     }
 
-    /// Takes in an answered keepalive. Comes it too late, the lease stays over: somebody may have been told already.
+    /// Records an acknowledged keepalive. An expired lease stays expired, because the loss may already have
+    /// been reported.
     pub(crate) fn renew(&self, sent_at: LeaseTime, claims: Vec<ClaimRef>) {
         let expires_at = sent_at + usable(self.ttl);
         self.state.send_modify(|state| {
@@ -97,7 +100,7 @@ impl Lease {
         });
     }
 
-    /// What is left, zero when it is over.
+    /// Returns the remaining time, or zero if the lease has ended.
     pub(crate) fn remaining(&self) -> Duration {
         self.remaining_unless(|_| None)
     }
@@ -107,7 +110,7 @@ impl Lease {
     }
 
     fn remaining_unless(&self, also: impl Fn(&LeaseState) -> Option<Lost>) -> Duration {
-        // The clock is read under the lock, so that no renewal comes between and "not live" is said only once and for all.
+        // The clock is read under the lock, so that no renewal can intervene and a result of zero is final.
         let state = self.state.borrow();
         if state.end.is_some() || also(&state).is_some() {
             return Duration::ZERO;
@@ -115,21 +118,21 @@ impl Lease {
         state.expires_at.saturating_since(self.clock.now())
     }
 
-    /// Ends when a keepalive was answered after this call, or the lease is over.
+    /// Resolves when a keepalive is acknowledged after this call, or the lease ends.
     pub(crate) fn renewed(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut changes = self.state.subscribe();
         async move {
-            // Without the lease there is nobody left to renew it.
+            // An error means that the lease was dropped, so no renewal will come.
             let _ = changes.changed().await;
         }
     }
 
-    /// Ends when the lease is over.
+    /// Resolves when the lease ends.
     pub(crate) fn lost(self: &Arc<Self>) -> impl Future<Output = Lost> + Send + use<> {
         Arc::clone(self).lost_when(|_| None)
     }
 
-    /// Ends when the lease is over or the claim is gone.
+    /// Resolves when the lease or the claim ends.
     pub(crate) fn lost_claim(
         self: &Arc<Self>,
         claim: Arc<WatchedClaim>,
@@ -156,7 +159,7 @@ impl Lease {
     }
 }
 
-/// Latches the end of a lease that the clock has passed; true when that changed it.
+/// Marks the lease as ended if it has expired. Returns whether that changed the state.
 fn expire_if_due(state: &mut LeaseState, now: LeaseTime) -> bool {
     let due = state.end.is_none() && state.expires_at <= now;
     if due {
@@ -165,17 +168,18 @@ fn expire_if_due(state: &mut LeaseState, now: LeaseTime) -> bool {
     due
 }
 
-/// A held claim, to be looked for in what keepalives list.
+/// A held claim, which every keepalive response must list.
 #[derive(Debug)]
 pub(crate) struct WatchedClaim {
     pub(crate) path: ClaimAddress,
     pub(crate) fencing_token: u64,
-    /// When its grant was known. A keepalive sent before may have been answered before the grant.
+    /// The time at which the client learned of the grant. A keepalive sent earlier may have been processed
+    /// before the grant.
     pub(crate) known_at: LeaseTime,
 }
 
 impl WatchedClaim {
-    /// Whether this list has the claim as held with its token.
+    /// Returns whether the list has this claim as held, with its fencing token.
     pub(crate) fn is_held_in(&self, claims: &[ClaimRef]) -> bool {
         let ClaimAddress { target, claim } = &self.path;
         claims.iter().any(|listed| {

@@ -91,22 +91,22 @@ pub use watch::{Watch, WatchError, WatchItem, Watched};
 
 pub(crate) use transport::Replay;
 
-/// How long one attempt may take, unless the builder says otherwise.
+/// The default timeout of one attempt.
 const ATTEMPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
-/// How long a call may take, unless the builder says otherwise: several changes of leader.
+/// The default timeout of a call, long enough for several leader changes.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
-/// How long a stream of events may be silent, unless the builder says otherwise. The service tells its progress every
-/// second.
+/// The default idle timeout of a watch. The server sends a progress event every second.
 const SILENCE_DEFAULT: Duration = Duration::from_millis(2_500);
 /// The delay before a keepalive, a check of a claim or the opening of a watch is hedged.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
 /// The delay before a write to a session or claim is hedged, and the interval of checks during a wait.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
-/// How long a connection may take to open.
+/// The longest connect timeout.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(2);
-/// How long an unused connection is kept; shorter than what servers and proxies commonly allow.
+/// The idle timeout of pooled connections, shorter than those that servers and proxies commonly use.
 const POOL_IDLE: Duration = Duration::from_secs(30);
-/// How long sent bytes may stay unacknowledged before a connection, such as one that waits for a lock, counts as dead.
+/// The time for which sent data may stay unacknowledged before a connection, such as one that waits for a
+/// lock, counts as dead.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A successful response: the result of a call, with its metadata.
@@ -299,26 +299,26 @@ impl Client {
         Box::pin(self.transport.call(self.clock.as_ref(), &call, self.timeouts, hedge)).await
     }
 
-    /// Sends a call that is answered with JSON.
+    /// Sends a call and decodes its JSON response.
     async fn json<T: DeserializeOwned>(&self, call: Call) -> Result<Answer<T>, ClientError> {
         read_json(&self.send(call).await?)
     }
 
-    /// Sends a call whose success says all.
+    /// Sends a call whose response has no body.
     async fn empty(&self, call: Call) -> Result<Answer<()>, ClientError> {
         let reply = self.send(call).await?;
         Ok(read_headers(&reply))
     }
 }
 
-/// One call as the typed methods describe it.
+/// A request with its retry policy.
 #[derive(Debug)]
 struct Call {
     wire: WireRequest,
     replay: Replay,
-    /// How long the service may hold the answer back on purpose.
+    /// The time for which the server may delay the response on purpose, as in a lock wait.
     wait: Duration,
-    /// Whether it is small and urgent enough to be repeated while an attempt is in flight.
+    /// Whether the request is small and urgent enough to be hedged.
     is_hedged: bool,
 }
 
@@ -332,12 +332,12 @@ impl Call {
         Self::new(Method::GET, path_and_query, Replay::Read)
     }
 
-    /// A write that names what it makes or ends.
+    /// Creates a write that is idempotent because it names the id that it creates or ends.
     fn by_id(method: Method, path_and_query: String) -> Self {
         Self { is_hedged: true, ..Self::new(method, path_and_query, Replay::ById) }
     }
 
-    /// A write that gets a random idempotency key.
+    /// Creates a write with a random idempotency key.
     fn keyed(method: Method, path_and_query: String) -> Self {
         Self::new(method, path_and_query, Replay::ByKey).with_key(&random_id())
     }
@@ -387,7 +387,7 @@ fn header_name(name: &'static str) -> HeaderName {
     HeaderName::from_bytes(name.as_bytes()).expect("the header names of this crate are valid")
 }
 
-/// 128 random bits in hex: an id that nobody else chooses.
+/// Returns a unique id: 128 random bits in hex.
 fn random_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }

@@ -50,7 +50,7 @@ fn build(headers: &HeaderMap, connect_timeout: Duration) -> reqwest::Result<reqw
         .no_proxy()
         .default_headers(headers.clone())
         .redirect(reqwest::redirect::Policy::none())
-        // Only the transport repeats requests, because only it knows which of them replay.
+        // Only the transport retries, because only it knows which requests are idempotent.
         .retry(reqwest::retry::never())
         .connect_timeout(connect_timeout)
         .pool_idle_timeout(POOL_IDLE)

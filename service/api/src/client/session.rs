@@ -1,7 +1,7 @@
-//! A session that keeps itself alive.
+//! Sessions with automatic keepalives.
 //!
-//! One task owns the keepalives: it sends one every third of the TTL and tries every endpoint while there is lease left.
-//! The same task releases claims that were given up without waiting, so that nothing else has to be spawned for them.
+//! One task sends a keepalive every third of the TTL, and tries every endpoint while the lease lasts. It also
+//! releases the claims of dropped guards, so that no other task has to be spawned for them.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,7 @@ use crate::{
     sessions::{KeepaliveView, SessionRequest, SessionView},
 };
 
-/// The shortest time that one keepalive attempt gets.
+/// The minimum timeout of a keepalive attempt.
 const KEEPALIVE_ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
 /// A builder for a [`Session`]. Created by [`Client::session`].
@@ -106,7 +106,7 @@ impl SessionBuilder {
         let request = SessionRequest { ttl_ms: Some(millis(ttl)), name, labels, lock_delay_ms };
         let reply = client.send_session(&id, &request).await?;
         let ttl = Duration::from_millis(read_json::<SessionView>(&reply)?.value.ttl_ms);
-        // A replay says nothing about when the session was last renewed; only a PUT that made it does.
+        // Only the attempt that created the session shows when it was last renewed; a retry does not.
         let created_by_this_attempt = reply.wire.status == 201 && !reply.repeated;
         let handle = if created_by_this_attempt {
             KeepaliveHandle::start(&client, &id, ttl, reply.sent_at)
@@ -167,20 +167,20 @@ impl Session {
         &self.inner.handle.lease
     }
 
-    /// Leaves it to the keepalive task to release this claim.
+    /// Queues the claim for release by the keepalive task.
     pub(crate) fn abandon(&self, claim: ClaimAddress) {
         self.inner.handle.abandoned.push(claim);
     }
 }
 
-/// Where a claim is.
+/// The lock or election of a claim, and its id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClaimAddress {
     pub(crate) target: LockTarget,
     pub(crate) claim: String,
 }
 
-/// Claims to be released. At most as many as a session can own, because each of them was one of its claims.
+/// The claims that await release. Their number is bounded by the limit on claims per session.
 #[derive(Debug, Default)]
 struct AbandonedClaims {
     claims: Mutex<Vec<ClaimAddress>>,
@@ -193,7 +193,7 @@ impl AbandonedClaims {
         self.added.notify_one();
     }
 
-    /// Keeps the claim without asking for a try at once.
+    /// Queues the claim without waking the task.
     fn put_back(&self, claim: ClaimAddress) {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
     }
@@ -203,19 +203,19 @@ impl AbandonedClaims {
     }
 }
 
-/// Keeps one session alive until it is dropped or stopped.
+/// The handle of the task that keeps one session alive until the handle is dropped or stopped.
 #[derive(Debug)]
 pub(crate) struct KeepaliveHandle {
     pub(crate) lease: Arc<Lease>,
     abandoned: Arc<AbandonedClaims>,
     stop: CancellationToken,
-    /// Stops the task when the keeper is dropped.
+    /// Stops the task when the handle is dropped.
     _stop_on_drop: DropGuard,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl KeepaliveHandle {
-    /// Begins to keep a session alive that was made or renewed by a request sent at `sent_at`.
+    /// Starts the task for a session that was created or renewed by a request sent at `sent_at`.
     pub(crate) fn start(client: &Client, id: &str, ttl: Duration, sent_at: LeaseTime) -> Self {
         let lease = Arc::new(Lease::new(Arc::clone(client.clock()), ttl, sent_at));
         let abandoned = Arc::new(AbandonedClaims::default());
@@ -231,7 +231,7 @@ impl KeepaliveHandle {
         Self { lease, abandoned, stop, _stop_on_drop: stop_on_drop, task: Mutex::new(Some(task)) }
     }
 
-    /// Renews a session of which nothing is known but its id, and begins to keep it alive.
+    /// Renews a session whose last renewal is unknown, and starts the task.
     pub(crate) async fn start_by_keepalive(
         client: &Client,
         id: &str,
@@ -244,13 +244,13 @@ impl KeepaliveHandle {
         Ok((handle, view))
     }
 
-    /// Ends the lease here and the task with it.
+    /// Ends the local lease and waits for the task to stop.
     pub(crate) async fn stop(&self) {
         self.lease.end(Lost::GivenUp);
         self.stop.cancel();
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(task) = task {
-            // It ends by itself, or with the runtime; a panic in it has already been reported by the runtime.
+            // The task ends by itself or with the runtime, which has already reported any panic in it.
             let _ = task.await;
         }
     }
@@ -260,7 +260,7 @@ impl KeepaliveHandle {
     }
 }
 
-/// Short enough that an endpoint that hangs leaves time for others within the lease.
+/// Returns a timeout short enough to try other endpoints within the lease if one hangs.
 fn keepalive_attempt_timeout(client: &Client, ttl: Duration) -> Duration {
     client.timeouts.attempt.min((ttl / 6).max(KEEPALIVE_ATTEMPT_MIN))
 }
@@ -272,7 +272,7 @@ fn keepalive_client(client: &Client, ttl: Duration) -> Client {
     client
 }
 
-/// What the keepalive task owns.
+/// The state of the keepalive task.
 struct KeepaliveTask {
     client: Client,
     id: String,
@@ -300,9 +300,10 @@ impl KeepaliveTask {
                 biased;
                 () = clock.sleep_until(due_at) => {
                     last_sent_at = clock.now();
-                    // Within what is left of the lease; without an answer by then there is nothing left to keep.
+                    // Retrying beyond the lease is pointless, because the session is lost by then.
                     let client = self.client.with_deadline(self.lease.remaining());
-                    // A failure that is not about the session itself may pass: the next keepalive is due soon enough.
+                    // An error that does not end the session may be transient, and the next keepalive is due
+                    // soon enough.
                     let _ = keep_alive_once(&client, &self.id, &self.lease).await;
                 }
                 () = self.abandoned.added.notified() => {}
@@ -311,7 +312,8 @@ impl KeepaliveTask {
         }
     }
 
-    /// Tries abandoned claims until one fails or a keepalive is due; the rest is tried after the next keepalive.
+    /// Releases abandoned claims until one fails or a keepalive is due. The rest wait until after that
+    /// keepalive.
     async fn release_abandoned(&self, until: LeaseTime) {
         let clock = self.client.clock();
         let client = self.client.with_deadline(keepalive_attempt_timeout(&self.client, self.lease.ttl()));
@@ -331,7 +333,7 @@ impl KeepaliveTask {
     }
 }
 
-/// Whether repeating a release would change nothing.
+/// Returns whether retrying a release that failed with this error is pointless.
 fn is_definite(error: &ClientError) -> bool {
     match error {
         ClientError::Problem(problem) => !problem.retryable,
@@ -340,7 +342,7 @@ fn is_definite(error: &ClientError) -> bool {
     }
 }
 
-/// Sends one keepalive and tells the lease what came of it.
+/// Sends one keepalive and updates the lease with the result.
 async fn keep_alive_once(client: &Client, id: &str, lease: &Lease) -> Result<KeepaliveView, ClientError> {
     match client.send_keepalive(id).await {
         Ok(reply) => {
@@ -357,7 +359,7 @@ async fn keep_alive_once(client: &Client, id: &str, lease: &Lease) -> Result<Kee
     }
 }
 
-/// What a caller gets whose session turned out to be over on this side.
+/// Returns the error for a session whose local lease has expired.
 pub(crate) fn lease_ran_out() -> ClientError {
     Problem::new(ErrorCode::SessionExpired, "no keepalive succeeded before the local lease expired").into()
 }

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, mem};
 /// The largest frame that is read. A revision holds 2 MiB of values at most, which base64 and escapes can multiply.
 pub(crate) const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// One event as it was sent.
+/// One event, with its fields unparsed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct SseFrame {
     /// Field `event`; empty when it was not sent.
@@ -42,28 +42,28 @@ pub enum StreamFault {
     State,
 }
 
-/// Cuts bytes into frames.
+/// Splits a byte stream into frames.
 #[derive(Debug, Default)]
 pub(crate) struct SseParser {
-    /// The bytes of a line that has not ended.
+    /// The incomplete current line.
     line: Vec<u8>,
-    /// The fields of a frame that has not ended.
+    /// The incomplete current frame.
     frame: SseFrame,
     /// Whether the frame has a `data` field.
     has_data: bool,
-    /// What the frame has taken so far, in bytes.
+    /// The size of the current frame so far, in bytes.
     frame_bytes: usize,
-    /// The last byte was a carriage return: a line feed that follows belongs to it.
+    /// Whether the last byte was CR, so that a following LF belongs to the same line end.
     after_return: bool,
-    /// A line has ended: a byte order mark can only stand before.
+    /// Whether the first line has ended. Only that line can have a byte order mark.
     begun: bool,
 }
 
 impl SseParser {
-    /// Takes the next bytes and adds the frames that they complete.
+    /// Parses the next bytes and appends the frames that they complete.
     ///
     /// # Errors
-    /// [`StreamFault`]; the parser is of no use afterwards.
+    /// [`StreamFault`], after which the parser must not be used.
     pub(crate) fn push(&mut self, bytes: &[u8], frames: &mut VecDeque<SseFrame>) -> Result<(), StreamFault> {
         for &byte in bytes {
             let second_half_of_line_end = byte == b'\n' && mem::take(&mut self.after_return);
@@ -86,7 +86,7 @@ impl SseParser {
         Ok(())
     }
 
-    /// Whether a frame has begun and not ended. A comment is no frame.
+    /// Returns whether a frame is incomplete. A comment does not start a frame.
     pub(crate) fn is_within_frame(&self) -> bool {
         self.has_data
             || self.frame != SseFrame::default()
@@ -101,13 +101,13 @@ impl SseParser {
         if line.is_empty() {
             self.frame_bytes = 0;
             let frame = mem::take(&mut self.frame);
-            // Fields without data are no event.
+            // A block without data is not an event.
             return Ok(mem::take(&mut self.has_data).then_some(frame));
         }
         let (name, value) = line.split_once(':').unwrap_or((line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match name {
-            // A comment; it must not count against a frame that it stands before.
+            // A comment, which does not count toward the size of the next frame.
             "" => self.frame_bytes -= line.len(),
             "event" => value.clone_into(&mut self.frame.event),
             "id" => self.frame.id = Some(value.to_owned()),
@@ -117,7 +117,7 @@ impl SseParser {
                 }
                 self.frame.data.push_str(value);
             }
-            // How long a browser waits before it reconnects; this client has its own rule.
+            // The reconnect delay for browsers. This client has its own backoff.
             "retry" => {}
             // A field that a newer server may add.
             _ if name.len() < line.len() && name.bytes().all(is_name_byte) => {}

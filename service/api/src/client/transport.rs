@@ -1,14 +1,14 @@
-//! The attempts of one call: fail-over and replay until the outcome is definite or the deadline has passed.
+//! The retry loop of a call: failover and retries until the outcome is definite or the deadline has passed.
 //!
 //! ```text
-//!   attempt ──▶ success, or a refusal for good ─────────────────────────────▶ done
-//!      ▲  └───▶ certainly not applied (503, 429, no connection) ──▶ pause ──┐
-//!      │  └───▶ perhaps applied (504, lost answer) ──▶ replays? ── yes ─────┤
+//!   attempt ──▶ success, or a final rejection ──────────────────────────────▶ done
+//!      ▲  └───▶ not applied (503, 429, no connection) ──▶ backoff ──────────┐
+//!      │  └───▶ maybe applied (504, lost response) ──▶ idempotent? ── yes ──┤
 //!      └──────────────── same request, perhaps another endpoint ◀───────────┘   no ──▶ OutcomeUnknown
 //! ```
 //!
-//! A later "certainly not applied" speaks only of its own attempt: once one attempt may have had its effect, only a
-//! definite answer to a replay settles the call.
+//! "Not applied" describes only its own attempt. Once any attempt may have been applied, only a definite
+//! response to a retry settles the call.
 
 use std::{
     fmt,
@@ -33,35 +33,36 @@ use crate::{
     error::{Applied, ErrorCode},
 };
 
-/// The first pause after every endpoint has failed once; it doubles with each round.
+/// The initial backoff after every endpoint has failed once. It doubles with each round.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// The longest such pause.
+/// The maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The fewest connections tried between two pauses while nodes close them: one endpoint may be a load balancer.
 const CONNECTIONS_PER_PAUSE: u32 = 3;
 
-/// What repeating a request means.
+/// The effect of repeating a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Replay {
-    /// It has no effect.
+    /// The request changes nothing.
     Read,
-    /// It carries an idempotency key: a repetition is answered as the first one was.
+    /// The request has an idempotency key, so a retry returns the original response.
     ByKey,
-    /// It names what it makes or ends: a repetition never repeats the effect, but is answered from the state as it is
-    /// then. A refusal of a repetition therefore does not prove that an earlier attempt has no effect.
+    /// The request names the id that it creates or ends. A retry never repeats the effect, but its response
+    /// reflects the current state. So a rejected retry does not prove that an earlier attempt was not
+    /// applied.
     ById,
-    /// A repetition could be a second effect.
+    /// A retry could apply the request twice.
     Never,
 }
 
-/// Time limits of one call.
+/// The timeouts of a call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClientTimeouts {
-    /// The longest that one attempt may take.
+    /// The timeout of one attempt.
     pub(crate) attempt: Duration,
-    /// The longest that the call may take.
+    /// The timeout of the whole call.
     pub(crate) overall: Duration,
-    /// The longest that a stream of events may be silent.
+    /// The idle timeout of an event stream.
     pub(crate) silence: Duration,
     /// The delay before a request that adds no log entry is hedged.
     pub(crate) hedge: Duration,
@@ -80,13 +81,13 @@ impl fmt::Debug for OnRetry {
     }
 }
 
-/// A success, with when its attempt was sent.
+/// The successful response of a call.
 #[derive(Debug)]
 pub(crate) struct CallResponse {
     pub(crate) wire: WireResponse,
-    /// When the attempt that was answered was about to be sent.
+    /// The time just before the successful attempt was sent.
     pub(crate) sent_at: LeaseTime,
-    /// Whether an earlier attempt of this call may have had its effect.
+    /// Whether an earlier attempt of this call may have been applied.
     pub(crate) repeated: bool,
     pub(crate) decoder: ResponseDecoder,
 }
@@ -98,7 +99,7 @@ pub(crate) struct Transport {
     pub(super) decoder: ResponseDecoder,
     endpoints: Vec<Url>,
     on_retry: Option<OnRetry>,
-    /// Index of the endpoint that answered last; calls begin there.
+    /// The index of the endpoint that responded last. Calls start there.
     current: AtomicUsize,
 }
 
@@ -186,12 +187,12 @@ impl Transport {
         }
     }
 
-    /// The endpoint where a stream is asked for first.
+    /// Returns the endpoint to try first.
     pub(crate) fn current(&self) -> usize {
         self.current.load(Ordering::Relaxed) % self.endpoints.len()
     }
 
-    /// The endpoint that is asked after this one.
+    /// Returns the endpoint to try after this one.
     pub(crate) const fn after(&self, endpoint: usize) -> usize {
         (endpoint + 1) % self.endpoints.len()
     }
@@ -211,8 +212,8 @@ impl Transport {
         self.round(first, hedge, send).await
     }
 
-    /// How long to wait before the next attempt. Pauses are random, so that clients that failed together do not come
-    /// back together.
+    /// Returns the backoff before the next attempt. It has jitter, so that clients that failed together do
+    /// not retry together.
     pub(crate) fn pause(
         &self,
         attempts: u32,
@@ -242,7 +243,8 @@ impl Transport {
 
     /// Joins an endpoint and a path that is already encoded.
     ///
-    /// URL parsers resolve `.` and `..`; a name that would be swallowed like that must not reach another resource.
+    /// URL parsers resolve `.` and `..`, so a name with such a segment is rejected: it would address another
+    /// resource.
     fn url(&self, endpoint: usize, path_and_query: &str) -> Result<Url, ClientError> {
         let invalid = || ClientError::InvalidRequest(InvalidRequest::Path);
         let base = &self.endpoints[endpoint];
@@ -255,7 +257,7 @@ impl Transport {
     }
 }
 
-/// What is told when attempts without effect ended like this.
+/// Returns the error of a call in which no attempt was applied.
 pub(crate) fn not_applied_error(attempts: u32, last: AttemptError) -> ClientError {
     match last {
         AttemptError::Problem(problem) => ClientError::Problem(problem),
@@ -269,17 +271,17 @@ pub(crate) fn not_applied_error(attempts: u32, last: AttemptError) -> ClientErro
     }
 }
 
-/// What a call knows while it goes on.
+/// The state of a call across its attempts.
 #[derive(Debug, Clone, Copy)]
 struct CallState {
     replay: Replay,
     attempts: u32,
-    /// Whether an attempt may have had its effect.
+    /// Whether any attempt may have been applied.
     uncertain: bool,
 }
 
 impl CallState {
-    /// The call ends without a definite answer.
+    /// Ends the call without a definite response.
     fn give_up(self, last: AttemptError) -> ClientError {
         let Self { replay, attempts, uncertain } = self;
         if uncertain && replay != Replay::Read {

@@ -1,14 +1,14 @@
-//! Watches: streams of events that go on where they were.
+//! Watches: event streams that resume after a disconnect.
 //!
 //! ```text
-//!   connect ──▶ frames ──▶ items of the caller
-//!      ▲           │  the connection broke, was silent, or the service asks to come back
-//!      └─ pause ◀──┘  Last-Event-ID: the id of the last item that was given out; then the next endpoint
+//!   connect ──▶ frames ──▶ items for the caller
+//!      ▲           │  the connection broke, was silent, or the server sent a retryable error
+//!      └─ pause ◀──┘  Last-Event-ID: the id of the last delivered item; then the next endpoint
 //! ```
 //!
-//! A position moves only with an item that is given out, and never back: what comes again after a reconnect is dropped,
-//! and what was not given out is asked for again. Nothing runs beside the caller: a watch reads while
-//! [`next`](Watch::next) is awaited, and dropping it closes its connection.
+//! The position advances only when an item is delivered, and never goes back. So duplicates after a reconnect
+//! are dropped, and undelivered events are requested again. There is no background task: a watch reads only
+//! while [`next`](Watch::next) is awaited, and dropping it closes its connection.
 
 use std::{collections::VecDeque, fmt::Debug, marker::PhantomData, mem, time::Duration};
 
@@ -38,7 +38,8 @@ use crate::{
     },
 };
 
-/// How much longer than an attempt the head of a stream may take: a node that lags waits for the revision to begin with.
+/// The time added to the attempt timeout for the head of a stream, because a lagging node first waits for the
+/// starting revision.
 const HEAD_TIMEOUT_EXTRA: Duration = Duration::from_secs(5);
 
 /// A type of change that a [`Watch`] can deliver. This trait is sealed.
@@ -197,9 +198,9 @@ pub struct Watch<C: Watched> {
     client: Client,
     path: String,
     query: WatchQuery,
-    /// The id of the last item that was given out.
+    /// The id of the last delivered item.
     position: Option<EventId>,
-    /// The parts of a state that is not whole yet.
+    /// The batches of the initial state received so far.
     state: Option<C::State>,
     frames: VecDeque<SseFrame>,
     connection: Option<WatchConnection>,
@@ -213,18 +214,18 @@ pub struct Watch<C: Watched> {
 struct WatchConnection {
     response: reqwest::Response,
     parser: SseParser,
-    /// When the last frame came, or the head.
+    /// The time at which the last frame, or the response head, arrived.
     last_read_at: Instant,
 }
 
-/// What is known about failed attempts to keep a stream.
+/// The state of the reconnect loop.
 #[derive(Debug, Default)]
 struct ReconnectState {
-    /// How many there were since the last frame.
+    /// The number of failed attempts since the last frame.
     failures: u32,
     last: Option<AttemptError>,
     not_before: Option<Instant>,
-    /// When to give up; none once a frame has come.
+    /// The deadline for the first frame. `None` once a frame has arrived.
     deadline: Option<CallDeadline>,
     has_connected: bool,
 }
@@ -402,7 +403,7 @@ impl<C: Watched> Watch<C> {
         self.failed(error, retry_after, retry_target);
     }
 
-    /// Takes note of a failure and says when and where to try again.
+    /// Records a failure, and chooses the time and endpoint of the next attempt.
     fn failed(&mut self, error: AttemptError, retry_after: Option<Duration>, retry_target: RetryTarget) {
         self.disconnect();
         let transport = &self.client.transport;
@@ -421,7 +422,7 @@ impl<C: Watched> Watch<C> {
         self.state = None;
     }
 
-    /// Makes an item of a frame; none if there is nothing to give out.
+    /// Converts a frame to an item, or returns `None` if there is nothing to deliver.
     fn handle_frame(&mut self, frame: SseFrame) -> Result<Option<WatchItem<C>>, WatchError> {
         let kind = EventKind::ALL.into_iter().find(|kind| kind.as_str() == frame.event);
         let Some(kind) = kind else { return self.handle_unknown(&frame) };
@@ -503,7 +504,8 @@ impl<C: Watched> Watch<C> {
         Ok(Some(WatchItem::Progress(progress)))
     }
 
-    /// The id of an event that comes after the state, within the history of the watch.
+    /// Returns the id of an event, after checking that it follows the initial state and belongs to the
+    /// watch's history.
     fn advance(&self, frame: &SseFrame, revision: u64) -> Result<EventId, WatchError> {
         if self.expects_state() {
             return Err(protocol(StreamFault::State));
@@ -527,13 +529,13 @@ impl<C: Watched> Watch<C> {
         self.query.initial.is_some() && self.position.is_none()
     }
 
-    /// The service ends the stream.
+    /// Handles an `error` event, with which the server ends the stream.
     fn handle_error(&mut self, frame: &SseFrame) -> Result<(), WatchError> {
         let problem: Problem = self.read_data(frame)?;
         if !problem.retryable {
             return Err(watch_error(problem.into()));
         }
-        // What this watch gave out says more than what the service sent, and half a state is none.
+        // The watch's own position takes precedence over the server's, and a partial state has no position.
         if self.position.is_none() && !self.expects_state() {
             self.position = problem.resume;
         }
@@ -548,7 +550,7 @@ impl<C: Watched> Watch<C> {
     }
 }
 
-/// How reading from a connection ends.
+/// The error of a read from a connection.
 enum ReadError {
     Attempt(AttemptError),
     Fault(StreamFault),
@@ -557,7 +559,7 @@ enum ReadError {
 impl WatchConnection {
     /// Waits for the next bytes.
     async fn read(&mut self, frames: &mut VecDeque<SseFrame>, silence: Duration) -> Result<(), ReadError> {
-        // What has come already is read first, even when the caller was slow to ask for it.
+        // Buffered data is returned first, even if the caller asks after the deadline.
         let chunk = tokio::time::timeout_at(self.last_read_at + silence, self.response.chunk()).await;
         let chunk = chunk
             .map_err(|_| ReadError::Attempt(AttemptError::Silent(silence)))?
@@ -565,7 +567,7 @@ impl WatchConnection {
             .ok_or(ReadError::Attempt(AttemptError::StreamEnded))?;
         let before = frames.len();
         self.parser.push(&chunk, frames).map_err(ReadError::Fault)?;
-        // Comments do not count: whatever sends them to keep a connection open says nothing about the service.
+        // Comments do not reset the idle timer: a proxy can send them even if the server is dead.
         if before < frames.len() || self.parser.is_within_frame() {
             self.last_read_at = Instant::now();
         }
@@ -573,7 +575,7 @@ impl WatchConnection {
     }
 }
 
-/// The id of a frame, which must be that of its data.
+/// Returns the id of a frame, which must match the revision in its data.
 fn read_id(frame: &SseFrame, revision: u64) -> Result<EventId, WatchError> {
     let id = frame.id.as_ref().and_then(|text| text.parse::<EventId>().ok());
     id.filter(|id| id.revision == revision).ok_or_else(|| protocol(StreamFault::Id))
@@ -583,7 +585,7 @@ fn protocol(fault: StreamFault) -> WatchError {
     ClientError::Protocol { status: 200, detail: ProtocolError::Stream(fault) }.into()
 }
 
-/// A refusal that no further attempt changes.
+/// Converts an error that a retry cannot fix.
 fn watch_error(error: ClientError) -> WatchError {
     let ClientError::Problem(problem) = error else { return WatchError::Failed(error) };
     let code = problem.code();

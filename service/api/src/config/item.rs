@@ -150,7 +150,7 @@ impl FromStr for ETag {
     }
 }
 
-/// A decimal number without a sign and without leading zeros, so that each number has one spelling.
+/// Parses a decimal number without a sign or leading zeros, so that each number has one spelling.
 pub(crate) fn decimal(digits: &str) -> Option<u64> {
     let canonical = digits == "0" || (!digits.starts_with('0') && digits.bytes().all(|b| b.is_ascii_digit()));
     if canonical { digits.parse().ok() } else { None }

@@ -108,7 +108,7 @@ impl CompareOp {
     }
 }
 
-/// A condition as JSON has it.
+/// The JSON form of a condition.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CompareJson {
@@ -148,7 +148,7 @@ enum OperandJson {
     Bool(bool),
 }
 
-/// The members of a condition do not fit together.
+/// The reason why the fields of a condition are inconsistent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 enum CompareError {
     #[error("missing field `{0}`")]

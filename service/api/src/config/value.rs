@@ -1,9 +1,9 @@
-//! How the bytes of a value are written in JSON: as text where they are UTF-8, in base64 otherwise.
+//! The JSON form of a value: text if it is valid UTF-8, and base64 otherwise.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-/// Bytes in base64, decoded while they are read, so that what is wrong with them is told at their place.
+/// Bytes in base64. They are decoded during deserialization, so that an error points to their field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Base64(pub(crate) Vec<u8>);
 
@@ -23,14 +23,14 @@ impl<'de> Deserialize<'de> for Base64 {
     }
 }
 
-/// The two members that a value can have, of which it has one at most.
+/// The two JSON fields of a value, of which at most one is set.
 #[derive(Debug, Default)]
 pub(crate) struct ValueJson {
     pub(crate) value: Option<String>,
     pub(crate) value_base64: Option<Base64>,
 }
 
-/// A value is given in both forms.
+/// Error returned when both fields of a value are set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("set either `value` or `value_base64`, not both")]
 pub(crate) struct ConflictingValueFields;

@@ -1,4 +1,4 @@
-//! What an export is: a header and one item a line, each a JSON document, in the order of keys.
+//! The export format: a header line, then one item per line in key order. Each line is a JSON document.
 //!
 //! ```text
 //!   {"format":"holdfast-config","version":1,"namespace":"default","revision":812,"prefix":"app/","items":2}
@@ -6,8 +6,8 @@
 //!   {"key":"app/icon","value_base64":"iVBORw==","content_type":"image/png","create_revision":9, …}
 //! ```
 //!
-//! The header counts the items, so that a truncated file is not taken for a smaller one. People may add blank lines,
-//! `#` comments, and items with only a key and a value, in any order.
+//! The header counts the items, so that a truncated file is detected. Users may add blank lines, `#`
+//! comments, and items with only a key and a value, in any order.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::value;
 
-/// What the header calls the format.
+/// The value of `format` in the header.
 const FORMAT: &str = "holdfast-config";
 /// The version that is written, and the only one that is read.
 pub const VERSION: u64 = 1;
@@ -31,13 +31,13 @@ const NO_HEADER: &str = "missing or invalid export header: expected the output o
 pub(super) struct ExportHeader {
     format: String,
     version: u64,
-    /// Where the items come from.
+    /// The namespace that the items were exported from.
     pub(super) namespace: String,
     /// The revision at which they were read.
     pub(super) revision: u64,
-    /// What their keys begin with.
+    /// The prefix of their keys.
     pub(super) prefix: String,
-    /// How many follow.
+    /// The number of items.
     pub(super) items: u64,
 }
 
@@ -54,22 +54,22 @@ impl ExportHeader {
     }
 }
 
-/// A line of an export, with its line end.
+/// Formats one line of an export, including the newline.
 pub(super) fn line(document: &impl Serialize) -> String {
     serde_json::to_string(document).expect("views hold only plain data") + "\n"
 }
 
-/// An export, checked whole.
+/// A fully validated export.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Archive {
     pub(super) header: ExportHeader,
     pub(super) items: Vec<ConfigItem>,
 }
 
-/// Why a file is not an export, and where.
+/// The reason why a file is not a valid export.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ArchiveError {
-    /// It cannot be read as text.
+    /// The file cannot be read as text.
     #[error(transparent)]
     Text(#[from] TextError),
     /// The line with this number is wrong.
@@ -77,7 +77,7 @@ pub(super) enum ArchiveError {
     Line(usize, LineError),
 }
 
-/// Why a line is wrong.
+/// The reason why a line is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LineError {
     #[error("{NO_HEADER}")]
@@ -107,14 +107,14 @@ pub(super) enum LineError {
     Count { expected: u64, found: u64 },
 }
 
-/// What tells an export of any version from something else.
+/// The header fields that identify an export of any version.
 #[derive(Deserialize)]
 struct FormatMarker {
     format: String,
     version: u64,
 }
 
-/// An item that a person has added.
+/// An item that a user has added to the file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AddedItem {

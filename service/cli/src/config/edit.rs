@@ -1,4 +1,5 @@
-//! `holdfast config edit`: a value in the user's editor, written only if nobody else wrote it meanwhile.
+//! `holdfast config edit`: opens a value in the user's editor, and writes it back unless the key changed
+//! meanwhile.
 
 use std::io::Write;
 use std::path::Path;
@@ -18,7 +19,7 @@ use crate::output;
 use crate::signal::StopSignal;
 use crate::target::Target;
 
-/// What opens a value when the environment names nothing.
+/// The editor to use if neither `VISUAL` nor `EDITOR` is set.
 const EDITOR_DEFAULT: &str = "vi";
 
 /// The flags of `holdfast config edit`.
@@ -57,7 +58,7 @@ pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
     let content_type = content_type
         .or_else(|| item.as_ref().map(|item| item.content_type.clone()))
         .unwrap_or_else(|| value::media_type([key.as_str()], &after).to_owned());
-    // What an edit does not change stays as it is.
+    // An edit preserves the manager and the session.
     let options = match &item {
         None => WriteOptions { condition: WriteCondition::Absent, ..WriteOptions::default() },
         Some(item) => WriteOptions {
@@ -73,7 +74,7 @@ pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
     }
 }
 
-/// The value as text; a key that does not exist begins empty.
+/// Returns the value as text, or an empty string for a missing key.
 fn text_of(target: &Target, what: &str, item: Option<&ConfigItem>) -> Result<String, Fatal> {
     let Some(item) = item else { return Ok(String::new()) };
     String::from_utf8(item.value.clone().unwrap_or_default()).map_err(|_| {
@@ -92,13 +93,13 @@ fn without_added_mark(before: &str, after: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// A value on its way through the editor, in a file that only this user can read.
+/// The temporary file that the editor works on, readable only by this user.
 struct EditFile {
     path: TempPath,
 }
 
 impl EditFile {
-    /// The file has the extension of the key, by which editors choose their colors.
+    /// Creates the file with the key's extension, from which editors choose their syntax highlighting.
     fn new(key: &str, text: &str) -> std::io::Result<Self> {
         let suffix = value::extension(key).map(|extension| format!(".{extension}")).unwrap_or_default();
         let mut file: NamedTempFile =
@@ -112,11 +113,11 @@ impl EditFile {
     }
 
     fn read(&self) -> std::io::Result<Vec<u8>> {
-        // By its path: an editor may have put another file there.
+        // Read by path, because an editor may have replaced the file.
         std::fs::read(&self.path)
     }
 
-    /// Keeps the user's text, and says where it is and what can be done with it.
+    /// Keeps the file, and adds its path and advice to the error.
     fn kept(self, mut fatal: Fatal, key: &str) -> Fatal {
         match self.path.keep() {
             Ok(path) => fatal.reason.push_str(&kept_text(&path, key)),
@@ -151,7 +152,7 @@ async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
     let editor = editor.unwrap_or_else(|| EDITOR_DEFAULT.to_owned());
     let mut words = editor.split_whitespace();
     let program = words.next().unwrap_or(EDITOR_DEFAULT);
-    // Ctrl-C in the editor is the editor's: it must not end this program and leave the draft behind.
+    // Ctrl-C is meant for the editor. It must not end this program and leave the file behind.
     let _signals = StopSignal::catch()?;
     let status = async {
         let (descendants, mut terminate) = (Descendants::adopt()?, signal(SignalKind::terminate())?);

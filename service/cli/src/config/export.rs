@@ -25,7 +25,7 @@ pub(super) struct ExportArgs {
 pub(super) async fn export(args: ExportArgs, target: &Target) -> Result<(), Fatal> {
     let ExportArgs { prefix, at } = args;
     let namespace = &target.namespace;
-    // Counted first: the header says how much follows, and people see how much is left.
+    // Count first: the header contains the number of items, and the progress bar needs it.
     let mut query = ListQuery { prefix, at_revision: at, ..ListQuery::default() };
     let counted = list_all(target, &query).await?;
     let total = counted.items.len() as u64;

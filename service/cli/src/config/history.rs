@@ -1,4 +1,4 @@
-//! What a key was: history and diff; and the way back, rollback.
+//! `holdfast config history`, `diff` and `rollback`.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -128,7 +128,7 @@ fn diff_text(diff: &ConfigDiff) -> String {
         let sides = side(diff.from, &diff.from_sha256) + &side(diff.to, &diff.to_sha256);
         return format!("the values differ but cannot be shown as a text diff\n{sides}");
     };
-    // Others write the values: on a terminal they must not drive it, in a file they stay as they are.
+    // Values are untrusted: escape control characters for a terminal, but leave them unchanged in a file.
     let terminal = std::io::stdout().is_terminal();
     let plain = std::env::var_os("NO_COLOR").is_some_and(|set| !set.is_empty())
         || std::env::var_os("TERM").is_some_and(|term| term == "dumb");

@@ -1,7 +1,7 @@
-//! `holdfast config import`: what an export has and the namespace has not.
+//! `holdfast config import`: writes the items of an export that are missing or different in the namespace.
 //!
 //! ```text
-//!   read all, check all ──▶ compare with what is there ──▶ plan ──▶ write, each only if nobody wrote it meanwhile
+//!   read and validate ──▶ compare with the existing keys ──▶ plan ──▶ write each key with compare-and-set
 //! ```
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ use crate::output;
 use crate::progress::Progress;
 use crate::target::Target;
 
-/// How many writes are under way at a time.
+/// The number of concurrent writes.
 const CONCURRENT_WRITES: usize = 16;
 /// The largest file by default. It is held in memory, to be checked before anything is written.
 const FILE_BYTES_MAX_DEFAULT: u64 = 1 << 30;
@@ -53,7 +53,7 @@ pub(super) struct ImportArgs {
     max_bytes: u64,
 }
 
-/// What becomes of keys that belonged to a session.
+/// The handling of keys that belonged to a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum EphemeralPolicy {
     /// Do not import them
@@ -66,7 +66,7 @@ enum EphemeralPolicy {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ImportStep {
     Create(ConfigItem),
-    /// With the revision that is there.
+    /// The new item, and the `mod_revision` of the existing one.
     Update(ConfigItem, u64),
     Delete {
         key: String,
@@ -83,18 +83,18 @@ impl ImportStep {
     }
 }
 
-/// What an import does.
+/// The changes that an import will make.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ImportPlan {
     steps: Vec<ImportStep>,
     unchanged: u64,
-    /// Keys of sessions that the file has.
+    /// Ephemeral keys in the file, which are not imported.
     skipped: Vec<String>,
-    /// Keys of live sessions that the file has not.
+    /// Existing ephemeral keys that are not in the file, which are not pruned.
     spared: Vec<String>,
 }
 
-/// What an import did, or would do.
+/// The output of an import or a dry run.
 #[derive(Debug, Serialize)]
 struct ImportReport {
     dry_run: bool,
@@ -161,7 +161,7 @@ fn plan(
         present.into_iter().map(|item| (item.key.clone(), item)).collect();
     let mut plan = ImportPlan::default();
     for mut item in items {
-        // A key that is in the file is never pruned, whatever becomes of it.
+        // A key that is in the file is never pruned, even if it is skipped.
         let existing = present.remove(&item.key);
         if item.session.is_some() && ephemeral == EphemeralPolicy::Skip {
             plan.skipped.push(item.key);
@@ -186,7 +186,7 @@ fn plan(
     plan
 }
 
-/// Whether a write would change nothing but revisions.
+/// Returns whether a write would change nothing but revisions.
 fn is_same(item: &ConfigItem, existing: &ConfigItem) -> bool {
     let ConfigItem { key, value, content_type, session, managed_by, .. } = existing;
     item.key == *key
@@ -234,7 +234,7 @@ fn summary(report: &ImportReport) -> String {
     text
 }
 
-/// Carries the steps out. The first failure ends it; what was written by then stays.
+/// Applies the steps, and stops at the first failure. Completed writes are not undone.
 async fn apply(target: &Target, steps: Vec<ImportStep>) -> Result<(), Fatal> {
     let total = steps.len();
     let mut progress = Progress::on_terminal();
@@ -263,7 +263,7 @@ async fn apply(target: &Target, steps: Vec<ImportStep>) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// One write. It carries an idempotency key of its own, so that a lost response does not make two of it.
+/// Applies one step. It has its own idempotency key, so that a lost response cannot apply it twice.
 async fn write(target: &Target, step: ImportStep) -> Result<(), ClientError> {
     let namespace = &target.namespace;
     let (item, revision) = match step {
@@ -289,7 +289,7 @@ async fn write(target: &Target, step: ImportStep) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// A write whose manager or media type no header can carry, because it is not ASCII.
+/// Writes an item whose manager or media type is not valid in an HTTP header.
 async fn write_by_txn(target: &Target, item: ConfigItem, revision: u64) -> Result<(), ClientError> {
     let ConfigItem { key, value, content_type, managed_by, .. } = item;
     let (target_of, op) = (RevisionTarget::ModRevision, CompareOp::Equal);

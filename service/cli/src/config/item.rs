@@ -1,4 +1,4 @@
-//! One item at a time: get, put and rm; and the list of all.
+//! `holdfast config get`, `put`, `rm` and `list`.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ pub(super) struct PutArgs {
     managed_by: Option<String>,
 }
 
-/// Where the value comes from.
+/// The source of the value.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct ValueArgs {
@@ -84,7 +84,7 @@ impl GuardArg {
     }
 }
 
-/// On a command line the parts are joined by a comma, which needs no quotes.
+/// Parses a guard. On the command line its parts are separated by a comma, which needs no quoting.
 fn guard(text: &str) -> Result<WriteGuard, InvalidWriteGuard> {
     let guard = text.rsplit_once(',').map(|(contest, token)| format!("{contest};{token}").parse().ok());
     guard.flatten().ok_or_else(|| InvalidWriteGuard(text.to_owned()))
@@ -131,12 +131,12 @@ pub(super) async fn get(args: GetArgs, target: &Target) -> Result<(), Fatal> {
     output::answer(target.output, &item.ok_or_else(missing)?, |_| Ok(()))
 }
 
-/// A key as messages name it.
+/// Names a key and its namespace, for messages.
 pub(super) fn describe_key(target: &Target, key: &str) -> String {
     format!("key {} in namespace {}", printable(key), target.namespace)
 }
 
-/// An item with everything that is known of it. The call that reads a value tells only a part.
+/// Reads an item with all its metadata, through a list. A plain read returns only part of the metadata.
 pub(super) async fn find(
     target: &Target,
     key: &str,
@@ -154,7 +154,7 @@ pub(super) async fn find(
     Ok(list.items.into_iter().find(|item| item.key == key))
 }
 
-/// What a write answers to programs.
+/// The JSON and YAML output of a write.
 #[derive(Debug, Serialize)]
 struct WriteOutput<'a> {
     key: &'a str,
@@ -162,7 +162,7 @@ struct WriteOutput<'a> {
     created: bool,
 }
 
-/// Tells what a write did.
+/// Prints the result of a write.
 pub(super) fn print_written(
     target: &Target,
     key: &str,
@@ -211,7 +211,7 @@ fn read_value(args: &ValueArgs) -> Result<Vec<u8>, Fatal> {
     }
 }
 
-/// Reads no more than the service takes.
+/// Reads a value, and fails as soon as it exceeds the server's size limit.
 fn read_limited(source: impl Read, name: &str) -> Result<Vec<u8>, Fatal> {
     let mut bytes = Vec::new();
     let limit = u64::try_from(limits::VALUE_BYTES_MAX).unwrap_or(u64::MAX);
@@ -263,11 +263,11 @@ async fn prefix_advice(target: &Target, key: &str) -> Option<String> {
     ))
 }
 
-/// All items that a query asks for, at one revision.
+/// Returns all items that match a query, at one revision.
 pub(super) async fn list_all(target: &Target, wanted: &ListQuery) -> Result<ConfigList, Fatal> {
     let namespace = &target.namespace;
     pages::all(wanted.prefix.clone(), async |query| {
-        // A cursor brings the revision of the first page with it.
+        // A cursor already pins the revision of the first page.
         let at_revision = if query.cursor.is_none() { wanted.at_revision } else { None };
         let query = ListQuery { values: wanted.values, at_revision, ..query };
         let page = target.client().list_config(namespace, &query).await;
@@ -303,7 +303,7 @@ fn row(item: &ConfigItem, columns: usize) -> Vec<String> {
     row
 }
 
-/// Who manages an item, or whose end deletes it.
+/// Formats the manager and the session of an item.
 pub(super) fn owner(item: &ConfigItem) -> String {
     match (&item.managed_by, &item.session) {
         (None, None) => "-".to_owned(),

@@ -1,9 +1,9 @@
-//! `holdfast config`: values under keys, with their past, over the client alone.
+//! `holdfast config`: reads and writes config items and their history through the REST API.
 //!
 //! ```text
-//!   item     get, put, rm, list          past     history, diff, rollback        edit     in the user's editor
-//!   watch    changes as they happen      archive  what export writes and import reads
-//!   value    what values look like to people
+//!   item     get, put, rm, list          history  history, diff, rollback        edit     in the user's editor
+//!   watch    changes as they happen      archive  the file format of export and import
+//!   value    media types and previews of values
 //! ```
 
 mod archive;
@@ -181,7 +181,7 @@ enum Command {
 /// Runs the command.
 ///
 /// # Errors
-/// [`Fatal`] says what failed, where, and what to do.
+/// [`Fatal`] with the operation, the endpoints and advice.
 pub async fn run(args: ConfigArgs, target: &Target) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Get(args) => item::get(args, target).await?,

@@ -1,10 +1,10 @@
-//! What values look like to people: their media type by name, and a line that shows them in a table.
+//! Media type inference, and one-line previews of values for tables.
 
 use std::path::Path;
 
 use holdfast_api::terminal::printable;
 
-/// The longest line that stands for a value.
+/// The maximum length of a preview.
 const PREVIEW_CHARS_MAX: usize = 60;
 
 /// Media types by the extension of a file or a key.
@@ -21,12 +21,12 @@ const MEDIA_TYPES: [(&str, &str); 10] = [
     ("pem", "application/x-pem-file"),
 ];
 
-/// What is after the last dot of a name's last segment.
+/// Returns the extension of a name's last segment.
 pub(super) fn extension(name: &str) -> Option<&str> {
     Path::new(name).extension().and_then(|extension| extension.to_str())
 }
 
-/// The media type of a value that nobody named one for: by the extension of its file or of its key, else text or bytes.
+/// Infers a media type from the extension of the file or key, and falls back to plain text or binary.
 pub(super) fn media_type<'a>(names: impl IntoIterator<Item = &'a str>, value: &[u8]) -> &'static str {
     let known = |extension: &str| MEDIA_TYPES.iter().find(|(known, _)| extension.eq_ignore_ascii_case(known));
     let by_name = names.into_iter().find_map(|name| extension(name).and_then(known));
@@ -37,7 +37,7 @@ pub(super) fn media_type<'a>(names: impl IntoIterator<Item = &'a str>, value: &[
     }
 }
 
-/// A value in one short line.
+/// Returns a short one-line preview of a value.
 pub(super) fn preview(value: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(value) else { return format!("({} bytes)", value.len()) };
     let mut lines = text.lines();

@@ -19,7 +19,7 @@ use crate::output;
 use crate::signal::StopSignal;
 use crate::target::Target;
 
-/// How long the stream is gone before people are told.
+/// The time without a connection after which a warning is printed.
 const DISCONNECT_WARNING_DELAY: Duration = Duration::from_secs(3);
 
 /// The flags of `holdfast config watch`.
@@ -83,14 +83,15 @@ pub(super) async fn watch(args: WatchArgs, target: &Target) -> Result<(), Fatal>
         descendants.keep_daemons();
     }
     let grace = kill_after.unwrap_or(GRACE_DEFAULT);
-    // Without a signal nobody is in a hurry, and the output of a failed command may still be on its way through `tee`.
+    // After an error, let the descendants finish first: the output of a failed command may still be passing
+    // through `tee`.
     if outcome.is_ok() || !descendants.wait(grace).await {
         descendants.terminate(grace).await;
     }
     outcome
 }
 
-/// The next item, or none when the command is to stop. Says when the stream is gone for long.
+/// Returns the next item, or `None` after a stop signal. Warns if the stream is disconnected for long.
 async fn next(
     watch: &mut Watch<Change>,
     stop: &mut StopSignal,
@@ -171,7 +172,7 @@ fn line(revision: u64, op: &str, key: &str, value: Option<&[u8]>) -> String {
     format!("{revision:>8}  {op:<6}  {}  {value}", printable(key)).trim_end().to_owned()
 }
 
-/// Whether to go on after a change was handled.
+/// Whether the watch continues after a change was handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Continue,
@@ -185,7 +186,7 @@ struct ChangeHandler {
     exit_on_error: bool,
 }
 
-/// What a command is told.
+/// The change that one run of the command receives.
 struct Invocation<'a> {
     key: &'a str,
     op: &'a str,
@@ -194,7 +195,7 @@ struct Invocation<'a> {
 }
 
 impl ChangeHandler {
-    /// Runs the command once for each change of an item, in their order; for each key of a state as if it was put.
+    /// Runs the command once for each change, in order. Each key of the initial state counts as a put.
     async fn handle(&self, item: WatchItem<Change>, stop: &mut StopSignal) -> Result<Flow, Fatal> {
         match item {
             WatchItem::State(state) => {

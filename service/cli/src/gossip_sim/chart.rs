@@ -1,16 +1,16 @@
-//! A drawing of how changes spread, as SVG that needs nothing else and can be read on a light and on a dark ground.
+//! A self-contained SVG chart of how updates spread, legible on light and dark backgrounds.
 
 use std::fmt::Write;
 
-/// One line of the drawing.
+/// One data series of the chart.
 pub(super) struct ChartSeries {
     /// Its name in the legend.
     pub(super) label: String,
-    /// Which part of the nodes knew of the change after each round, from round 0 on.
+    /// The fraction of nodes that had the update after each round, starting with round 0.
     pub(super) shares: Vec<f64>,
 }
 
-/// The size of the whole drawing.
+/// The size of the whole chart.
 const WIDTH: f64 = 860.0;
 const HEIGHT: f64 = 440.0;
 /// The plot within it; the legend is to its right.
@@ -18,13 +18,13 @@ const LEFT: f64 = 70.0;
 const TOP: f64 = 50.0;
 const PLOT_WIDTH: f64 = 540.0;
 const PLOT_HEIGHT: f64 = 320.0;
-/// From one entry of the legend to the next.
+/// The distance between legend entries.
 const LEGEND_STEP: f64 = 26.0;
-/// About so many numbers stand below the plot.
+/// The approximate number of labels on the x axis.
 const ROUND_LABELS: usize = 10;
 
-/// The colours of the lines, on a light and on a dark ground, told apart by colour-blind people too (Okabe and Ito, "Color
-/// Universal Design", 2008, darker or lighter where they need it).
+/// The series colours for light and dark backgrounds, distinguishable with colour blindness (Okabe and Ito,
+/// "Color Universal Design", 2008, darkened or lightened where needed).
 const COLOURS: [(&str, &str); 7] = [
     ("#b34700", "#ff8f4d"),
     ("#8a6d00", "#f0e442"),
@@ -34,7 +34,7 @@ const COLOURS: [(&str, &str); 7] = [
     ("#0b4f9e", "#4d9bff"),
     ("#a3387a", "#f29bcb"),
 ];
-/// Their dashes, for print. A line beyond the last colour begins with the first again.
+/// The dash patterns, for print. Colours and patterns repeat after the last one.
 const DASHES: [&str; 7] = ["none", "8 4", "none", "2 4", "8 4", "none", "12 4 2 4"];
 
 /// Draws the lines under a title.
@@ -78,7 +78,7 @@ fn style() -> String {
     )
 }
 
-/// The grid with its numbers and the names of both axes.
+/// Draws the grid, its labels and the axis titles.
 fn axes(svg: &mut String, rounds: usize) {
     for percent in [0_u8, 25, 50, 75, 100] {
         let y = up(f64::from(percent) / 100.0);
@@ -117,7 +117,7 @@ fn rule(svg: &mut String, (x1, y1): (f64, f64), (x2, y2): (f64, f64)) {
     );
 }
 
-/// Words that need no escaping: all of them are written in this program.
+/// Adds text without escaping it. All of it comes from this program.
 fn text(svg: &mut String, class: &str, x: f64, y: f64, words: &str) {
     push(svg, format_args!("<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{words}</text>\n"));
 }

@@ -1,5 +1,5 @@
-//! `holdfast gossip-sim`: how news spreads among nodes, and how well they judge each other's health, measured on simulated
-//! clusters of the state machines that real nodes run.
+//! `holdfast gossip-sim`: measures dissemination and failure detection on simulated clusters, which run the
+//! same state machines as real nodes.
 
 mod chart;
 mod table;
@@ -14,21 +14,22 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use crate::gossip_sim::chart::ChartSeries;
 use crate::output;
 
-/// Clusters that are simulated unless one is asked for.
+/// The default cluster sizes.
 const SPREAD_NODES: [usize; 6] = [3, 10, 30, 100, 300, 1_000];
 const HEALTH_NODES: [usize; 5] = [3, 5, 10, 30, 100];
-/// In minutes of simulated time all nodes hear of all others again and again: more of them take a while.
+/// The largest cluster that is quick to simulate for failure detection, where every node receives every
+/// other's heartbeats for minutes of simulated time.
 const SLOW_NODES: usize = 100;
-/// How many of a hundred datagrams are lost, unless that is told.
+/// The default packet loss rates, in percent.
 const SPREAD_LOSSES: [u64; 2] = [0, 10];
 const HEALTH_LOSSES: [u64; 3] = [0, 10, 30];
-/// Rounds that are drawn when no change reaches all.
+/// The number of rounds charted if no update reaches all nodes.
 const DRAWN_ROUNDS: usize = 20;
-/// Faults of each kind.
+/// The number of injected faults of each kind.
 const FAULTS: usize = 3;
-/// How many others a node tells a rumor each round, unless that is told. Nodes take the last.
+/// The default fanouts: the number of peers that get a rumor in each round. Real nodes use the last.
 const FANOUTS: [usize; 3] = [1, 2, 3];
-/// Simulations at a time: each of a thousand nodes takes about 150 MB of memory.
+/// The maximum number of parallel simulations. One with 1,000 nodes needs about 150 MB of memory.
 const THREADS_MAX: usize = 4;
 
 /// The flags of `holdfast gossip-sim`.
@@ -55,7 +56,7 @@ pub struct GossipSimArgs {
     svg: Option<PathBuf>,
 }
 
-/// The ways of gossip by their names on the command line.
+/// The gossip modes, by their names on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ModeName {
     /// Anti-entropy: a node sends the updates that a peer lacks
@@ -71,7 +72,7 @@ enum ModeName {
 }
 
 impl GossipSimArgs {
-    /// The ways that are to be simulated.
+    /// Returns the modes to simulate.
     fn modes(&self) -> Vec<Mode> {
         let fanouts = self.fanout.map_or(FANOUTS.to_vec(), |fanout| vec![usize::from(fanout)]);
         let mut modes = [SyncMode::Push, SyncMode::Pull, SyncMode::PushPull].map(Mode::AntiEntropy).to_vec();
@@ -94,7 +95,7 @@ impl ModeName {
     }
 }
 
-/// The name of a way in headings and in the legend.
+/// Returns the name of a mode for headings and the legend.
 fn label(mode: Mode) -> String {
     match mode {
         Mode::AntiEntropy(SyncMode::Push) => "push".to_owned(),
@@ -105,7 +106,7 @@ fn label(mode: Mode) -> String {
     }
 }
 
-/// How many datagrams are lost, in words.
+/// Describes a packet loss rate.
 fn losses(loss_percent: u64) -> String {
     match loss_percent {
         0 => "no packet loss".to_owned(),
@@ -116,7 +117,7 @@ fn losses(loss_percent: u64) -> String {
 /// Simulates, and prints tables in Markdown.
 ///
 /// # Errors
-/// [`Fatal`] when the output or the drawing cannot be written.
+/// [`Fatal`] if the output or the chart cannot be written.
 pub fn run(args: &GossipSimArgs) -> Result<(), Fatal> {
     let sizes = args.nodes.map_or(SPREAD_NODES.to_vec(), |nodes| vec![usize::from(nodes)]);
     let modes = args.modes();
@@ -136,7 +137,7 @@ pub fn run(args: &GossipSimArgs) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Runs some simulations at a time, and returns what they found in the order of the cases.
+/// Runs the simulations in parallel, and returns their results in the order of the cases.
 fn in_parallel<T: Sync, R: Send>(cases: &[T], simulate: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let simulate = &simulate;
     let at_a_time = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
@@ -151,7 +152,8 @@ fn in_parallel<T: Sync, R: Send>(cases: &[T], simulate: impl Fn(&T) -> R + Sync)
 }
 
 fn simulate(nodes: usize, mode: Mode, loss_percent: u64, seed: u64) -> Spread {
-    // Many among few nodes, where each lost datagram counts, and an odd number, so that the median is one of them.
+    // Use many updates in small clusters, where each lost datagram matters, and an odd number, so that the
+    // median is a measured value.
     let changes = (2_000 / nodes).clamp(3, 501) | 1;
     spread(&SpreadCase { nodes, mode, loss_percent, changes, seed })
 }
@@ -171,7 +173,7 @@ fn health(args: &GossipSimArgs) -> String {
     table::reports(&reports, args.seed)
 }
 
-/// Draws how changes spread, each way as a line.
+/// Writes the dissemination chart, with one series per mode.
 fn draw(path: &Path, modes: &[Mode], spreads: &[Spread], loss_percent: u64) -> Result<(), Fatal> {
     let rounds = spreads.iter().filter_map(|spread| spread.rounds().1).max().unwrap_or(DRAWN_ROUNDS);
     let lines = modes.iter().zip(spreads).map(|(mode, spread)| ChartSeries {

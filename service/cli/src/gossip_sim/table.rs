@@ -1,14 +1,15 @@
-//! The tables, in Markdown, so that they can be pasted.
+//! The result tables, in Markdown so that they can be pasted into documents.
 
 use holdfast_core::gossip::simulation::{HealthCase, HealthReport, Mode, Spread, rounds_at_best};
 
 use crate::gossip_sim::{FAULTS, label, losses};
 
-/// Rounds beyond the best ones in which a change should reach all: without losses in the median, with them always.
+/// The rounds beyond the optimum within which an update should reach all nodes: in the median without packet
+/// loss, and always with it.
 const MARGIN: usize = 3;
 const MARGIN_WITH_LOSSES: usize = 8;
 
-/// How fast changes spread: a row for each number of nodes, a column for each way.
+/// Formats the dissemination table, with a row per cluster size and a column per mode.
 pub(super) fn spreads(modes: &[Mode], spreads: &[Vec<Spread>], loss_percent: u64, seed: u64) -> String {
     let margin = if loss_percent == 0 { MARGIN } else { MARGIN_WITH_LOSSES };
     let mut headings = vec!["nodes".to_owned(), format!("⌈log₂ n⌉ + {margin}")];
@@ -28,7 +29,7 @@ pub(super) fn spreads(modes: &[Mode], spreads: &[Vec<Spread>], loss_percent: u64
 }
 
 fn cell(spread: &Spread) -> String {
-    // Rounded down: a part is never shown as the whole.
+    // Rounded down, so that a partial result is never shown as 100 %.
     let reach = || format!("{:.2} %", (spread.reach() * 10_000.0).floor() / 100.0);
     let rounds = match spread.rounds() {
         (Some(median), Some(worst)) if median == worst => median.to_string(),
@@ -39,7 +40,7 @@ fn cell(spread: &Spread) -> String {
     format!("{rounds} ({:.1})", spread.copies_per_node())
 }
 
-/// How well nodes judge each other's health: a row for each case.
+/// Formats the failure detection table, with a row per case.
 pub(super) fn reports(reports: &[(HealthCase, HealthReport)], seed: u64) -> String {
     let headings = [
         "nodes",
@@ -69,7 +70,7 @@ pub(super) fn reports(reports: &[(HealthCase, HealthReport)], seed: u64) -> Stri
     )
 }
 
-/// The median and the longest of some times.
+/// Formats the median and the maximum of some durations.
 fn seconds(times_ms: &[u64]) -> String {
     let mut times_ms = times_ms.to_vec();
     times_ms.sort_unstable();

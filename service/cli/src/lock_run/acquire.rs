@@ -1,7 +1,7 @@
-//! Taking the lock: one try, then a place in the queue.
+//! Acquires the lock: one immediate attempt, then a wait in the queue.
 //!
-//! The claim belongs to a session of this process, which its client keeps alive while it waits. So a waiter that is stopped
-//! or gone leaves the queue one TTL later, and never gets a lock that it cannot use.
+//! The claim belongs to a session that this process keeps alive while it waits. So a waiter that is stopped
+//! or dead leaves the queue one TTL later, and never gets a lock that it cannot use.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,18 +16,18 @@ use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::waiting::{WaitProgress, held_by};
 use crate::lock_run::{LockRun, RunError, RunExit, WaitLimit, brief, notify, terminal};
 
-/// How long a call tries to find a leader before the cluster counts as unreachable: two elections fit in.
+/// The default timeout of a call, after which the cluster counts as unreachable. It allows for two elections.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long one request waits for the grant; then the next one goes on in the same place of the queue.
+/// The longest wait of one request. The next request keeps the position in the queue.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(60);
-/// How much later than asked for an answer to a waiting request may come.
+/// The time by which the response to a waiting request may exceed its wait.
 const RESPONSE_DELAY_MAX: Duration = Duration::from_secs(1);
-/// How often the place in the queue is looked at, to be shown.
+/// The interval at which the queue position is read for display.
 const POSITION_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long leaving the queue may take.
+/// The timeout for leaving the queue.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Takes the lock.
+/// Starts a session and acquires the lock.
 pub(super) async fn acquire(
     run: &LockRun<'_>,
     signals: &mut Signals,
@@ -52,14 +52,14 @@ pub(super) async fn acquire(
             Ok((session, guard))
         }
         Err(failure) => {
-            // With the session ends the claim. If nobody answers, both end one TTL later.
+            // Ending the session ends the claim. If the cluster does not respond, both expire after one TTL.
             let _ = tokio::time::timeout(WITHDRAW_TIMEOUT, Box::pin(session.end())).await;
             Err(failure)
         }
     }
 }
 
-/// What people know this process by.
+/// Returns the session name that identifies this process: `host:pid`.
 fn process_name() -> Option<String> {
     let system = rustix::system::uname();
     let host = system.nodename().to_str().ok().filter(|host| !host.is_empty())?;
@@ -70,7 +70,7 @@ fn random_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// Waits for a signal that asks to end. Ctrl-Z does what it always does.
+/// Waits for a termination signal. Ctrl-Z stops this process as usual.
 async fn termination_signal(signals: &mut Signals) -> ForwardedSignal {
     loop {
         let signal = signals.next().await;
@@ -89,7 +89,7 @@ fn signalled(run: &LockRun<'_>, signal: ForwardedSignal) -> RunError {
     RunError::new(RunExit::Signalled(signal), reason)
 }
 
-/// What a refusal, or no answer, means for the run.
+/// Converts a failed call to the error of the run.
 fn request_failed(run: &LockRun<'_>, error: &ClientError) -> RunError {
     let reason = run.target.failed(&format!("acquire {}", run.what()), error).reason;
     RunError::new(exit_of(error), reason)
@@ -120,7 +120,7 @@ const fn exit_of_code(code: ErrorCode) -> RunExit {
         | ErrorCode::RevisionNotReached
         | ErrorCode::OutcomeUnknown
         | ErrorCode::DiskReserve
-        // The session ended while this process waited by it: the cluster did not hear from it for a TTL.
+        // The session expired during the wait, because no keepalive reached the cluster for one TTL.
         | ErrorCode::SessionNotFound
         | ErrorCode::SessionExpired => RunExit::Unreachable,
         ErrorCode::InvalidJson
@@ -157,7 +157,7 @@ const fn exit_of_code(code: ErrorCode) -> RunExit {
     }
 }
 
-/// This process in its contest for the lock.
+/// This process as a contender for the lock.
 struct Contender<'a> {
     run: &'a LockRun<'a>,
     client: Client,
@@ -167,7 +167,8 @@ struct Contender<'a> {
 
 impl Contender<'_> {
     async fn acquire(&self) -> Result<LockGuard, RunError> {
-        // The try has its own claim id, because the client deletes it if one of its attempts got no response.
+        // The immediate attempt has its own claim id, because the client deletes the claim if a response is
+        // lost.
         match Box::pin(self.request().acquire()).await {
             Ok(guard) => return Ok(guard),
             Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::LockHeld => {
@@ -179,7 +180,7 @@ impl Contender<'_> {
         }
         let since = Instant::now();
         self.queue(since).await?;
-        // The claim is granted: the same request again is answered with its token, and makes the lease count.
+        // The claim is granted. Repeating the request returns its token and establishes the local lease.
         let request = self.request().claim(&self.claim);
         let guard = Box::pin(request.acquire()).await.map_err(|error| request_failed(self.run, &error))?;
         let token = guard.fencing_token();
@@ -221,7 +222,7 @@ impl Contender<'_> {
             WaitLimit::Forever => None,
         };
         let mut progress = WaitProgress::start(&self.run.what());
-        // The first request only asks for the place.
+        // The first request only joins the queue.
         let mut wait = Duration::ZERO;
         let mut timeout = REQUEST_TIMEOUT;
         loop {
@@ -238,7 +239,7 @@ impl Contender<'_> {
                     let reason = format!("the claim on {} was ended by another client", self.run.what());
                     return Err(RunError::new(RunExit::NotAcquired, reason));
                 }
-                // As long as the session lives, so does the place in the queue.
+                // The claim keeps its position while the session is alive.
                 Ok(Err(error)) if is_transient(&error) => {}
                 Ok(Err(error)) => return Err(request_failed(self.run, &error)),
                 Err(_elapsed) => {}
@@ -272,7 +273,7 @@ impl Contender<'_> {
         Ok(response?.value)
     }
 
-    /// Shows how the queue moves. Never ends.
+    /// Polls and displays the queue position. Never returns.
     async fn show_position(&self, progress: &mut WaitProgress) -> Infallible {
         let stale = ReadQuery { consistency: Some(Consistency::Stale), ..ReadQuery::default() };
         let (namespace, name) = (&self.run.target.namespace, &self.run.name);
@@ -284,7 +285,7 @@ impl Contender<'_> {
                     self.client.get_candidate(namespace, name, &self.claim, &stale).await
                 }
             };
-            // What cannot be seen now may be seen at the next look; the waiting request decides.
+            // A failed read is only repeated; the waiting request determines the outcome.
             if let Ok(view) = read
                 && let ClaimView::Queued(queued) = view.value
             {
@@ -326,7 +327,7 @@ impl Contender<'_> {
     }
 }
 
-/// Whether the same request may be answered otherwise in a while.
+/// Returns whether the same request may succeed later.
 fn is_transient(error: &ClientError) -> bool {
     match error {
         ClientError::Problem(problem) => problem.retryable,

@@ -1,7 +1,9 @@
-//! What main and guard say to each other over one socket: a line of JSON each. Its end says that the other one is gone.
+//! The channel between the main process and the guard: JSON lines on a Unix socket. End of file means that
+//! the peer has exited.
 //!
-//! The socket is the guard's standard input, because that is the one descriptor that a program can be given without
-//! `unsafe`; the real standard input goes through the socket, and from the guard to the command in the same way.
+//! The socket is the guard's standard input, because that is the only descriptor that can be given to a child
+//! without `unsafe`. The real standard input is passed over the socket, and from the guard to the command in
+//! the same way.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -18,54 +20,54 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 
 use crate::lock_run::signals::ForwardedSignal;
 
-/// What main tells the guard.
+/// A message from the main process to the guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "kebab-case")]
 pub(super) enum GuardRequest {
-    /// The command may begin.
+    /// Start the command.
     Go {
         /// The process group that the terminal goes back to, if the command has it.
         terminal_home: Option<i32>,
     },
     /// The lease was renewed.
     Lease {
-        /// When it ends, in milliseconds of `CLOCK_BOOTTIME`.
+        /// The end of the lease, in milliseconds of `CLOCK_BOOTTIME`.
         end_ms: u64,
     },
-    /// The command is to get this signal.
+    /// Forward a signal to the command.
     Signal {
-        /// Which.
+        /// The signal.
         signal: ForwardedSignal,
     },
-    /// The stopped command goes on.
+    /// Continue the stopped command.
     Continue {
         /// The process group that the terminal goes back to, if the command has it.
         terminal_home: Option<i32>,
     },
-    /// The lock is lost: the command must not live on.
+    /// Kill the command, because the lock is lost.
     Kill,
 }
 
-/// What the guard tells main.
+/// A message from the guard to the main process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub(super) enum GuardEvent {
-    /// The command waits to begin.
+    /// The command has been spawned and waits for `Go`.
     Started {
         /// Its process id, which is also that of its process group.
         pid: i32,
     },
     /// The command could not be started.
     Failed {
-        /// Why.
+        /// The error message.
         reason: String,
     },
     /// The command was stopped.
     Stopped {
-        /// By this signal.
+        /// The signal that stopped it.
         signal: i32,
     },
-    /// The lease is nearly over: the command was told to end.
+    /// The lease has nearly expired, so the command was sent SIGTERM.
     Terminating,
     /// Processes that outlived the command did not exit in time, and were sent SIGTERM.
     Leftovers,
@@ -88,7 +90,7 @@ pub(super) struct GuardChannel {
 }
 
 impl GuardChannel {
-    /// Takes the socket over. Needs a runtime.
+    /// Wraps the socket. Requires a Tokio runtime.
     ///
     /// # Errors
     /// When the socket cannot be set up.
@@ -99,14 +101,15 @@ impl GuardChannel {
         Ok(Self { lines: BufReader::new(reader).lines(), writer })
     }
 
-    /// The next message; none when the other side is gone or talks nonsense. Can be dropped without a loss.
+    /// Returns the next message, or `None` if the peer has exited or sent an invalid one. Cancel-safe.
     pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
         let line = self.lines.next_line().await.ok().flatten()?;
         serde_json::from_str(&line).ok()
     }
 
-    /// Sends a message, and never waits: the other side may be stopped. The few messages of a run fit into the socket's
-    /// buffer; one that does not, or that nobody reads any more, is lost, and the end of the socket tells the rest.
+    /// Sends a message without blocking, because the peer may be stopped. The few messages of a run fit into
+    /// the socket's buffer. A message is dropped if it does not fit or the peer has exited, and the closing
+    /// of the socket then reports the failure.
     pub(super) fn send(&self, message: &impl Serialize) {
         let mut line = serde_json::to_vec(message).expect("messages hold only plain data");
         line.push(b'\n');
@@ -118,7 +121,7 @@ impl GuardChannel {
 /// Sends a descriptor with one byte.
 ///
 /// # Errors
-/// When the socket does not take it.
+/// Any I/O error from the send.
 pub(super) fn send_descriptor(socket: &UnixStream, descriptor: impl AsFd) -> io::Result<()> {
     let descriptors = [descriptor.as_fd()];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

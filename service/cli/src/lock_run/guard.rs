@@ -1,4 +1,5 @@
-//! The guard: a process between main and the command that sees to it that the command does not outlive the lock.
+//! The guard: a process between the main process and the command, which ensures that the command does not
+//! outlive the lock.
 //!
 //! ```text
 //!   main ──── socket: go · lease until … · signal … ───▶ guard ──── TERM, KILL ────▶ the command and its descendants
@@ -7,12 +8,14 @@
 //!   dies:    the socket ends                                 KILL (the death signal)
 //! ```
 //!
-//! It talks to nobody but main and the command, so nothing that hangs can make it late. It has one thread, because the
-//! command's death signal fires when the *thread* ends that started it. It never writes to the terminal, which could stop
-//! it, and it survives the signals that are meant for the command.
+//! The guard communicates only with the main process and the command, so no network stall can delay it. It
+//! has one thread, because the command's parent-death signal fires when the *thread* that spawned it exits.
+//! It never writes to the terminal, which could stop it, and it survives the signals that are meant for the
+//! command.
 //!
-//! What it cannot help against: that main and guard are stopped together while the command runs on (a debugger, a frozen
-//! part of a cgroup), and a command that changed its user, so that it cannot be signalled. The fencing token is for that.
+//! It cannot protect against two cases: the main process and the guard are both stopped while the command
+//! runs (by a debugger, or a partly frozen cgroup), or the command changes its user and cannot be signalled.
+//! The fencing token covers those.
 
 use std::ffi::OsString;
 use std::io;
@@ -42,7 +45,7 @@ use crate::lock_run::timing::{Countdown, DueAction, boot_ms};
 /// daemons, and the command.
 ///
 /// # Errors
-/// When it cannot do its work; main sees that the socket ends.
+/// Any I/O error. The main process then sees the socket close.
 pub(super) fn run(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCode> {
     let (kill_after_ms, margin_ms) = (reexec::argument(&mut args)?, reexec::argument(&mut args)?);
     let countdown = Countdown::start(kill_after_ms, margin_ms, reexec::argument(&mut args)?);
@@ -66,15 +69,15 @@ pub(super) fn run(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCo
 struct Leftovers {
     /// How long they may run before SIGTERM, and again before SIGKILL. A `tee` that logs the command's output needs it.
     grace: Duration,
-    /// Whether daemons stay. A command that is told to exit takes them with it.
+    /// Whether daemons are left running. They are not if the command was signalled to exit.
     keep_daemons: bool,
 }
 
-/// The command, which waits to begin, and what tells about it.
+/// The spawned command, which waits for permission to start, and the event sources that supervise it.
 struct SpawnedCommand {
-    /// Kept so that these signals go on to be caught.
+    /// Kept so that the signal handlers stay installed.
     signals: Signals,
-    /// Changes of the command.
+    /// SIGCHLD, for state changes of the command.
     sigchld: tokio::signal::unix::Signal,
     timer: BootTimer,
     gate: UnixStream,
@@ -85,7 +88,7 @@ struct SpawnedCommand {
 impl SpawnedCommand {
     fn new(command: impl Iterator<Item = OsString>) -> io::Result<Self> {
         let signals = Signals::catch()?;
-        // Before the command starts, so that its end cannot be missed.
+        // Registered before the command starts, so that its exit cannot be missed.
         let sigchld = signal(SignalKind::child())?;
         let timer = BootTimer::new()?;
         let (gate, theirs) = UnixStream::pair()?;
@@ -96,20 +99,21 @@ impl SpawnedCommand {
     }
 }
 
-/// The command under guard.
+/// The state of the guard process.
 struct CommandGuard {
     countdown: Countdown,
     timer: BootTimer,
     channel: GuardChannel,
-    /// Whether main is there to be listened to.
+    /// Whether the channel to the main process is still open.
     main_is_alive: bool,
-    /// What the command still waits for; it begins when it gets its standard input.
+    /// The socket on which the command waits, and its standard input. It starts when it receives that
+    /// descriptor.
     gate: Option<(UnixStream, OwnedFd)>,
     child: Child,
     sigchld: tokio::signal::unix::Signal,
     descendants: Descendants,
     leftovers: Leftovers,
-    /// Where the terminal goes back to, while the command has it.
+    /// The process group that gets the terminal back, while the command has it.
     terminal_home: Option<Pid>,
     _signals: Signals,
 }
@@ -174,7 +178,7 @@ impl CommandGuard {
     async fn handle_next_event(&mut self, deadline: Option<Instant>) -> io::Result<()> {
         self.enforce_lease().await?;
         tokio::select! {
-            // Time first: whatever main says, it cannot put off what is due.
+            // The timer goes first, so that no message from the main process can postpone a deadline.
             biased;
             fired = self.timer.fired() => fired?,
             // Orphans must not pile up as zombies while the command runs.
@@ -214,7 +218,7 @@ impl CommandGuard {
             GuardRequest::Go { terminal_home } => {
                 self.terminal_home = terminal_home.and_then(Pid::from_raw);
                 if let Some((gate, stdin)) = self.gate.take() {
-                    // It fails only when the command is dead before it began, which `poll_command` sees.
+                    // This fails only if the command died before it started, which `poll_command` detects.
                     let _: io::Result<()> = send_descriptor(&gate, stdin);
                 }
             }
@@ -237,7 +241,7 @@ impl CommandGuard {
         }
     }
 
-    /// Nobody renews the lease any more.
+    /// Terminates the command, because the lease will not be renewed again.
     fn on_main_exit(&mut self) {
         self.main_is_alive = false;
         if !self.countdown.is_over() {
@@ -246,15 +250,15 @@ impl CommandGuard {
         }
     }
 
-    /// What has become of the command: its exit code when it is dead. It is not collected yet, so that its process id and
-    /// its group stay its own.
+    /// Returns the command's exit code if it has exited, and reports a stop. The command is not reaped yet,
+    /// so that its process id and group id are not reused.
     fn poll_command(&self) -> io::Result<Option<u8>> {
         let wait =
             |options| waitid(WaitId::Pid(Pid::from_child(&self.child)), options | WaitIdOptions::NOHANG);
         if let Some(status) = wait(WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)? {
             return Ok(Some(exit_code(&status)));
         }
-        // A stop is asked for once: it would be told again and again otherwise.
+        // Without `NOWAIT`, so that each stop is reported only once.
         let stopped = wait(WaitIdOptions::STOPPED).unwrap_or_default();
         if let Some(signal) = stopped.and_then(|status| status.stopping_signal()) {
             self.channel.send(&GuardEvent::Stopped { signal });
@@ -262,7 +266,8 @@ impl CommandGuard {
         Ok(None)
     }
 
-    /// The command is dead: none of its descendants may live on when main lets go of the lock.
+    /// Cleans up after the command has exited. No descendant may still run when the main process releases the
+    /// lock.
     async fn finish(mut self, code: u8) -> io::Result<()> {
         let all_gone = self.descendants.kill().await;
         if let Some(home) = self.terminal_home {
@@ -274,7 +279,7 @@ impl CommandGuard {
     }
 }
 
-/// Starts the step that becomes the command, in a process group of its own.
+/// Spawns the helper that execs the command, in its own process group.
 fn spawn(gate: UnixStream, command: impl Iterator<Item = OsString>) -> io::Result<Child> {
     Command::new(reexec::PROGRAM)
         .arg(reexec::COMMAND)
@@ -285,17 +290,17 @@ fn spawn(gate: UnixStream, command: impl Iterator<Item = OsString>) -> io::Resul
         .spawn()
 }
 
-/// The exit code as shells have it.
+/// Returns the exit code as a shell reports it.
 fn exit_code(status: &WaitIdStatus) -> u8 {
     let code = status.exit_status().or_else(|| status.terminating_signal().map(|signal| 128 + signal));
     // Both are below 256, and a dead process has one of them.
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
 
-/// A timer on `CLOCK_BOOTTIME`: it also fires when the system wakes up from a suspend after the time.
+/// A timer on `CLOCK_BOOTTIME`. It also fires when the system resumes from a suspend that outlasted it.
 struct BootTimer {
-    /// The runtime's reader of pipes, which waits for whatever polls and is read as a pipe; for other descriptors the
-    /// runtime has no reader without `unsafe`.
+    /// Tokio's pipe reader works for any pollable descriptor that is read like a pipe. Tokio has no other
+    /// reader for a timerfd without `unsafe`.
     timer: Receiver,
 }
 
@@ -321,13 +326,13 @@ impl BootTimer {
         Ok(())
     }
 
-    /// Ends when the timer has fired.
+    /// Waits until the timer fires.
     async fn fired(&self) -> io::Result<()> {
         loop {
             self.timer.readable().await?;
             match self.timer.try_read(&mut [0; 8]) {
                 Ok(_) => return Ok(()),
-                // It was set anew meanwhile.
+                // The timer was re-armed in the meantime.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }

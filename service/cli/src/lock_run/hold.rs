@@ -1,4 +1,5 @@
-//! Main while it holds the lock: it renews the lease, tells the guard, and passes signals on to the command.
+//! The main process while it holds the lock: it passes lease renewals to the guard and forwards signals to
+//! the command.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -17,17 +18,17 @@ use crate::lock_run::terminal::{self, ControllingTerminal};
 use crate::lock_run::timing::boot_ms;
 use crate::lock_run::{LockRun, brief, name_variable, notify, reexec};
 
-/// The exit code of a command that KILL ended.
+/// The exit code of a command that was killed by SIGKILL.
 const KILLED: u8 = 128 + 9;
 
-/// The lock is held, and the command is to run.
+/// A held lock, and the command to run under it.
 pub(super) struct LockHolder<'a> {
     pub(super) run: &'a LockRun<'a>,
     pub(super) guard: &'a LockGuard,
     pub(super) session: &'a str,
 }
 
-/// How it was held to the end.
+/// The outcome of running the command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RunOutcome {
     /// The command ended by itself.
@@ -41,7 +42,8 @@ pub(super) enum RunOutcome {
 }
 
 impl RunOutcome {
-    /// What the guard saw. It may see the command dead by [`Supervisor::on_lock_lost`] before it reads that the lock is lost.
+    /// Interprets the guard's final event. The guard may see the command killed by
+    /// [`Supervisor::on_lock_lost`] before it learns that the lock is lost.
     fn from_guard(code: u8, forced: bool, all_gone: bool, lost: Option<Lost>) -> Self {
         if forced || (lost.is_some() && code == KILLED) {
             Self::Forced { lost, all_gone }
@@ -50,7 +52,7 @@ impl RunOutcome {
         }
     }
 
-    /// Whether it is certain that nothing of the command runs on.
+    /// Returns whether the command and all its descendants are known to have exited.
     pub(super) const fn nothing_runs(&self) -> bool {
         match self {
             Self::Command { all_gone, .. } | Self::Forced { all_gone, .. } | Self::GuardDied { all_gone } => {
@@ -84,7 +86,7 @@ impl LockHolder<'_> {
             lost: None,
         };
         let end = supervisor.supervise(signals).await;
-        // The socket has ended, so the guard is dead or about to be: nobody has to wait for it.
+        // The socket is closed, so the guard has exited or is about to. There is no need to block on it.
         let _: io::Result<Option<_>> = child.try_wait();
         end
     }
@@ -113,14 +115,15 @@ impl LockHolder<'_> {
         Ok((ours, child))
     }
 
-    /// When the lease ends, in milliseconds of `CLOCK_BOOTTIME`. The clock is read first: later would promise too much.
+    /// Returns the end of the lease, in milliseconds of `CLOCK_BOOTTIME`. The clock is read first, because
+    /// reading it later would overestimate the lease.
     fn lease_end_ms(&self) -> u64 {
         let now_ms = boot_ms();
         now_ms + u64::try_from(self.guard.remaining().as_millis()).unwrap_or(0)
     }
 }
 
-/// Main's view of the command.
+/// The main process's view of the running command.
 struct Supervisor<'a> {
     held: &'a LockHolder<'a>,
     channel: GuardChannel,
@@ -131,7 +134,7 @@ struct Supervisor<'a> {
     terminal: Option<ControllingTerminal>,
     /// Whether the terminal was handed to the command.
     command_has_terminal: bool,
-    /// SIGTSTPs that this process sent to its own job and that have yet to come back to it.
+    /// The number of SIGTSTPs that this process sent to its own job and has not received yet.
     own_stops: u32,
     lost: Option<Lost>,
 }
@@ -141,7 +144,7 @@ impl Supervisor<'_> {
         let guard = self.held.guard;
         let mut lost = Box::pin(guard.lost());
         loop {
-            // Made before the lease is read, so that no renewal is missed in between.
+            // Created before the lease is read, so that no renewal is missed in between.
             let renewed = guard.renewed();
             self.channel.send(&GuardRequest::Lease { end_ms: self.held.lease_end_ms() });
             tokio::pin!(renewed);
@@ -191,7 +194,8 @@ impl Supervisor<'_> {
         None
     }
 
-    /// The lock may be somebody else's. The guard is told, and not relied upon: it might be stopped.
+    /// Kills the command, because another client may hold the lock. The guard is notified but not relied on:
+    /// it might be stopped.
     fn on_lock_lost(&mut self, reason: Lost) {
         self.lost = Some(reason);
         self.channel.send(&GuardRequest::Kill);
@@ -206,10 +210,10 @@ impl Supervisor<'_> {
         self.channel.send(&GuardRequest::Signal { signal });
     }
 
-    /// The command needs the terminal, or Ctrl-Z stopped it.
+    /// Handles a stop of the command, which either needs the terminal or got Ctrl-Z.
     fn command_stopped(&mut self, signal: i32) {
         let needs_terminal = [RawSignal::TTIN, RawSignal::TTOU].iter().any(|raw| raw.as_raw() == signal);
-        // A plain SIGSTOP is from somebody who will also let it go on.
+        // The sender of a plain SIGSTOP is responsible for continuing the command.
         if (!needs_terminal && signal != RawSignal::TSTP.as_raw()) || self.terminal.is_none() {
             return;
         }
@@ -240,7 +244,7 @@ impl Supervisor<'_> {
         self.command_has_terminal.then(|| getpgrp().as_raw_nonzero().get())
     }
 
-    /// The command got its death signal when the guard died; its descendants are killed here.
+    /// Kills the descendants. The command itself got its parent-death signal when the guard died.
     async fn guard_died(&self) -> RunOutcome {
         RunOutcome::GuardDied { all_gone: self.descendants.kill().await }
     }

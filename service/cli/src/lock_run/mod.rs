@@ -1,15 +1,16 @@
-//! `holdfast lock run` and `holdfast elect run`: a command that runs only while this process holds a lock or leads.
+//! `holdfast lock run` and `holdfast elect run`: run a command only while this process holds a lock or
+//! leadership.
 //!
 //! ```text
-//!   take ── waits in the queue ──▶ hold ── starts the guard, renews, passes signals on ──▶ let go, exit code
-//!                                    │ socket: link
+//!   acquire ── waits in queue ───▶ hold ── starts the guard, renews, forwards signals ──▶ release, exit code
+//!                                    │ socket: channel
 //!                                  guard ── timing: when to end the command
 //!                                    │ gate
-//!                                  step ── becomes the command, in a process group of its own
+//!                                reexec ── execs the command, in a process group of its own
 //! ```
 //!
-//! What must never happen is that the command runs on after the service could have given the lock to somebody else. Main
-//! alone cannot see to that, because it may be stopped or killed: see [`guard`].
+//! The command must never run after the cluster could have granted the lock to another client. The main
+//! process cannot ensure that alone, because it may be stopped or killed: see [`guard`].
 
 mod acquire;
 mod channel;
@@ -38,9 +39,9 @@ use crate::lock_run::timing::Timing;
 use crate::output;
 use crate::target::Target;
 
-/// How long letting go may take, while somebody waits for the exit code.
+/// The timeout of the release. It is short because the caller is waiting for the exit code.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same after the lock was lost, when there is probably nobody to answer.
+/// The timeout of the release after the lock was lost, when the cluster is probably unreachable.
 const LOST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The exit codes, for the help.
@@ -57,7 +58,7 @@ Exit codes:
   127  CMD was not found
   128 + N  interrupted by signal N while waiting";
 
-/// What the help says after the flags.
+/// Returns the help text that follows the flags.
 pub fn notes(examples: &str) -> String {
     format!("Examples:\n{examples}\n\n{EXIT_CODES}")
 }
@@ -116,12 +117,12 @@ impl ShareArgs {
     }
 }
 
-/// How long to wait.
+/// The value of `--wait`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WaitLimit {
-    /// Not longer than this; not at all when it is zero.
+    /// Wait at most this long. Zero means a single attempt.
     For(Duration),
-    /// As long as it takes.
+    /// Wait without a limit.
     Forever,
 }
 
@@ -133,7 +134,7 @@ fn wait(text: &str) -> Result<WaitLimit, duration::DurationError> {
     }
 }
 
-/// The environment variable in which the command finds the name of what is held.
+/// Returns the environment variable that gives the command the name of its lock or election.
 const fn name_variable(kind: ContestKind) -> &'static str {
     match kind {
         ContestKind::Lock => "HOLDFAST_LOCK",
@@ -141,7 +142,7 @@ const fn name_variable(kind: ContestKind) -> &'static str {
     }
 }
 
-/// The command that shows who has it.
+/// Returns the command that shows the current holder.
 const fn status_command(kind: ContestKind) -> &'static str {
     match kind {
         ContestKind::Lock => "holdfast lock get",
@@ -149,16 +150,16 @@ const fn status_command(kind: ContestKind) -> &'static str {
     }
 }
 
-/// How a run ends, if not with the exit code of the command.
+/// The result of a run that does not exit with the command's own code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RunExit {
-    /// Somebody else has it.
+    /// Another client holds the lock.
     NotAcquired,
-    /// It was lost and the command was ended.
+    /// The lock was lost, and the command was terminated.
     Lost,
-    /// The cluster did not answer, or could not.
+    /// The cluster was unreachable or unavailable.
     Unreachable,
-    /// This caller may not.
+    /// Permission was denied.
     Denied,
     /// Anything else.
     Failed,
@@ -166,7 +167,7 @@ enum RunExit {
     NotExecutable,
     /// The command does not exist.
     NotFound,
-    /// A signal came before there was a command to pass it on to.
+    /// A signal arrived before the command started.
     Signalled(ForwardedSignal),
 }
 
@@ -187,12 +188,12 @@ impl RunExit {
     }
 }
 
-/// A run that ends without the command's exit code, and why.
+/// The error of a run that does not exit with the command's own code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 struct RunError {
     exit: RunExit,
-    /// What happened and what to do.
+    /// The cause, and advice.
     reason: String,
 }
 
@@ -202,7 +203,7 @@ impl RunError {
     }
 }
 
-/// One run.
+/// The settings of one run.
 #[derive(Debug)]
 struct LockRun<'a> {
     target: &'a Target,
@@ -217,12 +218,12 @@ struct LockRun<'a> {
 }
 
 impl LockRun<'_> {
-    /// How to see who has it.
+    /// Returns advice on how to find the current holder.
     fn holder_advice(&self) -> String {
         format!("`{} {}` shows the current holder", status_command(self.kind), self.name)
     }
 
-    /// What is taken, for messages.
+    /// Names the lock or election, for messages.
     fn what(&self) -> String {
         format!("{} {}", self.kind, self.name)
     }
@@ -231,7 +232,7 @@ impl LockRun<'_> {
 /// Runs the command while this process has the lock or leads.
 ///
 /// # Errors
-/// [`Fatal`] when the flags do not go together. Everything else is told here and by the exit code.
+/// [`Fatal`] if the flags are inconsistent. Other errors are printed here and reported through the exit code.
 pub async fn run(
     args: RunArgs,
     share: ShareArgs,
@@ -252,7 +253,7 @@ pub async fn run(
     Ok(ExitCode::from(code))
 }
 
-/// Tells the person at the terminal, between the lines of the command.
+/// Prints a message to standard error, with a prefix that sets it apart from the command's output.
 fn notify(text: &str) {
     output::complaint(&format!("holdfast: {text}"));
 }
@@ -277,7 +278,7 @@ async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
     outcome
 }
 
-/// What the end of the command means.
+/// Converts the outcome to the command's exit code, or to an error.
 fn exit_code_of(run: &LockRun<'_>, end: &RunOutcome) -> Result<u8, RunError> {
     let what = run.what();
     match end {
@@ -304,7 +305,7 @@ fn exit_code_of(run: &LockRun<'_>, end: &RunOutcome) -> Result<u8, RunError> {
     }
 }
 
-/// Ends the session, and by that the claim: nobody has to wait for the TTL.
+/// Ends the session and with it the claim, so that the next holder need not wait for the TTL.
 async fn release(run: &LockRun<'_>, session: Session, held_to_the_end: bool) {
     let timeout = if held_to_the_end { RELEASE_TIMEOUT } else { LOST_RELEASE_TIMEOUT };
     let released = tokio::time::timeout(timeout, Box::pin(session.end())).await;

@@ -1,7 +1,7 @@
-//! The hidden steps: this program, run by itself again, as something that is not a command for people.
+//! Hidden subcommands, with which this program re-executes itself as a helper process.
 //!
-//! They are told apart before any argument is parsed, so they appear in no help and depend on no flag or environment
-//! variable.
+//! They are recognized before any argument is parsed, so they appear in no help and depend on no flag or
+//! environment variable.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
@@ -15,16 +15,16 @@ use crate::lock_run::channel::receive_descriptor;
 use crate::lock_run::{RunExit, guard, terminal};
 use crate::output;
 
-/// This program, whatever has become of its file.
+/// The path of this program, valid even if its file was replaced or deleted.
 pub(super) const PROGRAM: &str = "/proc/self/exe";
 /// Guards a command: see [`guard`].
 pub(super) const GUARD: &str = "__lock-guard";
-/// Becomes the command: see [`become_command`].
+/// Execs the command: see [`become_command`].
 pub(super) const COMMAND: &str = "__lock-command";
 /// Gives the terminal back: see [`terminal::give_back`].
 pub(super) const RETURN_TERMINAL: &str = "__lock-return-terminal";
 
-/// Carries out the hidden step that the arguments name, if they do.
+/// Runs the hidden subcommand that the arguments name, if any.
 pub fn run_hidden() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     let reexec = args.next()?;
@@ -40,10 +40,10 @@ pub fn run_hidden() -> Option<ExitCode> {
     }))
 }
 
-/// The next argument of a hidden step.
+/// Parses the next argument of a hidden subcommand.
 ///
 /// # Errors
-/// When there is none that reads as it should: only a person can have called the step like that.
+/// If it is missing or malformed, which happens only if a user ran the subcommand directly.
 pub(super) fn argument<T: std::str::FromStr>(args: &mut impl Iterator<Item = OsString>) -> io::Result<T> {
     let argument = args.next();
     let parsed = argument.as_ref().and_then(|argument| argument.to_str()?.parse().ok());
@@ -55,10 +55,11 @@ pub(super) fn argument<T: std::str::FromStr>(args: &mut impl Iterator<Item = OsS
     })
 }
 
-/// Becomes the command, in four steps whose order matters: from the first on, the death of the guard's thread, which is its
-/// only one, kills this process; the second sees whether the guard had died before; the third waits until the command may
-/// begin, and ends if the guard gives it up; the fourth keeps the death signal. The kernel clears it only for a program
-/// that changes its user or its capabilities, such as `sudo`.
+/// Execs the command, in four steps whose order matters. First, set the parent-death signal, so that the exit
+/// of the guard's only thread kills this process. Second, check that the guard did not exit before that.
+/// Third, wait for permission to start, and fail if the guard withholds it. Fourth, exec, which preserves the
+/// parent-death signal. The kernel clears it only for a program that changes its user or capabilities, such
+/// as `sudo`.
 fn become_command(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCode> {
     let guard: i32 = argument(&mut args)?;
     set_parent_process_death_signal(Some(Signal::KILL))?;

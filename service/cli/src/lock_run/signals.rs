@@ -1,4 +1,4 @@
-//! The signals that are passed on to the command.
+//! The signals that are forwarded to the command.
 
 use std::future::poll_fn;
 use std::io;
@@ -8,34 +8,34 @@ use rustix::process::Signal as RawSignal;
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// A signal that whoever sends it to `holdfast` means for the command.
+/// A signal that is sent to `holdfast` but meant for the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum ForwardedSignal {
-    /// The terminal is gone, or: read your configuration again.
+    /// Hangup, or a request to reload the configuration.
     Hup,
     /// Ctrl-C.
     Int,
     /// Ctrl-\.
     Quit,
-    /// End.
+    /// A request to terminate.
     Term,
-    /// What the command takes it for.
+    /// Defined by the command.
     Usr1,
-    /// What the command takes it for.
+    /// Defined by the command.
     Usr2,
-    /// The terminal has another size.
+    /// The terminal was resized.
     Winch,
     /// Ctrl-Z.
     Tstp,
 }
 
 impl ForwardedSignal {
-    /// All of them.
+    /// All forwarded signals.
     pub(super) const ALL: [Self; 8] =
         [Self::Hup, Self::Int, Self::Quit, Self::Term, Self::Usr1, Self::Usr2, Self::Winch, Self::Tstp];
 
-    /// The signal itself.
+    /// Returns the operating system's signal.
     pub(super) const fn raw(self) -> RawSignal {
         match self {
             Self::Hup => RawSignal::HUP,
@@ -49,7 +49,7 @@ impl ForwardedSignal {
         }
     }
 
-    /// Whether it asks a program that does nothing else to end.
+    /// Returns whether the signal asks a program to exit.
     pub(super) const fn is_termination(self) -> bool {
         match self {
             Self::Hup | Self::Int | Self::Quit | Self::Term => true,
@@ -58,15 +58,16 @@ impl ForwardedSignal {
     }
 }
 
-/// The signals, caught. From the making on they no longer do to this process what they would.
+/// Handlers for the forwarded signals. Once they are installed, the default actions do not apply to this
+/// process.
 #[derive(Debug)]
 pub(super) struct Signals {
     caught: Vec<(ForwardedSignal, Signal)>,
 }
 
 impl Signals {
-    /// Catches them, except those that this process was told to ignore: `nohup` and shells that start something in the
-    /// background rely on that, and what is ignored here is also ignored by the command.
+    /// Installs the handlers, except for signals that this process inherited as ignored. `nohup` and shells
+    /// that start background jobs rely on that, and the command then ignores them too.
     ///
     /// # Errors
     /// When a signal cannot be caught.
@@ -82,7 +83,7 @@ impl Signals {
         Ok(Self { caught })
     }
 
-    /// The next one.
+    /// Waits for the next signal.
     pub(super) async fn next(&mut self) -> ForwardedSignal {
         poll_fn(|context| {
             for (forwarded, stream) in &mut self.caught {
@@ -96,7 +97,7 @@ impl Signals {
     }
 }
 
-/// The signals that this process ignores, bit n-1 for signal n; none where that cannot be read.
+/// Returns the mask of ignored signals, with bit n-1 for signal n, or 0 if it cannot be read.
 fn ignored_signals() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     mask_of(&status, "SigIgn:").unwrap_or(0)

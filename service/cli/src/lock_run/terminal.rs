@@ -1,9 +1,9 @@
-//! The terminal: whose process group may read from it, and what Ctrl-Z does.
+//! Job control: the terminal's foreground process group, and Ctrl-Z.
 //!
-//! The command runs in a process group of its own, and only one group, the foreground one, may read from the terminal; any
-//! other is stopped by SIGTTIN when it tries. So the terminal is handed to the command: at once when all three standard
-//! streams are the terminal, else when it turns out to need it. In a pipeline, such as `holdfast lock run … | less`, it
-//! would be wrong to take the terminal away from the others for nothing.
+//! The command runs in its own process group. Only the foreground group may read from the terminal; any other
+//! is stopped by SIGTTIN when it tries. So the command is moved to the foreground: immediately if all three
+//! standard streams are the terminal, and otherwise when it first needs it. In a pipeline such as `holdfast
+//! lock run … | less`, the other processes must not lose the terminal needlessly.
 
 use std::fs::{File, OpenOptions};
 use std::io::IsTerminal;
@@ -16,7 +16,7 @@ use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
 use crate::lock_run::reexec;
 
-/// How long giving the terminal back may take.
+/// The timeout for returning the terminal.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The terminal that controls this process.
@@ -26,14 +26,14 @@ pub(super) struct ControllingTerminal {
 }
 
 impl ControllingTerminal {
-    /// The terminal, if there is one.
+    /// Opens the controlling terminal, if there is one.
     pub(super) fn controlling() -> Option<Self> {
         let device = OpenOptions::new().read(true).write(true).open("/dev/tty").ok()?;
         Some(Self { device })
     }
 
-    /// Whether this process is in the foreground. Only then may it hand the terminal on: in the background the attempt
-    /// would stop it.
+    /// Returns whether this process is in the foreground. Only then may it change the foreground group: in
+    /// the background, the attempt would stop it.
     pub(super) fn is_ours(&self) -> bool {
         self.foreground() == Some(getpgrp())
     }
@@ -42,49 +42,50 @@ impl ControllingTerminal {
         tcgetpgrp(&self.device).ok()
     }
 
-    /// Puts a process group in the foreground; false when this process is not there itself.
+    /// Moves a process group to the foreground. Returns false if this process is not in the foreground.
     pub(super) fn hand_to(&self, group: Pid) -> bool {
         self.is_ours() && tcsetpgrp(&self.device, group).is_ok()
     }
 }
 
-/// Whether nothing but this process and its command uses the terminal, as far as can be seen.
+/// Returns whether only this process and its command appear to use the terminal.
 pub(super) fn is_for_the_command_alone() -> bool {
     std::io::stdin().is_terminal() && std::io::stdout().is_terminal() && std::io::stderr().is_terminal()
 }
 
-/// Whether somebody could let this process go on again if it stopped: not if it leads its session, because what it runs
-/// under is then no shell with jobs.
+/// Returns whether a shell could continue this process after a stop. A session leader has no shell with job
+/// control above it.
 pub(super) fn can_stop() -> bool {
     getsid(None).is_ok_and(|session| session != getpid())
 }
 
-/// Stops this process and the rest of its job, as Ctrl-Z would have done had the job been in the foreground. Returns when it
-/// goes on. The others get SIGTSTP, which they may treat as they like; so does this process, which catches it.
+/// Stops this process and the rest of its job, as Ctrl-Z would if the job were in the foreground, and returns
+/// once it is continued. The whole group gets SIGTSTP, which the others may handle and this process catches.
 pub(super) fn stop_job() {
-    // Neither can fail: both targets exist, and are this process' own.
+    // Neither signal can fail, because this process sends them to itself and to its own group.
     let _: rustix::io::Result<()> = kill_current_process_group(Signal::TSTP);
     stop_self();
 }
 
-/// Stops this process. Returns when it goes on.
+/// Stops this process, and returns once it is continued.
 pub(super) fn stop_self() {
     let _: rustix::io::Result<()> = kill_process(getpid(), Signal::STOP);
 }
 
-/// Gives the terminal back from the command's group, whose dead leader has not been collected yet. Only a process in the
-/// foreground may do that, so a step is started in that very group.
+/// Takes the terminal back from the command's group, whose dead leader has not been reaped yet. Only a
+/// foreground process may do that, so a helper is spawned in that group.
 pub(super) fn return_from(group: Pid, home: Pid) {
     let mut command = Command::new(reexec::PROGRAM);
     command.arg(reexec::RETURN_TERMINAL).arg(home.as_raw_nonzero().to_string());
     command.process_group(group.as_raw_nonzero().get()).stdin(Stdio::null());
-    // Without it, the shell that waits for this job takes the terminal by itself.
+    // If the helper cannot start, the shell that waits for this job takes the terminal back itself.
     if let Ok(mut child) = command.spawn() {
         wait_briefly(&mut child);
     }
 }
 
-/// Waits for the step, and not for ever: it would be stopped if somebody else took the terminal at the same moment.
+/// Waits for the helper with a timeout, because it is stopped if another process takes the terminal at the
+/// same moment.
 fn wait_briefly(child: &mut Child) {
     let since = Instant::now();
     while since.elapsed() < RETURN_TIMEOUT {
@@ -98,12 +99,12 @@ fn wait_briefly(child: &mut Child) {
     let _: std::io::Result<_> = child.wait();
 }
 
-/// The step that gives the terminal back.
+/// Moves `home` to the foreground. Runs in the helper process.
 pub(super) fn give_back(home: Pid) {
     if let Some(terminal) = ControllingTerminal::controlling()
         && terminal.is_ours()
     {
-        // Nobody is there to be told.
+        // The helper has no way to report an error.
         let _: rustix::io::Result<()> = tcsetpgrp(&terminal.device, home);
     }
 }

@@ -1,12 +1,12 @@
-//! When the command has to be asked to end, and when it has to be dead, so that both come before the lease can end.
+//! The deadlines for SIGTERM and SIGKILL, which both come before the lease can expire.
 //!
 //! ```text
-//!   renewal sent      next one sent                                                   lease ends here   at the service
-//!   │◀──── ttl/3 ────▶│◀─ ttl/6 for its answer ─▶│          TERM        KILL │◀─ margin ─▶│◀ 1 % + 10 ms ▶│
+//!   renewal sent      next one sent                                                   lease ends here   at the server
+//!   │◀──── ttl/3 ────▶│◀─ ttl/6 for a response ─▶│          TERM        KILL │◀─ margin ─▶│◀ 1 % + 10 ms ▶│
 //!   └─────────────────┴──────────────────────────┴───────────┴─ kill-after ─┴────────────┘
 //! ```
 //!
-//! All times are milliseconds of `CLOCK_BOOTTIME`, which goes on while the system is suspended.
+//! All times are milliseconds of `CLOCK_BOOTTIME`, which keeps running during a system suspend.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::descendants::GRACE_DEFAULT;
 
-/// The shortest margin: a process that is due to run and a signal that is due to kill take this long on a busy machine.
+/// The minimum margin. On a busy machine, scheduling the guard and delivering SIGKILL can take this long.
 const MARGIN_MS_MIN: u64 = 100;
 
 /// `CLOCK_BOOTTIME` in milliseconds, rounded down.
@@ -25,7 +25,7 @@ pub(super) fn boot_ms() -> u64 {
     seconds * 1_000 + u64::try_from(time.tv_nsec).expect("a nanosecond part is not negative") / 1_000_000
 }
 
-/// The times that belong to one run. Made only by [`Timing::new`], which checks that they fit together.
+/// The timing of one run. Created only by [`Timing::new`], which checks that the values are consistent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Timing {
     ttl_ms: u64,
@@ -33,20 +33,20 @@ pub(super) struct Timing {
     margin_ms: u64,
 }
 
-/// Why times cannot be used.
+/// The reason why a TTL or grace period is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TimingError {
-    /// The service takes no such TTL.
+    /// The TTL is outside the range that the server accepts.
     #[error(
         "--ttl is {ttl_ms} ms, but it must be between {} ms and {} ms",
         limits::TTL_MS_MIN,
         limits::TTL_MS_MAX
     )]
     Ttl {
-        /// The TTL asked for.
+        /// The requested TTL.
         ttl_ms: u64,
     },
-    /// The command would be ended before a renewal could come in time.
+    /// SIGTERM would be due before a normal renewal could arrive.
     #[error(
         "--kill-after {kill_after_ms}ms is too long for --ttl {ttl_ms}ms: a lease renewal can take until \
          {renewed_ms} ms after the previous one, and the command must be killed {margin_ms} ms before the \
@@ -54,15 +54,15 @@ pub(super) enum TimingError {
          {ttl_ms_min}ms or more"
     )]
     KillAfter {
-        /// The time asked for between TERM and KILL.
+        /// The requested time between TERM and KILL.
         kill_after_ms: u64,
-        /// The TTL asked for.
+        /// The requested TTL.
         ttl_ms: u64,
-        /// How late a renewal may come in normal operation.
+        /// The latest arrival of a renewal in normal operation.
         renewed_ms: u64,
-        /// What is kept free before the end of the lease.
+        /// The margin before the end of the lease.
         margin_ms: u64,
-        /// How long the lease counts after a renewal was sent.
+        /// The length of the lease after a renewal was sent.
         lease_ms: u64,
         /// The longest time between TERM and KILL with that TTL.
         kill_after_ms_max: u64,
@@ -76,13 +76,14 @@ const fn margin_ms(ttl_ms: u64) -> u64 {
     if share < MARGIN_MS_MIN { MARGIN_MS_MIN } else { share }
 }
 
-/// How long the lease counts after a renewal was sent, as the client library has it: 1 % and 10 ms less than the TTL.
+/// Returns the length of the lease after a renewal was sent, as the client computes it: the TTL less 1 % and
+/// 10 ms.
 const fn lease_ms(ttl_ms: u64) -> u64 {
     (ttl_ms - ttl_ms / 100).saturating_sub(10)
 }
 
-/// How late a renewal may come in normal operation: it is sent after a third of the TTL, and one attempt may fail, which
-/// takes a sixth.
+/// Returns the latest arrival of a renewal in normal operation. It is sent after a third of the TTL, and one
+/// attempt may fail, which takes a sixth.
 const fn renewed_ms(ttl_ms: u64) -> u64 {
     ttl_ms / 2
 }
@@ -93,10 +94,10 @@ const fn kill_after_ms_max(ttl_ms: u64) -> u64 {
 }
 
 impl Timing {
-    /// The times of a run; without `kill_after` that is 5 s, or a third of a TTL below 15 s.
+    /// Validates the timing. The default of `kill_after` is 5 s, or a third of a TTL below 15 s.
     ///
     /// # Errors
-    /// [`TimingError`] says which times would do.
+    /// [`TimingError`] with values that would be valid.
     pub(super) fn new(ttl: Duration, kill_after: Option<Duration>) -> Result<Self, TimingError> {
         let ttl_ms = as_millis(ttl);
         if !(limits::TTL_MS_MIN..=limits::TTL_MS_MAX).contains(&ttl_ms) {
@@ -137,7 +138,7 @@ impl Timing {
 /// The shortest TTL, in tenths of a second, into which a time between TERM and KILL fits.
 fn ttl_ms_min(kill_after_ms: u64) -> u64 {
     let fits = |ttl_ms: &u64| kill_after_ms <= kill_after_ms_max(*ttl_ms);
-    // The longest TTL leaves 26 minutes; for what is longer than that no TTL fits and the advice is the longest one.
+    // The longest TTL allows 26 minutes. No TTL fits a longer time, and the advice is then the longest TTL.
     (limits::TTL_MS_MIN..limits::TTL_MS_MAX).step_by(100).find(fits).unwrap_or(limits::TTL_MS_MAX)
 }
 
@@ -145,23 +146,23 @@ fn as_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What is due.
+/// The next action of the guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DueAction {
-    /// Nothing before this time.
+    /// Wait until this time.
     NothingUntil(u64),
     /// TERM.
     Terminate,
     /// KILL.
     Kill,
-    /// KILL was due, and was done.
+    /// The command has already been killed.
     Nothing,
 }
 
-/// The end of a command, as far as it is in sight.
+/// The countdown to SIGTERM and SIGKILL.
 ///
-/// Invariants: 1. a renewal never brings the end nearer; 2. once TERM was due, no renewal takes the end back; 3. KILL is due
-/// no later than the margin before the end of the newest lease.
+/// Invariants: a renewal never moves a deadline earlier; once TERM was due, no renewal cancels the
+/// termination; and KILL is due no later than the margin before the end of the latest lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Countdown {
     kill_after_ms: u64,
@@ -171,28 +172,29 @@ pub(super) struct Countdown {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CountdownPhase {
-    /// The lease is renewed again and again.
+    /// The lease is being renewed.
     Leased { until_ms: u64 },
-    /// The command was told to end.
+    /// The command was sent SIGTERM, or is about to be killed.
     Terminating { kill_at_ms: u64 },
     /// The command was killed.
     Killed,
 }
 
 impl Countdown {
-    /// Begins with a lease.
+    /// Starts the countdown for a lease.
     pub(super) const fn start(kill_after_ms: u64, margin_ms: u64, lease_end_ms: u64) -> Self {
         Self { kill_after_ms, margin_ms, phase: CountdownPhase::Leased { until_ms: lease_end_ms } }
     }
 
-    /// A renewal was answered.
+    /// Records an acknowledged renewal.
     pub(super) fn renew(&mut self, lease_end_ms: u64) {
         if let CountdownPhase::Leased { until_ms } = &mut self.phase {
             *until_ms = (*until_ms).max(lease_end_ms);
         }
     }
 
-    /// There will be no further renewal: the command gets its time to end, if the lease has that much left.
+    /// Starts the termination because no renewal will come. The command gets its grace period, as far as the
+    /// lease allows.
     pub(super) fn end(&mut self, now_ms: u64) {
         if let CountdownPhase::Leased { until_ms } = self.phase {
             let kill_at_ms = (now_ms + self.kill_after_ms).min(until_ms.saturating_sub(self.margin_ms));
@@ -200,7 +202,7 @@ impl Countdown {
         }
     }
 
-    /// The lock may be another's already: no time is left.
+    /// Makes KILL due immediately, because another client may already hold the lock.
     pub(super) fn forfeit(&mut self, now_ms: u64) {
         match &mut self.phase {
             CountdownPhase::Leased { .. } => self.phase = CountdownPhase::Terminating { kill_at_ms: now_ms },
@@ -209,7 +211,7 @@ impl Countdown {
         }
     }
 
-    /// Whether the command was told to end.
+    /// Returns whether the termination has started.
     pub(super) const fn is_over(&self) -> bool {
         match self.phase {
             CountdownPhase::Leased { .. } => false,
@@ -217,7 +219,7 @@ impl Countdown {
         }
     }
 
-    /// What is due; it counts as done.
+    /// Returns the action that is due, and records it as done.
     pub(super) fn due(&mut self, now_ms: u64) -> DueAction {
         match self.phase {
             CountdownPhase::Leased { until_ms } => {

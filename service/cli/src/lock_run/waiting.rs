@@ -1,4 +1,4 @@
-//! What a person sees who waits: a line that changes on a terminal, a line for each change elsewhere.
+//! The display during a wait: one updating line on a terminal, and one line per change elsewhere.
 
 use std::time::Duration;
 
@@ -10,21 +10,21 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::lock_run::notify;
 
-/// How often the line on a terminal moves.
+/// The interval of the spinner.
 const TICK_PERIOD: Duration = Duration::from_millis(120);
 
-/// The place in the queue, on standard error. Dropping it takes its line off the terminal.
+/// Shows the queue position on standard error. Dropping it clears the line from the terminal.
 #[derive(Debug)]
 pub(super) struct WaitProgress {
     line: ProgressBar,
     what: String,
-    /// The place and the holders' claims that were shown last, and how.
+    /// The position and the holders' claim ids that were shown last.
     shown: Option<(u64, Vec<String>)>,
     text: String,
 }
 
 impl WaitProgress {
-    /// Begins; nothing is shown before the first look.
+    /// Creates a display that stays hidden until the first update.
     pub(super) fn start(what: &str) -> Self {
         let line = ProgressBar::new_spinner();
         let style = ProgressStyle::with_template("{spinner} waiting {elapsed} for {msg}");
@@ -32,7 +32,7 @@ impl WaitProgress {
         Self { line, what: what.to_owned(), shown: None, text: "queue position unknown".to_owned() }
     }
 
-    /// Shows where the claim stands.
+    /// Shows the claim's position and the holders.
     pub(super) fn show(&mut self, view: &QueuedClaim) {
         self.text = format!("position {}, {}", view.position, held_by(&view.holders, None));
         let text = format!("{}: {}", self.what, self.text);
@@ -41,7 +41,7 @@ impl WaitProgress {
             self.line.enable_steady_tick(TICK_PERIOD);
             return;
         }
-        // For how long it has been held changes all the time, and is no news.
+        // The holding time changes constantly, so it does not count as a change.
         let holders = view.holders.iter().map(|holder| holder.claim.clone()).collect();
         let now = Some((view.position, holders));
         if self.shown != now {
@@ -50,7 +50,7 @@ impl WaitProgress {
         }
     }
 
-    /// What was seen last.
+    /// Returns the last known position and holders.
     pub(super) fn last_status(&self) -> &str {
         &self.text
     }
@@ -62,7 +62,7 @@ impl Drop for WaitProgress {
     }
 }
 
-/// Who holds it, since when, and with which token.
+/// Describes the holders, with their holding times and tokens.
 pub(super) fn held_by(holders: &[HolderView], delay_remaining_ms: Option<u64>) -> String {
     let each = holders.iter().map(|holder| {
         let (who, held) = (printable(holder.known_as()), duration::brief(holder.held_ms));

@@ -1,4 +1,4 @@
-//! Backups: where they come from, and how their end is told from a break.
+//! Backup downloads: failover, and the difference between a complete and an interrupted one.
 
 use crate::{
     ErrorCode, Problem,

@@ -1,4 +1,4 @@
-//! Calls on the past of config items, transactions and elections: what goes out and what comes back.
+//! The requests and responses of config history, transaction and election calls.
 
 use serde_json::json;
 

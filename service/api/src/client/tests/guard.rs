@@ -1,4 +1,4 @@
-//! Locks taken, held, lost and released.
+//! Acquiring, holding, losing and releasing locks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -222,7 +222,7 @@ async fn a_cancelled_wait_leaves_the_queue() {
     let fixture = LockFixture::new([session_created(), MockAction::Hang, deleted()]).await;
     let session = given_session(&fixture).await;
     tokio::select! {
-        _ = fixture.request().session(&session).wait(WAIT).acquire() => unreachable!("nobody answers"),
+        _ = fixture.request().session(&session).wait(WAIT).acquire() => unreachable!("the server never responds"),
         _ = fixture.server.wait_for(2) => {}
     }
     fixture.server.wait_for(3).await;

@@ -1,4 +1,4 @@
-//! An HTTP/1.1 server that does, request after request, what a script says, and remembers what it was sent.
+//! A mock HTTP/1.1 server that follows a script, one action per request, and records the requests.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,23 +13,23 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-/// What the server does with one request, after it has read it whole.
+/// The action for one request, taken after the whole request has been read.
 pub(super) enum MockAction {
     Respond(MockResponse),
-    /// Answers when the other end of the channel is told to.
+    /// Responds once the channel is signalled.
     RespondWhen(oneshot::Receiver<()>, MockResponse),
-    /// Closes the connection without an answer.
+    /// Closes the connection without a response.
     Close,
-    /// Never answers.
+    /// Never responds.
     Hang,
-    /// Answers with a stream of events.
+    /// Responds with an event stream.
     Stream(Vec<StreamChunk>, StreamEnd),
 }
 
-/// A part of a stream, sent by itself.
+/// A part of a stream, sent as its own chunk.
 pub(super) enum StreamChunk {
     Bytes(Vec<u8>),
-    /// Waits until the other end of the channel is told.
+    /// Waits until the channel is signalled.
     Wait(oneshot::Receiver<()>),
 }
 
@@ -39,7 +39,7 @@ impl StreamChunk {
     }
 }
 
-/// What comes after the last piece of a stream.
+/// The behaviour after the last chunk of a stream.
 #[derive(Clone, Copy)]
 pub(super) enum StreamEnd {
     /// The end of the body.
@@ -87,7 +87,8 @@ impl MockResponse {
     }
 }
 
-/// A request as it came in. Header names are in lower case; `host` is left out, because it names the endpoint.
+/// A received request. Header names are in lower case. `host` is left out, because it differs between
+/// endpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RecordedRequest {
     pub(super) method: String,
@@ -106,7 +107,7 @@ impl RecordedRequest {
         serde_json::from_slice(&self.body).unwrap()
     }
 
-    /// Everything but the connection that it came by.
+    /// Returns everything except the connection.
     pub(super) fn content(&self) -> (String, &BTreeMap<String, String>, &[u8]) {
         (self.line(), &self.headers, &self.body)
     }
@@ -115,13 +116,14 @@ impl RecordedRequest {
 pub(super) struct MockServer {
     address: String,
     seen: watch::Sender<Vec<RecordedRequest>>,
-    /// How many streams that stay were closed by the client.
+    /// The number of open streams that the client has closed.
     closed_streams: watch::Sender<usize>,
     task: JoinHandle<()>,
 }
 
 impl MockServer {
-    /// Listens on a free port. A request beyond the script is closed without an answer, and is seen.
+    /// Listens on a free port. A request beyond the script is recorded, and its connection is closed without
+    /// a response.
     pub(super) async fn start(script: impl IntoIterator<Item = MockAction>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -143,7 +145,7 @@ impl MockServer {
         self.requests().iter().map(RecordedRequest::line).collect()
     }
 
-    /// Waits until so many requests have come in.
+    /// Waits until `count` requests have arrived.
     pub(super) async fn wait_for(&self, count: usize) -> Vec<RecordedRequest> {
         let mut seen = self.seen.subscribe();
         let enough = seen.wait_for(|seen| count <= seen.len());
@@ -154,7 +156,7 @@ impl MockServer {
             .clone()
     }
 
-    /// Waits until the client has closed so many streams that stay.
+    /// Waits until the client has closed `count` open streams.
     pub(super) async fn wait_for_closed_streams(&self, count: usize) {
         let mut closed_streams = self.closed_streams.subscribe();
         let waited = tokio::time::timeout(
@@ -194,7 +196,7 @@ async fn serve(
 ) {
     let mut stream = BufReader::new(stream);
     while let Some(request) = read_request(&mut stream, connection).await {
-        // The step is taken before the request is shown, so that what a test does next cannot change it.
+        // The action is chosen before the request is recorded, so that the test's next move cannot change it.
         let step = script.lock().unwrap().pop_front();
         seen.send_modify(|seen| seen.push(request));
         let response = match step {
@@ -227,7 +229,7 @@ async fn serve(
     }
 }
 
-/// Sends a stream; none when the client has closed the connection.
+/// Sends a stream. Returns `None` if the client has closed the connection.
 async fn send_stream(
     stream: &mut BufReader<TcpStream>,
     chunks: Vec<StreamChunk>,

@@ -1,4 +1,4 @@
-//! The client against a scripted server: what it sends, what it repeats, what it concludes.
+//! Tests of the client against a mock server: its requests, its retries and the results that it reports.
 
 mod backup;
 mod compat;
@@ -23,13 +23,13 @@ use crate::{
 use mock_server::MockResponse;
 
 const TTL: Duration = Duration::from_secs(10);
-/// What the lease of `TTL` leaves to its holder.
+/// The local lease of a session with `TTL`.
 const USABLE: Duration = Duration::from_millis(9_890);
 
-/// How long something that must happen may take on a busy machine.
+/// The time allowed for an expected event on a busy machine.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Fails instead of waiting for ever.
+/// Awaits the future, and panics after `TEST_TIMEOUT`.
 async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(TEST_TIMEOUT, future).await.expect("this must happen soon")
 }
@@ -49,8 +49,8 @@ fn unhedged(mut builder: ClientBuilder) -> Client {
     builder.build().unwrap()
 }
 
-/// An address that refuses connections as long as the socket lives: bound, so that nobody else gets it, but not
-/// listening.
+/// Returns an address that refuses connections while the socket exists. The socket is bound, so that no other
+/// process gets the port, but does not listen.
 fn refusing() -> (tokio::net::TcpSocket, String) {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -88,7 +88,7 @@ fn keepalive_view(claims: Vec<ClaimRef>) -> KeepaliveView {
     KeepaliveView { ttl_ms: 10_000, remaining_ms: 10_000, claims }
 }
 
-/// The claim of `lock` as the service grants it.
+/// Returns a granted claim.
 fn held(claim: &str, session: &str) -> ClaimView {
     ClaimView::Held(HeldClaim {
         claim: claim.to_owned(),
@@ -100,7 +100,7 @@ fn held(claim: &str, session: &str) -> ClaimView {
     })
 }
 
-/// The same claim as its session lists it.
+/// Returns the entry of that claim in its session's list.
 fn listed(claim: &str) -> ClaimRef {
     ClaimRef {
         namespace: "default".to_owned(),

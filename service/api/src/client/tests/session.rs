@@ -1,4 +1,4 @@
-//! Sessions that keep themselves alive.
+//! Sessions and their automatic keepalives.
 
 use std::{sync::Arc, time::Duration};
 

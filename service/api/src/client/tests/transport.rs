@@ -1,4 +1,4 @@
-//! Fail-over and replay.
+//! Failover and idempotent retries.
 
 use std::time::Duration;
 
@@ -123,7 +123,7 @@ async fn a_503_until_the_deadline_is_reported_as_not_applied() {
     let error = put(&client(&[&server]), IdempotencyKey::Without).await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::NoLeader));
     assert_eq!((error.applied(), error.is_retryable()), (Applied::No, true));
-    assert_eq!(server.requests().len(), 1, "the deadline comes before the time that the service asked for");
+    assert_eq!(server.requests().len(), 1, "the deadline comes before the time that the server asked for");
 }
 
 #[tokio::test]

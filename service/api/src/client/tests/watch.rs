@@ -1,4 +1,4 @@
-//! Watches: what they give out when connections break, and where they go on.
+//! Watches: the items delivered across broken connections, and the resume position.
 
 use std::time::Duration;
 
@@ -59,11 +59,11 @@ fn watch_of(client: &Client) -> Watch<Change> {
     client.watch_config("default", &WatchQuery { prefix: vec!["a/".to_owned()], ..WatchQuery::default() })
 }
 
-/// An item in short: `change 5`, `progress 5`, `state 5 a,b`.
+/// Summarizes an item: `change 5`, `progress 5`, `state 5 a,b`.
 fn short(item: &WatchItem<Change>) -> String {
     match item {
         WatchItem::State(state) => {
-            assert!(!state.more, "a state is given out whole");
+            assert!(!state.more, "a state is delivered complete");
             let keys: Vec<&str> = state.items.iter().map(|item| item.key.as_str()).collect();
             format!("state {} {}", state.revision, keys.join(","))
         }
@@ -205,7 +205,7 @@ async fn an_unavailable_node_is_skipped() {
     assert_eq!(items(&mut watch, 2).await, ["change 5", "change 6"]);
 }
 
-/// What a watch ends with that is refused with this problem, at once and within the stream.
+/// Returns the errors of two watches that get this problem: as the response, and as an event.
 async fn ends_with(rejection: &Problem) -> [WatchError; 2] {
     let at_once = MockServer::start([MockAction::Respond(problem(rejection.clone()))]).await;
     let within = MockServer::start([stream(change(5) + &error(rejection), StreamEnd::Finish)]).await;
