@@ -56,7 +56,7 @@ pub struct Identity {
     pub cluster_id: Option<String>,
     /// Whether it began that cluster. Only a founder may go on with a foundation that was cut off; a node that joined
     /// would make a second cluster of the same name.
-    pub founder: bool,
+    pub is_bootstrap_node: bool,
 }
 
 /// What the caller knows of the directory it asks for.
@@ -262,16 +262,17 @@ impl DataDir {
         self.enter_cluster(cluster_id, false)
     }
 
-    fn enter_cluster(&self, cluster_id: &str, founder: bool) -> Result<(), OpenError> {
+    fn enter_cluster(&self, cluster_id: &str, is_bootstrap_node: bool) -> Result<(), OpenError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(found) = &identity.cluster_id {
-            if founder && !identity.founder {
+            if is_bootstrap_node && !identity.is_bootstrap_node {
                 let (found, expected) = (found.clone(), cluster_id.to_owned());
                 return Err(OpenError::AnotherCluster { path: self.root.clone(), found, expected });
             }
             return check_cluster(&self.root, found, cluster_id);
         }
-        let entered = Identity { cluster_id: Some(cluster_id.to_owned()), founder, ..identity.clone() };
+        let entered =
+            Identity { cluster_id: Some(cluster_id.to_owned()), is_bootstrap_node, ..identity.clone() };
         write_identity(&self.root, &entered).inspect_err(|error| self.note_failure(error))?;
         *identity = entered;
         Ok(())
@@ -382,10 +383,14 @@ impl Drop for DirLock {
 }
 
 fn first_start(root: &Path, name: &str, expected: &Expected) -> Result<Identity, OpenError> {
-    let identity =
-        Identity { node_id: new_node_id(), name: name.to_owned(), cluster_id: None, founder: false };
+    let identity = Identity {
+        node_id: new_node_id(),
+        name: name.to_owned(),
+        cluster_id: None,
+        is_bootstrap_node: false,
+    };
     check_expected(root, &identity, expected)?;
-    let state = lay_out(root)?;
+    let state = create_layout(root)?;
     complete(root, &state, &identity)?;
     Ok(identity)
 }
@@ -395,7 +400,7 @@ fn new_node_id() -> NodeId {
 }
 
 /// Begins a first start: makes everything but what says whose it is. Returns the name of the state.
-fn lay_out(root: &Path) -> Result<String, OpenError> {
+fn create_layout(root: &Path) -> Result<String, OpenError> {
     write(root, FIRST_START, &[])?;
     clear(root)?;
     LogDb::create(&root.join(LOG))?;

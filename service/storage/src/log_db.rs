@@ -9,7 +9,7 @@
 //! 2. The flushed index never counts an entry that is not durable, truncations included.
 //! 3. A write-ahead log is synced as a whole before the next one is started (see [`crate::wal_check`]).
 
-mod room;
+mod disk_usage;
 mod sizes;
 
 use std::collections::VecDeque;
@@ -26,8 +26,8 @@ use rocksdb::{
 };
 use tokio::sync::watch;
 
-use crate::log_db::sizes::Sizes;
-use crate::log_sync::{FlushCallback, LogSync, Request, SyncStats, Wal};
+use crate::log_db::sizes::EntrySizes;
+use crate::log_sync::{FlushCallback, LogSync, SyncRequest, SyncStats, Wal};
 use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, RECLAIM_BYTES_MIN};
 use crate::record::{Finding, Kind, RecordError};
 use crate::sticky_error::{StickyError, StorageError};
@@ -141,17 +141,17 @@ pub struct LogBounds {
 pub struct LogDb {
     // Declared first: the sync thread ends before the database is closed.
     sync: LogSync,
-    log: Arc<Log>,
+    log: Arc<SharedLog>,
 }
 
-struct Log {
+struct SharedLog {
     path: PathBuf,
     db: DB,
     sticky_error: StickyError,
-    writer: Mutex<Writer>,
-    tail: Mutex<Tail>,
+    writer: Mutex<WriteState>,
+    tail: Mutex<TailCache>,
     /// Not part of `writer`, whose lock may be held during a sync.
-    sizes: Mutex<Sizes>,
+    sizes: Mutex<EntrySizes>,
     flushed: watch::Sender<Option<u64>>,
     /// At this size of the memtable the sync thread switches.
     switch_bytes: AtomicU64,
@@ -160,7 +160,7 @@ struct Log {
 
 /// What the order of writes depends on. Whoever writes holds the lock until the write is queued for the sync thread.
 #[derive(Debug, Default)]
-struct Writer {
+struct WriteState {
     bounds: LogBounds,
     /// The last entry that the flush under way will make durable; a truncation lowers it.
     marked: Option<u64>,
@@ -203,12 +203,12 @@ impl LogDb {
         let (bounds, sizes) = check_rows(&db, path, entries)?;
         let sticky_error = StickyError::default();
         let end = bounds.last.or(bounds.purged).map_or(0, |last| last + 1);
-        let log = Arc::new(Log {
+        let log = Arc::new(SharedLog {
             path: path.to_owned(),
             db,
             sticky_error: sticky_error.clone(),
-            writer: Mutex::new(Writer { bounds, ..Writer::default() }),
-            tail: Mutex::new(Tail { start: end, ..Tail::default() }),
+            writer: Mutex::new(WriteState { bounds, ..WriteState::default() }),
+            tail: Mutex::new(TailCache { start: end, ..TailCache::default() }),
             sizes: Mutex::new(sizes),
             flushed: watch::Sender::new(bounds.last.or(bounds.purged)),
             switch_bytes: AtomicU64::new(MEMTABLE_BYTES_SWITCH),
@@ -239,7 +239,7 @@ impl LogDb {
     }
 
     /// The sizes of the entries. Writes wait while the guard is held.
-    pub fn sizes(&self) -> MutexGuard<'_, Sizes> {
+    pub fn sizes(&self) -> MutexGuard<'_, EntrySizes> {
         self.log.sizes()
     }
 
@@ -262,7 +262,7 @@ impl LogDb {
         let mut writer = self.log.writer();
         let appended = self.log.append(&mut writer, first, rows);
         match &appended {
-            Ok(()) => self.sync.request(Request::Append(done)),
+            Ok(()) => self.sync.request(SyncRequest::Append(done)),
             Err(error) => done(Err(error.clone())),
         }
         appended
@@ -383,20 +383,20 @@ impl LogDb {
 
     /// Calls `done` when everything written so far is durable, truncations and purges included.
     pub fn sync(&self, done: FlushCallback) {
-        self.sync.request(Request::Other(done));
+        self.sync.request(SyncRequest::Other(done));
     }
 }
 
-impl Log {
-    fn writer(&self) -> MutexGuard<'_, Writer> {
+impl SharedLog {
+    fn writer(&self) -> MutexGuard<'_, WriteState> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tail(&self) -> MutexGuard<'_, Tail> {
+    fn tail(&self) -> MutexGuard<'_, TailCache> {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn sizes(&self) -> MutexGuard<'_, Sizes> {
+    fn sizes(&self) -> MutexGuard<'_, EntrySizes> {
         self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -409,7 +409,7 @@ impl Log {
     }
 
     /// The one place where the log is written.
-    fn write(&self, writer: &mut Writer, mut batch: WriteBatch) -> Result<(), StorageError> {
+    fn write(&self, writer: &mut WriteState, mut batch: WriteBatch) -> Result<(), StorageError> {
         self.sticky_error.check()?;
         batch.put_log_data(WRITE_END);
         let bytes = u64::try_from(batch.size_in_bytes()).unwrap_or(u64::MAX);
@@ -420,7 +420,7 @@ impl Log {
         Ok(())
     }
 
-    fn append(&self, writer: &mut Writer, first: u64, rows: Vec<Bytes>) -> Result<(), StorageError> {
+    fn append(&self, writer: &mut WriteState, first: u64, rows: Vec<Bytes>) -> Result<(), StorageError> {
         let bounds = writer.bounds;
         if let Some(before) = bounds.last.or(bounds.purged)
             && first != before + 1
@@ -495,7 +495,7 @@ impl Log {
     }
 
     /// Begins the next memtable and write-ahead log. Everything in the old one must be synced (invariant 3).
-    fn switch(&self, writer: &mut Writer) -> Result<(), StorageError> {
+    fn switch(&self, writer: &mut WriteState) -> Result<(), StorageError> {
         let mut options = FlushOptions::default();
         options.set_wait(false);
         self.db
@@ -507,7 +507,7 @@ impl Log {
     }
 }
 
-impl Wal for Log {
+impl Wal for SharedLog {
     fn mark(&self) {
         let mut writer = self.writer();
         writer.marked = writer.bounds.last.or(writer.bounds.purged);
@@ -529,7 +529,7 @@ impl Wal for Log {
     }
 
     /// Switches to another memtable and write-ahead log before RocksDB would, with everything in the old one synced.
-    fn tidy(&self) -> Result<(), StorageError> {
+    fn rotate_if_due(&self) -> Result<(), StorageError> {
         let mut writer = self.writer();
         let switch_bytes = self.switch_bytes.load(Ordering::Relaxed);
         // Between two bursts it costs no extra fsync; at twice the size it cannot wait for that.
@@ -546,13 +546,13 @@ impl Wal for Log {
 
 /// The newest entries, in memory. Invariant: `rows` are the entries from `start` to the last one of the log.
 #[derive(Debug, Default)]
-struct Tail {
+struct TailCache {
     start: u64,
     rows: VecDeque<Bytes>,
     bytes: usize,
 }
 
-impl Tail {
+impl TailCache {
     fn end(&self) -> u64 {
         self.start + u64::try_from(self.rows.len()).unwrap_or(u64::MAX)
     }
@@ -613,7 +613,7 @@ fn entries_of(db: &DB) -> DBRawIterator<'_> {
 }
 
 /// Reads every entry: that none is missing, that each is intact. Memory is bounded by one row.
-fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<(LogBounds, Sizes), StorageError> {
+fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<(LogBounds, EntrySizes), StorageError> {
     let failed = |error: &rocksdb::Error| StorageError::failed("verify the Raft log", path, error);
     let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
     let purged = match db.get(PURGED_INDEX_KEY).map_err(|error| failed(&error))? {
@@ -625,7 +625,7 @@ fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<(LogBounds, Sizes),
         }
     };
     let mut bounds = LogBounds { purged, first: None, last: None };
-    let mut sizes = Sizes::default();
+    let mut sizes = EntrySizes::default();
     let mut next = purged.map_or(0, |purged| purged + 1);
     let mut iterator = entries_of(db);
     iterator.seek([ENTRY_PREFIX]);

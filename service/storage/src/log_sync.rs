@@ -32,7 +32,7 @@ pub(super) trait Wal: Send + Sync + 'static {
     fn publish(&self);
 
     /// Work that may wait until the answers are out.
-    fn tidy(&self) -> Result<(), StorageError>;
+    fn rotate_if_due(&self) -> Result<(), StorageError>;
 }
 
 /// Upper bounds of the buckets of [`SyncStats::durations`], in microseconds; the last bucket has none.
@@ -46,14 +46,14 @@ pub struct SyncStats {
     appends: AtomicU64,
     duration_us_sum: AtomicU64,
     durations: [AtomicU64; SYNC_DURATION_US_MAX.len() + 1],
-    lately: Mutex<Lately>,
+    recent: Mutex<RecentSyncs>,
 }
 
 /// The syncs since somebody asked last.
 #[derive(Debug, Default)]
-struct Lately {
+struct RecentSyncs {
     /// The quickest that made appends durable.
-    quickest: Option<Duration>,
+    fastest: Option<Duration>,
     /// When the one that is under way began.
     begun: Option<Instant>,
 }
@@ -82,21 +82,21 @@ impl SyncStats {
     /// How quick the disk was since this was asked last, `period` ago: the quickest sync of appends, or how long a sync lasts
     /// that was under way all the time. Nothing when there was none.
     pub fn take_quickest(&self, period: Duration) -> Option<Duration> {
-        let mut lately = self.lately();
-        let lasting = lately.begun.map(|begun| begun.elapsed()).filter(|lasting| period <= *lasting);
-        lately.quickest.take().or(lasting)
+        let mut recent = self.recent();
+        let lasting = recent.begun.map(|begun| begun.elapsed()).filter(|lasting| period <= *lasting);
+        recent.fastest.take().or(lasting)
     }
 
-    fn lately(&self) -> MutexGuard<'_, Lately> {
-        self.lately.lock().unwrap_or_else(PoisonError::into_inner)
+    fn recent(&self) -> MutexGuard<'_, RecentSyncs> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Times a sync.
     fn time<T>(&self, sync: impl FnOnce() -> T) -> (T, Duration) {
         let begun = Instant::now();
-        self.lately().begun = Some(begun);
+        self.recent().begun = Some(begun);
         let result = sync();
-        self.lately().begun = None;
+        self.recent().begun = None;
         (result, begun.elapsed())
     }
 
@@ -109,22 +109,22 @@ impl SyncStats {
         self.durations[bucket].fetch_add(1, Ordering::Relaxed);
         // One that had nothing to write says nothing of the disk.
         if appends != 0 {
-            let mut lately = self.lately();
-            lately.quickest = Some(lately.quickest.map_or(duration, |quickest| quickest.min(duration)));
+            let mut recent = self.recent();
+            recent.fastest = Some(recent.fastest.map_or(duration, |fastest| fastest.min(duration)));
         }
     }
 }
 
 /// What waits for the next flush.
-pub(super) enum Request {
+pub(super) enum SyncRequest {
     /// Rows were appended.
     Append(FlushCallback),
     /// Anything else that was written, or nothing.
     Other(FlushCallback),
 }
 
-impl Request {
-    fn answer(self, result: Result<(), StorageError>) {
+impl SyncRequest {
+    fn complete(self, result: Result<(), StorageError>) {
         match self {
             Self::Append(done) | Self::Other(done) => done(result),
         }
@@ -142,7 +142,7 @@ impl Request {
 pub(super) struct LogSync {
     /// Not bounded here: each request belongs to a write that its caller awaits or that the Raft core has accepted, and
     /// the core's own queues are bounded.
-    queue: Option<Sender<Request>>,
+    queue: Option<Sender<SyncRequest>>,
     thread: Option<JoinHandle<()>>,
     path: PathBuf,
     stats: Arc<SyncStats>,
@@ -165,13 +165,13 @@ impl LogSync {
     }
 
     /// Queues a request behind all earlier ones.
-    pub(super) fn request(&self, request: Request) {
+    pub(super) fn request(&self, request: SyncRequest) {
         let unsent = match &self.queue {
             Some(queue) => queue.send(request).err().map(|error| error.0),
             None => Some(request),
         };
         if let Some(request) = unsent {
-            request.answer(Err(StorageError::Stopped { path: self.path.clone() }));
+            request.complete(Err(StorageError::Stopped { path: self.path.clone() }));
         }
     }
 
@@ -192,7 +192,7 @@ impl Drop for LogSync {
     }
 }
 
-fn run(wal: &impl Wal, sticky_error: &StickyError, requests: &Receiver<Request>, stats: &SyncStats) {
+fn run(wal: &impl Wal, sticky_error: &StickyError, requests: &Receiver<SyncRequest>, stats: &SyncStats) {
     let mut group = Vec::new();
     while let Ok(first) = requests.recv() {
         group.push(first);
@@ -201,11 +201,11 @@ fn run(wal: &impl Wal, sticky_error: &StickyError, requests: &Receiver<Request>,
     }
 }
 
-fn serve(wal: &impl Wal, sticky_error: &StickyError, group: &mut Vec<Request>, stats: &SyncStats) {
+fn serve(wal: &impl Wal, sticky_error: &StickyError, group: &mut Vec<SyncRequest>, stats: &SyncStats) {
     let result = sticky_error.check().and_then(|()| {
         wal.mark();
         if active(SeededBug::AnswerBeforeFsync) {
-            answer_appends_early(wal, group);
+            complete_appends_early(wal, group);
         }
         let appends = group.iter().filter(|request| request.is_append()).count();
         let (flushed, duration) = stats.time(|| {
@@ -220,10 +220,10 @@ fn serve(wal: &impl Wal, sticky_error: &StickyError, group: &mut Vec<Request>, s
         Ok(())
     });
     for request in group.drain(..) {
-        request.answer(result.clone());
+        request.complete(result.clone());
     }
     if result.is_ok()
-        && let Err(error) = wal.tidy()
+        && let Err(error) = wal.rotate_if_due()
     {
         sticky_error.fail(error);
     }
@@ -233,7 +233,7 @@ fn serve(wal: &impl Wal, sticky_error: &StickyError, group: &mut Vec<Request>, s
 const SLOW_DISK_SYNC: Duration = Duration::from_millis(400);
 
 /// The seeded bug `answer-before-fsync`, with a window wide enough for a crash to fall into.
-fn answer_appends_early(wal: &impl Wal, group: &mut Vec<Request>) {
+fn complete_appends_early(wal: &impl Wal, group: &mut Vec<SyncRequest>) {
     let mut appends = group.extract_if(.., |request| request.is_append()).peekable();
     if appends.peek().is_none() {
         // A vote alone is not slowed down, else no election would come to an end.
@@ -241,7 +241,7 @@ fn answer_appends_early(wal: &impl Wal, group: &mut Vec<Request>) {
     }
     wal.publish();
     for request in appends {
-        request.answer(Ok(()));
+        request.complete(Ok(()));
     }
     thread::sleep(Duration::from_millis(500));
 }
@@ -254,7 +254,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
-    use super::{LogSync, Request, StorageError, Wal};
+    use super::{LogSync, StorageError, SyncRequest, Wal};
     use crate::sticky_error::StickyError;
 
     /// A log whose flushes the test lets pass one by one.
@@ -280,7 +280,7 @@ mod tests {
 
         fn publish(&self) {}
 
-        fn tidy(&self) -> Result<(), StorageError> {
+        fn rotate_if_due(&self) -> Result<(), StorageError> {
             Ok(())
         }
     }
@@ -291,14 +291,14 @@ mod tests {
         sync: LogSync,
         flushing: Receiver<()>,
         gate: Sender<()>,
-        answers: Receiver<(u64, bool)>,
-        answer: Sender<(u64, bool)>,
+        completions: Receiver<(u64, bool)>,
+        complete: Sender<(u64, bool)>,
     }
 
     fn fixture() -> Fixture {
         let (flushing, flushing_seen) = channel();
         let (gate, gate_passed) = channel();
-        let (answer, answers) = channel();
+        let (complete, completions) = channel();
         let wal = Arc::new(GatedWal {
             flushing: Mutex::new(flushing),
             gate: Mutex::new(gate_passed),
@@ -307,23 +307,24 @@ mod tests {
         });
         let sticky_error = StickyError::default();
         let sync = LogSync::start(Arc::clone(&wal), sticky_error.clone(), Path::new("/log")).unwrap();
-        Fixture { wal, sticky_error, sync, flushing: flushing_seen, gate, answers, answer }
+        Fixture { wal, sticky_error, sync, flushing: flushing_seen, gate, completions, complete }
     }
 
     impl Fixture {
         fn request(&self, number: u64) {
-            let answer = self.answer.clone();
-            let done = move |result: Result<(), StorageError>| answer.send((number, result.is_ok())).unwrap();
-            self.sync.request(Request::Append(Box::new(done)));
+            let complete = self.complete.clone();
+            let done =
+                move |result: Result<(), StorageError>| complete.send((number, result.is_ok())).unwrap();
+            self.sync.request(SyncRequest::Append(Box::new(done)));
         }
 
-        fn answers(&self, count: usize) -> Vec<(u64, bool)> {
-            self.answers.iter().take(count).collect()
+        fn completions(&self, count: usize) -> Vec<(u64, bool)> {
+            self.completions.iter().take(count).collect()
         }
     }
 
     #[test]
-    fn what_arrives_during_a_flush_shares_the_next_one_and_is_answered_in_order() {
+    fn requests_during_a_flush_share_the_next_one_and_complete_in_order() {
         let fixture = fixture();
         fixture.request(0);
         fixture.flushing.recv().unwrap();
@@ -331,21 +332,21 @@ mod tests {
             fixture.request(number);
         }
         fixture.gate.send(()).unwrap();
-        assert_eq!(fixture.answers(1), [(0, true)]);
+        assert_eq!(fixture.completions(1), [(0, true)]);
         fixture.flushing.recv().unwrap();
-        assert!(fixture.answers.try_recv().is_err(), "nobody is answered before the flush has ended");
+        assert!(fixture.completions.try_recv().is_err(), "no request completes before the flush has ended");
         fixture.gate.send(()).unwrap();
-        assert_eq!(fixture.answers(64), (1..=64).map(|number| (number, true)).collect::<Vec<_>>());
+        assert_eq!(fixture.completions(64), (1..=64).map(|number| (number, true)).collect::<Vec<_>>());
         assert_eq!(fixture.wal.flushes.load(Ordering::SeqCst), 2);
         let stats = fixture.sync.stats();
         assert_eq!((stats.syncs(), stats.appends()), (2, 65));
         assert_eq!(stats.durations().iter().sum::<u64>(), 2);
         assert!(stats.take_quickest(Duration::ZERO).is_some());
-        assert_eq!(stats.take_quickest(Duration::ZERO), None, "each sync is told once");
+        assert_eq!(stats.take_quickest(Duration::ZERO), None, "each sync is reported once");
     }
 
     #[test]
-    fn a_sync_that_lasts_is_told_while_it_does() {
+    fn a_slow_sync_is_reported_while_in_progress() {
         let fixture = fixture();
         let stats = fixture.sync.stats();
         fixture.request(0);
@@ -355,21 +356,21 @@ mod tests {
         assert_eq!(stats.take_quickest(long), None, "it has not lasted for so long");
         assert!(stats.take_quickest(short).is_some_and(|lasting| short <= lasting));
         fixture.gate.send(()).unwrap();
-        assert_eq!(fixture.answers(1), [(0, true)]);
+        assert_eq!(fixture.completions(1), [(0, true)]);
     }
 
     #[test]
-    fn a_failed_flush_fails_everyone_after_it_and_is_not_tried_again() {
+    fn a_failed_flush_fails_all_later_requests_and_is_not_retried() {
         let fixture = fixture();
         fixture.wal.failing.store(true, Ordering::SeqCst);
         fixture.request(0);
         fixture.flushing.recv().unwrap();
         fixture.request(1);
         fixture.gate.send(()).unwrap();
-        assert_eq!(fixture.answers(2), [(0, false), (1, false)]);
+        assert_eq!(fixture.completions(2), [(0, false), (1, false)]);
         fixture.wal.failing.store(false, Ordering::SeqCst);
         fixture.request(2);
-        assert_eq!(fixture.answers(1), [(2, false)]);
+        assert_eq!(fixture.completions(1), [(2, false)]);
         assert_eq!(fixture.wal.flushes.load(Ordering::SeqCst), 1);
         assert_eq!(
             fixture.sticky_error.error().unwrap().to_string(),
@@ -378,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn ending_the_thread_answers_what_still_waits() {
+    fn stopping_the_thread_completes_queued_requests() {
         let fixture = fixture();
         fixture.request(0);
         fixture.flushing.recv().unwrap();
@@ -386,6 +387,6 @@ mod tests {
         fixture.gate.send(()).unwrap();
         fixture.gate.send(()).unwrap();
         drop(fixture.sync);
-        assert_eq!(fixture.answers.try_iter().collect::<Vec<_>>(), [(0, true), (1, true)]);
+        assert_eq!(fixture.completions.try_iter().collect::<Vec<_>>(), [(0, true), (1, true)]);
     }
 }

@@ -77,22 +77,22 @@ impl Maintenance<'_> {
         SpaceDemand { owed: number(properties::CUR_SIZE_ALL_MEM_TABLES), files, live }
     }
 
-    fn present(&self) -> MutexGuard<'_, Compactions> {
+    fn current(&self) -> MutexGuard<'_, Compactions> {
         self.compactions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// When its files are merged.
     pub fn compactions(&self) -> Compactions {
-        *self.present()
+        *self.current()
     }
 
     /// Merges its files in another way from here on. A merge that is under way goes on.
     pub fn set_compactions(&self, wanted: Compactions) {
-        let mut present = self.present();
-        if *present == wanted {
+        let mut current = self.current();
+        if *current == wanted {
             return;
         }
-        *present = wanted;
+        *current = wanted;
         // They are in force before RocksDB notes them in a file, which nobody reads.
         if let Err(error) = self.db.set_options(&wanted.options()) {
             tracing::debug!(%error, ?wanted, "failed to persist database options; they are still in effect");

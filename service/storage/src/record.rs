@@ -29,7 +29,7 @@ pub enum RecordError {
         known: u8,
     },
     /// The checksum does not match, or the payload is not what its version prescribes.
-    #[error("{what}{} is damaged", At(*index))]
+    #[error("{what}{} is damaged", IndexSuffix(*index))]
     Damaged {
         /// The kind of record.
         what: &'static str,
@@ -74,9 +74,9 @@ impl Finding {
     }
 }
 
-struct At(Option<u64>);
+struct IndexSuffix(Option<u64>);
 
-impl std::fmt::Display for At {
+impl std::fmt::Display for IndexSuffix {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Some(index) => write!(f, " {index}"),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_newer_says_so_in_the_same_words() {
+    fn every_newer_format_error_is_classified_by_its_text() {
         for text in [
             RecordError::Newer { what: "log entry", found: 2, known: 1 }.to_string(),
             Fault::NewerFormat { table: Table::Lock, found: 2, known: 1 }.to_string(),

@@ -29,7 +29,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// What the writer of a file guarantees about its records.
 #[derive(Clone, Copy)]
-pub(super) struct Rules {
+pub(super) struct WriterGuarantees {
     /// No record ends with a zero byte, so trailing zeros were never written.
     pub(super) ends_nonzero: bool,
     /// Whether a record is only ever synced along with another one, and so is no evidence of a later write.
@@ -38,7 +38,7 @@ pub(super) struct Rules {
 
 /// The first place where a file is not valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Flaw {
+pub(super) struct InvalidRecord {
     /// The end of the valid records.
     pub(super) valid_len: usize,
     /// The start of the invalid fragment.
@@ -48,7 +48,7 @@ pub(super) struct Flaw {
 }
 
 /// A valid record.
-pub(super) struct Record {
+pub(super) struct FileRecord {
     /// Its position in the file, with headers.
     pub(super) span: Range<usize>,
     pub(super) payload: Vec<u8>,
@@ -83,31 +83,35 @@ pub(super) struct RecordFile<'a>(pub(super) &'a [u8]);
 
 impl RecordFile<'_> {
     /// Checks every record.
-    pub(super) fn first_flaw(self, rules: Rules) -> Option<Flaw> {
+    pub(super) fn first_invalid(self, rules: WriterGuarantees) -> Option<InvalidRecord> {
         let (mut offset, mut record_start) = (0, None);
         while offset < self.0.len() {
             let valid_len = record_start.unwrap_or(offset);
             let Some(fragment) = self.valid_fragment(offset) else {
-                return Some(Flaw { valid_len, offset, damage: self.damage(offset, rules) });
+                return Some(InvalidRecord { valid_len, offset, damage: self.damage(offset, rules) });
             };
             record_start = match (fragment.kind, record_start) {
                 (FULL, None) | (LAST, Some(_)) => None,
                 (FIRST, None) | (MIDDLE, Some(_)) => Some(valid_len),
                 _ => {
-                    return Some(Flaw { valid_len, offset, damage: Some("record fragment is out of order") });
+                    return Some(InvalidRecord {
+                        valid_len,
+                        offset,
+                        damage: Some("record fragment is out of order"),
+                    });
                 }
             };
             offset = skip_padding(fragment.end);
         }
-        record_start.map(|valid_len| Flaw { valid_len, offset, damage: None })
+        record_start.map(|valid_len| InvalidRecord { valid_len, offset, damage: None })
     }
 
     /// The valid records that start at or after `offset`, skipping anything invalid between them.
-    pub(super) fn records(self, offset: usize) -> impl Iterator<Item = Record> {
-        let mut partial: Option<Record> = None;
+    pub(super) fn records(self, offset: usize) -> impl Iterator<Item = FileRecord> {
+        let mut partial: Option<FileRecord> = None;
         self.valid_fragments(offset).filter_map(move |fragment| {
             let mut record = match fragment.kind {
-                FULL | FIRST => Record { span: fragment.start..fragment.end, payload: Vec::new() },
+                FULL | FIRST => FileRecord { span: fragment.start..fragment.end, payload: Vec::new() },
                 _ => partial.take().filter(|record| record.span.end == fragment.start)?,
             };
             record.span.end = fragment.end;
@@ -150,7 +154,7 @@ impl RecordFile<'_> {
     }
 
     /// Why the invalid fragment at `offset` does not count as torn.
-    fn damage(self, offset: usize, rules: Rules) -> Option<&'static str> {
+    fn damage(self, offset: usize, rules: WriterGuarantees) -> Option<&'static str> {
         let written = self.0.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         let fragment = self.fragment(offset).filter(|_| offset + HEADER <= written)?;
         let fits_block = fragment.end <= fragment.block_end();
@@ -205,7 +209,7 @@ impl RecordFile<'_> {
     }
 
     /// Whether the bytes from the invalid fragment at `offset` to `written` hold more than one record that is not passive.
-    fn has_later_write(self, offset: usize, written: usize, rules: Rules) -> bool {
+    fn has_later_write(self, offset: usize, written: usize, rules: WriterGuarantees) -> bool {
         let mut end = written;
         for record in self.records(offset + 1).collect::<Vec<_>>().iter().rev() {
             if end <= skip_padding(record.span.end) && (rules.is_passive)(&record.payload) {

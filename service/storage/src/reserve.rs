@@ -72,7 +72,7 @@ mod tests {
     use super::{RESERVE, ReserveFile};
 
     #[test]
-    fn a_reserve_has_blocks_and_gives_them_back() {
+    fn a_reserve_allocates_and_releases_blocks() {
         let dir = TempDir::new().unwrap();
         let mut reserve = ReserveFile::open(dir.path()).unwrap();
         assert_eq!(reserve.bytes(), 0);

@@ -33,7 +33,7 @@ use crate::sticky_error::StorageError;
 const MANIFEST: &str = "manifest";
 const DB: &str = "db";
 /// So many snapshots are kept: one may still be on its way to a follower while the next one is made.
-const KEPT: usize = 2;
+const SNAPSHOTS_KEPT: usize = 2;
 const READ_BYTES: usize = 256 << 10;
 /// A checkpoint has a few files per 64 MiB; more than this is not a manifest of ours.
 const FILES_MAX: usize = 100_000;
@@ -89,12 +89,12 @@ pub struct SnapshotFile {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Manifest {
+struct SnapshotManifest {
     meta: Vec<u8>,
     files: Vec<SnapshotFile>,
 }
 
-impl Manifest {
+impl SnapshotManifest {
     fn encode(&self) -> Bytes {
         let payload = postcard::to_stdvec(self).expect("a manifest is a list of names and numbers");
         MANIFEST_RECORD.seal(&[], |out| out.extend_from_slice(&payload)).into()
@@ -124,18 +124,18 @@ pub struct Snapshot {
     meta: Bytes,
     files: Vec<SnapshotFile>,
     /// Every byte was read since the process began, and none was wrong since.
-    sound: AtomicBool,
+    verified: AtomicBool,
 }
 
 impl Snapshot {
     fn load(dir: &Path, number: u64) -> Result<Self, SnapshotError> {
         let path = dir.join(MANIFEST);
         let record = Bytes::from(fs::read(&path).map_err(|source| io_error("read", &path, source))?);
-        let decoded = Manifest::decode(&record);
-        let Manifest { meta, files } =
+        let decoded = SnapshotManifest::decode(&record);
+        let SnapshotManifest { meta, files } =
             decoded.map_err(|source| SnapshotError::Manifest { path: dir.to_owned(), source })?;
-        let (dir, sound) = (RetiredDir::new(dir), AtomicBool::new(false));
-        Ok(Self { number, dir, record, meta: meta.into(), files, sound })
+        let (dir, verified) = (RetiredDir::new(dir), AtomicBool::new(false));
+        Ok(Self { number, dir, record, meta: meta.into(), files, verified })
     }
 
     /// Where it lies.
@@ -171,7 +171,7 @@ impl Snapshot {
     /// Size and checksum of a file at `path` that is a link to the file of this name here. Files of sorted rows never
     /// change, so one that both have need not be read twice; whether it is damaged by then is for [`Self::verify`] to say.
     fn checksum_of(&self, name: &str, path: &Path) -> Option<(u64, u32)> {
-        if !is_never_changed(path) {
+        if !is_immutable(path) {
             return None;
         }
         let place = self.files.binary_search_by(|file| file.name.as_str().cmp(name)).ok()?;
@@ -198,16 +198,16 @@ impl Snapshot {
 
     /// Reads every byte, unless that was done since the process began. Blocks.
     fn verify_once(&self) -> Result<(), SnapshotError> {
-        if !self.sound.load(Ordering::Acquire) {
+        if !self.verified.load(Ordering::Acquire) {
             self.verify()?;
-            self.sound.store(true, Ordering::Release);
+            self.verified.store(true, Ordering::Release);
         }
         Ok(())
     }
 
     /// Somebody read a byte that is not what it should be: all are read again before this is used the next time.
     pub fn doubt(&self) {
-        self.sound.store(false, Ordering::Release);
+        self.verified.store(false, Ordering::Release);
     }
 }
 
@@ -331,7 +331,7 @@ impl SnapshotStore {
             let (size, crc) = known.map_or_else(|| checksum(&path), Ok)?;
             files.push(SnapshotFile { name, size, crc });
         }
-        self.finish(work, &Manifest { meta: meta.into(), files }.encode())
+        self.finish(work, &SnapshotManifest { meta: meta.into(), files }.encode())
     }
 
     /// Verifies `snapshot`, opens a copy of it and, if `check` accepts the copy, durably makes it the live state of `data`. The
@@ -398,18 +398,18 @@ impl SnapshotStore {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn unfinished(&self) -> Result<Unfinished, SnapshotError> {
+    fn unfinished(&self) -> Result<UnfinishedSnapshot, SnapshotError> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let path = self.root.join(format!("{}.{TEMPORARY}", durable::numbered(number)));
         durable::remove_dir(&path).map_err(|source| io_error("remove", &path, source))?;
         fs::create_dir(&path).map_err(|source| io_error("create", &path, source))?;
         let dir = RetiredDir::new(&path);
         dir.retire();
-        Ok(Unfinished { number, dir })
+        Ok(UnfinishedSnapshot { number, dir })
     }
 
     /// Everything but the manifest is written: makes it durable, gives it its name, and drops the oldest.
-    fn finish(&self, work: Unfinished, manifest: &[u8]) -> Result<Arc<Snapshot>, SnapshotError> {
+    fn finish(&self, work: UnfinishedSnapshot, manifest: &[u8]) -> Result<Arc<Snapshot>, SnapshotError> {
         let path = &work.dir.path;
         let complete = self.root.join(durable::numbered(work.number));
         let sync = || {
@@ -425,16 +425,16 @@ impl SnapshotStore {
         sync().map_err(|source| io_error("finalize", path, source))?;
         let snapshot = Arc::new(Snapshot::load(&complete, work.number)?);
         // Its checksums were made from its files, or compared with them, a moment ago.
-        snapshot.sound.store(true, Ordering::Release);
+        snapshot.verified.store(true, Ordering::Release);
         let mut kept = self.kept();
         kept.push(Arc::clone(&snapshot));
         kept.sort_unstable_by_key(|snapshot| snapshot.number);
-        let surplus = kept.len().saturating_sub(KEPT);
+        let surplus = kept.len().saturating_sub(SNAPSHOTS_KEPT);
         for old in kept.drain(..surplus) {
             old.dir.retire();
         }
         if let [oldest, ..] = &kept[..]
-            && kept.len() == KEPT
+            && kept.len() == SNAPSHOTS_KEPT
         {
             self.remove_unreadable(oldest.number);
         }
@@ -470,13 +470,13 @@ fn new_state_dir(data: &DataDir) -> Result<PathBuf, SnapshotError> {
 }
 
 /// Whether RocksDB writes a file once and then only reads it.
-fn is_never_changed(path: &Path) -> bool {
+fn is_immutable(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "sst")
 }
 
 /// A file that RocksDB never changes is shared; the few small ones that it replaces or appends to are copied.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    if is_never_changed(from) {
+    if is_immutable(from) {
         return fs::hard_link(from, to);
     }
     fs::copy(from, to)?;
@@ -484,7 +484,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// A directory that goes unless it is finished.
-struct Unfinished {
+struct UnfinishedSnapshot {
     number: u64,
     dir: RetiredDir,
 }

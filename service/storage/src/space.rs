@@ -76,12 +76,12 @@ impl DiskSize {
     /// # Errors
     /// When the system does not tell.
     pub fn of(dir: &Path) -> io::Result<Self> {
-        let told = rustix::fs::statvfs(dir)?;
-        if told.f_blocks == 0 {
+        let stats = rustix::fs::statvfs(dir)?;
+        if stats.f_blocks == 0 {
             // Some file systems have no size, those in memory without a limit for example: they are never full.
             return Ok(Self { bytes: 0, free_bytes: UNCOUNTED_BYTES });
         }
-        let bytes = |blocks: u64| blocks.saturating_mul(told.f_frsize);
-        Ok(Self { bytes: bytes(told.f_blocks), free_bytes: bytes(told.f_bavail) })
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        Ok(Self { bytes: bytes(stats.f_blocks), free_bytes: bytes(stats.f_bavail) })
     }
 }

@@ -29,7 +29,7 @@ const OPEN_FILES_MAX: i32 = 512;
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 
 /// A key and its value.
-pub type Pair = (Vec<u8>, Vec<u8>);
+pub type KeyValue = (Vec<u8>, Vec<u8>);
 
 /// An open state. Its directory is removed when it was retired and its last user is gone.
 pub struct StateDb {
@@ -100,7 +100,7 @@ impl StateDb {
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub fn range(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, StorageError> {
+    pub fn range(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<KeyValue>, StorageError> {
         self.read(|view| view.range(start, end, limit))
     }
 
@@ -273,7 +273,7 @@ impl StateView<'_> {
     ///
     /// # Errors
     /// As [`StateDb::get`].
-    pub fn range(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, StorageError> {
+    pub fn range(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<KeyValue>, StorageError> {
         let mut pairs = Vec::new();
         if limit == 0 {
             return Ok(pairs);

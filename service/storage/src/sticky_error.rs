@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_gone_or_changed_is_damage() {
+    fn only_missing_or_corrupt_data_counts_as_damage() {
         let failed = |detail: &str| StorageError::failed("open the state", Path::new("/state"), &detail);
         let record = |source| StorageError::Record { path: "/log".into(), source };
         for (error, finding) in [

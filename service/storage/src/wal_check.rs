@@ -19,12 +19,13 @@ use rocksdb::{WriteBatch, WriteBatchIterator};
 
 use crate::durable;
 use crate::log_db::{MetaRow, index_of};
-use crate::record_file::{Flaw, RecordFile, Rules};
+use crate::record_file::{InvalidRecord, RecordFile, WriterGuarantees};
 use crate::sticky_error::StorageError;
 
 /// The log ends each write with a nonzero byte, and never syncs for the commit index alone.
-const WAL: Rules = Rules { ends_nonzero: true, is_passive: |record| Rows::of([record]).is_commit_index() };
-const MANIFEST: Rules = Rules { ends_nonzero: false, is_passive: |_| false };
+const WAL: WriterGuarantees =
+    WriterGuarantees { ends_nonzero: true, is_passive: |record| WalRows::of([record]).is_commit_index() };
+const MANIFEST: WriterGuarantees = WriterGuarantees { ends_nonzero: false, is_passive: |_| false };
 
 const REPAIR_ADVICE: &str = "; after a power failure this can be an incomplete write, and `holdfast repair` \
                              shows what cutting it off would lose";
@@ -90,13 +91,13 @@ pub struct Tail {
     /// Where and why it does not count as a torn write; `None` if it does.
     pub damage: Option<(usize, &'static str)>,
     /// What the tail of a write-ahead log contains. A MANIFEST lists files and contains no data.
-    pub loss: Option<Loss>,
+    pub loss: Option<TailLoss>,
 }
 
 impl Tail {
-    fn new(path: PathBuf, bytes: &[u8], flaw: Flaw, loss: Option<Loss>) -> Self {
-        let damage = flaw.damage.map(|reason| (flaw.offset, reason));
-        Self { path, offset: flaw.valid_len, bytes: bytes[flaw.valid_len..].to_vec(), damage, loss }
+    fn new(path: PathBuf, bytes: &[u8], invalid: InvalidRecord, loss: Option<TailLoss>) -> Self {
+        let damage = invalid.damage.map(|reason| (invalid.offset, reason));
+        Self { path, offset: invalid.valid_len, bytes: bytes[invalid.valid_len..].to_vec(), damage, loss }
     }
 
     /// Removes the tail from its file, durably.
@@ -112,18 +113,18 @@ impl Tail {
 
 /// What is lost with the tail of a write-ahead log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Loss {
+pub struct TailLoss {
     /// The last entry that the file has before the tail.
     last_kept: Option<u64>,
-    readable: Rows,
+    readable: WalRows,
     unreadable_bytes: usize,
 }
 
-impl Loss {
+impl TailLoss {
     fn of(bytes: &[u8], offset: usize) -> Self {
-        let kept = Rows::of(RecordFile(&bytes[..offset]).records(0).map(|record| record.payload));
+        let kept = WalRows::of(RecordFile(&bytes[..offset]).records(0).map(|record| record.payload));
         let mut unreadable_bytes = bytes.len() - offset;
-        let readable = Rows::of(RecordFile(bytes).records(offset).map(|record| {
+        let readable = WalRows::of(RecordFile(bytes).records(offset).map(|record| {
             unreadable_bytes -= record.span.len();
             record.payload
         }));
@@ -131,7 +132,7 @@ impl Loss {
     }
 }
 
-impl fmt::Display for Loss {
+impl fmt::Display for TailLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.last_kept {
             Some(last) => write!(f, "everything written after log entry {last}: ")?,
@@ -149,14 +150,14 @@ impl fmt::Display for Loss {
 
 /// A summary of the rows that some records of a write-ahead log write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Rows {
+struct WalRows {
     /// The entries that were written first and last.
     entries: Option<(u64, u64)>,
     has_vote: bool,
     has_commit_index: bool,
 }
 
-impl Rows {
+impl WalRows {
     fn of(records: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let mut rows = Self::default();
         for record in records {
@@ -170,7 +171,7 @@ impl Rows {
     }
 }
 
-impl WriteBatchIterator for Rows {
+impl WriteBatchIterator for WalRows {
     fn put(&mut self, key: &[u8], _: &[u8]) {
         if let Some(index) = index_of(key) {
             self.entries.get_or_insert((index, index)).1 = index;
@@ -223,11 +224,15 @@ pub(super) fn find_tails(dir: &Path, database: Database) -> Result<Vec<Tail>, Wa
     let newest = logs.last().map(|(number, _)| *number);
     for (number, path) in logs {
         let bytes = read(&path)?;
-        let Some(flaw) = RecordFile(&bytes).first_flaw(WAL) else { continue };
+        let Some(invalid) = RecordFile(&bytes).first_invalid(WAL) else { continue };
         if Some(number) != newest {
-            return Err(damaged(path, flaw, "incomplete record in a write-ahead log that is not the newest"));
+            return Err(damaged(
+                path,
+                invalid,
+                "incomplete record in a write-ahead log that is not the newest",
+            ));
         }
-        tails.push(Tail::new(path, &bytes, flaw, Some(Loss::of(&bytes, flaw.valid_len))));
+        tails.push(Tail::new(path, &bytes, invalid, Some(TailLoss::of(&bytes, invalid.valid_len))));
     }
     Ok(tails)
 }
@@ -244,12 +249,12 @@ fn manifest_tail(dir: &Path, oldest_log: Option<u64>) -> Result<Option<Tail>, Wa
     };
     let path = dir.join(name);
     let bytes = read(&path)?;
-    let Some(flaw) = RecordFile(&bytes).first_flaw(MANIFEST) else { return Ok(None) };
-    let edits = RecordFile(&bytes[..flaw.valid_len]).records(0);
+    let Some(invalid) = RecordFile(&bytes).first_invalid(MANIFEST) else { return Ok(None) };
+    let edits = RecordFile(&bytes[..invalid.valid_len]).records(0);
     if edits.filter_map(|edit| next_file_number(&edit.payload)).max() <= oldest_log {
-        return Err(damaged(path, flaw, "a record that had been synced is incomplete"));
+        return Err(damaged(path, invalid, "a record that had been synced is incomplete"));
     }
-    Ok(Some(Tail::new(path, &bytes, flaw, None)))
+    Ok(Some(Tail::new(path, &bytes, invalid, None)))
 }
 
 /// The first unused file number when a MANIFEST edit was written. An edit is a series of tagged fields
@@ -274,11 +279,11 @@ fn read(path: &Path) -> Result<Vec<u8>, WalError> {
 }
 
 /// Damage that no cut repairs. `if_torn` is the reason for a flaw that would otherwise count as torn.
-fn damaged(path: PathBuf, flaw: Flaw, if_torn: &'static str) -> WalError {
+fn damaged(path: PathBuf, invalid: InvalidRecord, if_torn: &'static str) -> WalError {
     WalError::Damaged {
         path,
-        offset: flaw.offset,
-        reason: flaw.damage.unwrap_or(if_torn),
+        offset: invalid.offset,
+        reason: invalid.damage.unwrap_or(if_torn),
         is_repairable: false,
     }
 }

@@ -27,19 +27,19 @@ pub const FORMAT: u32 = 1;
 /// What every backup begins with, of whatever format.
 pub(super) const FIRST_LINE: &[u8] = b"holdfast backup\n";
 /// The bytes of a part before its body.
-pub(super) const HEAD_BYTES: usize = 13;
+pub(super) const HEADER_BYTES: usize = 13;
 /// The largest body that is read: a part of rows with one more row than it should have is far smaller.
 pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// What a part holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum PartKind {
     Manifest,
     Rows,
     End,
 }
 
-impl Kind {
+impl PartKind {
     const ALL: [Self; 3] = [Self::Manifest, Self::Rows, Self::End];
 
     const fn byte(self) -> u8 {
@@ -62,24 +62,24 @@ impl Kind {
 
 /// What stands before a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
-    pub(super) kind: Kind,
+pub(super) struct PartHeader {
+    pub(super) kind: PartKind,
     /// The length of the body.
     pub(super) length: u32,
     /// The checksum of the body.
     pub(super) checksum: u32,
 }
 
-impl Head {
+impl PartHeader {
     /// The head of this body.
-    pub(super) fn of(kind: Kind, body: &[u8]) -> Self {
+    pub(super) fn of(kind: PartKind, body: &[u8]) -> Self {
         let length = u32::try_from(body.len()).expect("a part is far smaller than 4 GiB");
         Self { kind, length, checksum: crc32c::crc32c(body) }
     }
 
     /// Its bytes where the part begins at byte `at` of the file.
-    pub(super) fn to_bytes(self, at: u64) -> [u8; HEAD_BYTES] {
-        let mut bytes = [0; HEAD_BYTES];
+    pub(super) fn to_bytes(self, at: u64) -> [u8; HEADER_BYTES] {
+        let mut bytes = [0; HEADER_BYTES];
         bytes[0] = self.kind.byte();
         bytes[1..5].copy_from_slice(&self.length.to_le_bytes());
         bytes[5..9].copy_from_slice(&self.checksum.to_le_bytes());
@@ -89,15 +89,15 @@ impl Head {
     }
 
     /// The head that these bytes are; none when they are no head of a part at this place.
-    pub(super) fn read(at: u64, bytes: &[u8; HEAD_BYTES]) -> Option<Self> {
+    pub(super) fn read(at: u64, bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
         let [kind, l0, l1, l2, l3, b0, b1, b2, b3, own @ ..] = *bytes;
-        let kind = Kind::ALL.into_iter().find(|known| known.byte() == kind)?;
-        let head = Self {
+        let kind = PartKind::ALL.into_iter().find(|known| known.byte() == kind)?;
+        let header = Self {
             kind,
             length: u32::from_le_bytes([l0, l1, l2, l3]),
             checksum: u32::from_le_bytes([b0, b1, b2, b3]),
         };
-        (u32::from_le_bytes(own) == checksum_at(at, &bytes[..9])).then_some(head)
+        (u32::from_le_bytes(own) == checksum_at(at, &bytes[..9])).then_some(header)
     }
 }
 
@@ -178,7 +178,7 @@ impl Manifest {
 
 /// How much a backup holds, and the checksum of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct End {
+pub(super) struct BackupTrailer {
     /// Its rows.
     pub(super) rows: u64,
     /// The bytes of their keys and values.

@@ -2,7 +2,7 @@
 
 use holdfast_core::domain::Table;
 
-use crate::backup::format::HEAD_BYTES;
+use crate::backup::format::HEADER_BYTES;
 use crate::backup::{Fault, Manifest, Packer, Piece, Summary, Unpacker, hex};
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
@@ -84,7 +84,7 @@ fn a_backup_has_these_bytes() {
 }
 
 #[test]
-fn what_goes_in_comes_out_in_pieces_of_any_size() {
+fn a_backup_round_trips_in_chunks_of_any_size() {
     let row = |number: u32| {
         let key = [&[Table::ConfigHead.number()], &number.to_be_bytes()[..]].concat();
         let value = sealed(&key, &vec![7; number as usize * 20]);
@@ -92,7 +92,7 @@ fn what_goes_in_comes_out_in_pieces_of_any_size() {
     };
     let expected: Rows = (0..300).map(row).collect();
     let backup = pack(expected.iter().map(|(key, value)| (key.as_slice(), value.as_slice())));
-    for step in [1, HEAD_BYTES, 4_096, usize::MAX] {
+    for step in [1, HEADER_BYTES, 4_096, usize::MAX] {
         let (summary, found) = unpack(&backup, step).unwrap();
         assert_eq!((summary.size, found == expected), (backup.len() as u64, true), "{step}");
     }
@@ -100,7 +100,7 @@ fn what_goes_in_comes_out_in_pieces_of_any_size() {
 }
 
 #[test]
-fn every_other_byte_is_noticed_and_named() {
+fn every_changed_byte_is_detected_and_located() {
     let backup = pack(ROWS);
     for at in 0..backup.len() {
         for change in 1..=u8::MAX {
@@ -126,7 +126,7 @@ fn every_other_byte_is_noticed_and_named() {
 }
 
 #[test]
-fn every_missing_end_and_every_byte_too_much_is_noticed_and_named() {
+fn truncation_and_trailing_bytes_are_detected_and_located() {
     let backup = pack(ROWS);
     for length in 0..backup.len() {
         let fault = unpack(&backup[..length], usize::MAX).unwrap_err();
@@ -154,7 +154,7 @@ fn a_fault_names_the_part_and_the_byte() {
 }
 
 #[test]
-fn parts_that_are_whole_but_not_this_backups_are_noticed() {
+fn intact_parts_that_do_not_belong_are_detected() {
     let (one, other) = (pack([ROWS[0]]), pack([(ROWS[0].0, &sealed(ROWS[0].0, b"other")[..])]));
     let end = one.len() - 110;
     let mixed = [&one[..end], &other[end..]].concat();

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use crate::backup::format::{End, FIRST_LINE, HEAD_BYTES, Head, Kind, Manifest, hex};
+use crate::backup::format::{BackupTrailer, FIRST_LINE, HEADER_BYTES, Manifest, PartHeader, PartKind, hex};
 
 /// A part of rows ends with the row that makes it as long as this.
 const ROWS_BYTES: usize = 256 << 10;
@@ -26,7 +26,7 @@ impl Packer {
         let at = FIRST_LINE.len() as u64;
         let hash = Sha256::new_with_prefix(FIRST_LINE);
         let mut packer = Self { part: empty_part(), at, hash, rows: 0, bytes: 0 };
-        let manifest = packer.close(Kind::Manifest, json_part(manifest));
+        let manifest = packer.close(PartKind::Manifest, json_part(manifest));
         (packer, [FIRST_LINE, &manifest[..]].concat().into())
     }
 
@@ -40,29 +40,30 @@ impl Packer {
         self.part.extend_from_slice(key);
         self.part.extend_from_slice(value);
         self.rows += 1;
-        (HEAD_BYTES + ROWS_BYTES <= self.part.len()).then(|| self.close_rows())
+        (HEADER_BYTES + ROWS_BYTES <= self.part.len()).then(|| self.close_rows())
     }
 
     /// Ends the backup, and returns what is left of it.
     pub fn finish(mut self) -> Bytes {
         let mut last = Vec::new();
-        if HEAD_BYTES < self.part.len() {
+        if HEADER_BYTES < self.part.len() {
             last.extend_from_slice(&self.close_rows());
         }
-        let end = End { rows: self.rows, bytes: self.bytes, sha256: hex(&self.hash.clone().finalize()) };
-        last.extend_from_slice(&self.close(Kind::End, json_part(&end)));
+        let end =
+            BackupTrailer { rows: self.rows, bytes: self.bytes, sha256: hex(&self.hash.clone().finalize()) };
+        last.extend_from_slice(&self.close(PartKind::End, json_part(&end)));
         last.into()
     }
 
     fn close_rows(&mut self) -> Bytes {
         let part = std::mem::replace(&mut self.part, empty_part());
-        self.close(Kind::Rows, part)
+        self.close(PartKind::Rows, part)
     }
 
     /// Gives a part its head: then it is out.
-    fn close(&mut self, kind: Kind, mut part: Vec<u8>) -> Bytes {
-        let head = Head::of(kind, &part[HEAD_BYTES..]).to_bytes(self.at);
-        part[..HEAD_BYTES].copy_from_slice(&head);
+    fn close(&mut self, kind: PartKind, mut part: Vec<u8>) -> Bytes {
+        let header = PartHeader::of(kind, &part[HEADER_BYTES..]).to_bytes(self.at);
+        part[..HEADER_BYTES].copy_from_slice(&header);
         self.at += part.len() as u64;
         self.hash.update(&part);
         part.into()
@@ -71,7 +72,7 @@ impl Packer {
 
 /// Room for a head.
 fn empty_part() -> Vec<u8> {
-    vec![0; HEAD_BYTES]
+    vec![0; HEADER_BYTES]
 }
 
 fn json_part(body: &impl serde::Serialize) -> Vec<u8> {

@@ -103,13 +103,16 @@ impl RestoreError {
     }
 }
 
-/// Restores a backup. `tell` hears what is being done and how many bytes of the backup it has passed. Blocks.
+/// Restores a backup. `progress` hears what is being done and how many bytes of the backup it has passed. Blocks.
 ///
 /// # Errors
 /// [`RestoreError`]; then the directory is as it was.
-pub fn restore(request: &Request<'_>, mut tell: impl FnMut(Stage, u64)) -> Result<Restoration, RestoreError> {
+pub fn restore(
+    request: &Request<'_>,
+    mut progress: impl FnMut(Stage, u64),
+) -> Result<Restoration, RestoreError> {
     let mut file = File::open(request.file)?;
-    let backup = read::<RestoreError>(&file, |bytes| tell(Stage::Checking, bytes), |_| Ok(()))?;
+    let backup = read::<RestoreError>(&file, |bytes| progress(Stage::Checking, bytes), |_| Ok(()))?;
     backup.manifest.check_readable()?;
     let new = match NewDirectory::begin(request.data_dir, request.replace)? {
         RestoreTarget::Free(new) => new,
@@ -131,7 +134,7 @@ pub fn restore(request: &Request<'_>, mut tell: impl FnMut(Stage, u64)) -> Resul
     file.rewind()?;
     let copied = read::<RestoreError>(
         &file,
-        |bytes| tell(Stage::Copying, bytes),
+        |bytes| progress(Stage::Copying, bytes),
         |piece| match piece {
             Piece::Manifest(_) => Ok(()),
             Piece::Rows(rows) => Ok(state.write(rows.iter().map(|(key, value)| (key, Some(value))))?),
@@ -141,7 +144,7 @@ pub fn restore(request: &Request<'_>, mut tell: impl FnMut(Stage, u64)) -> Resul
         return Err(RestoreError::Changed);
     }
     let cluster_id = format!("{:032x}", rand::random::<u128>());
-    let identity = Identity::new_founder(request.name.clone(), &cluster_id);
+    let identity = Identity::new_bootstrap_node(request.name.clone(), &cluster_id);
     let revision = request.first_revision(raft::revision_of(&state).map_err(RestoreError::Rows)?)?;
     let lineage = Lineage {
         cluster_id: cluster_id.clone(),

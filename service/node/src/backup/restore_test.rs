@@ -55,13 +55,13 @@ fn back_up(tables: &MemoryTables, file: &Path) {
     fs::write(file, backup).unwrap();
 }
 
-struct Places {
+struct RestorePaths {
     _dir: TempDir,
     file: PathBuf,
     data_dir: PathBuf,
 }
 
-impl Places {
+impl RestorePaths {
     fn with_backup_of(tables: &MemoryTables) -> Self {
         let dir = TempDir::new().unwrap();
         let (file, data_dir) = (dir.path().join("backup"), dir.path().join("data"));
@@ -110,12 +110,12 @@ fn begin(tables: &mut MemoryTables, lineage: &Lineage) {
 }
 
 #[test]
-fn a_restored_directory_holds_what_the_core_makes_of_the_rows() {
+fn a_restored_directory_matches_an_in_memory_restore() {
     for seed in 0..6 {
         let mut tables = store(seed);
-        let places = Places::with_backup_of(&tables);
-        let restoration = places.restore().unwrap();
-        let found = tables_in(&places.data_dir);
+        let paths = RestorePaths::with_backup_of(&tables);
+        let restoration = paths.restore().unwrap();
+        let found = tables_in(&paths.data_dir);
         let lineage = Lineage {
             cluster_id: restoration.cluster_id,
             history_id: Machine::load(&found).unwrap().meta().history_id,
@@ -130,9 +130,9 @@ fn a_restored_directory_holds_what_the_core_makes_of_the_rows() {
 
 #[test]
 fn two_restores_of_one_backup_share_no_revision_and_no_identity() {
-    let places = Places::with_backup_of(&store(1));
-    let first = places.restore().unwrap();
-    let request = Request { replace: true, ..places.request() };
+    let paths = RestorePaths::with_backup_of(&store(1));
+    let first = paths.restore().unwrap();
+    let request = Request { replace: true, ..paths.request() };
     let second = restore(&request, |_, _| ()).unwrap();
     assert!(first.revision < second.revision, "{} {}", first.revision, second.revision);
     assert!(first.cluster_id != second.cluster_id && first.node_id != second.node_id);
@@ -141,32 +141,32 @@ fn two_restores_of_one_backup_share_no_revision_and_no_identity() {
 
 #[test]
 fn the_same_restore_again_changes_nothing_and_another_one_is_refused() {
-    let places = Places::with_backup_of(&store(2));
-    let first = places.restore().unwrap();
-    let again = places.restore().unwrap();
+    let paths = RestorePaths::with_backup_of(&store(2));
+    let first = paths.restore().unwrap();
+    let again = paths.restore().unwrap();
     assert!(again.earlier && !first.earlier);
     assert_eq!(
         (again.revision, again.node_id, &again.cluster_id),
         (first.revision, first.node_id, &first.cluster_id)
     );
-    let above = Request { revision_min: Revision::new(first.revision + 1), ..places.request() };
-    let named = Request { name: Some("other".to_owned()), ..places.request() };
+    let above = Request { revision_min: Revision::new(first.revision + 1), ..paths.request() };
+    let named = Request { name: Some("other".to_owned()), ..paths.request() };
     for other in [above, named] {
         let refused = restore(&other, |_, _| ());
         assert!(matches!(refused, Err(RestoreError::Taken(Occupant::Restored(..)))), "{refused:?}");
     }
-    back_up(&store(3), &places.file);
-    assert!(matches!(places.restore(), Err(RestoreError::Taken(_))));
+    back_up(&store(3), &paths.file);
+    assert!(matches!(paths.restore(), Err(RestoreError::Taken(_))));
 }
 
 #[test]
-fn a_revision_that_is_asked_for_is_the_first() {
-    let places = Places::with_backup_of(&store(1));
+fn a_restore_starts_at_the_requested_minimum_revision() {
+    let paths = RestorePaths::with_backup_of(&store(1));
     let revision_min = Revision::new(1 << 52);
-    let request = Request { revision_min, ..places.request() };
+    let request = Request { revision_min, ..paths.request() };
     assert_eq!(restore(&request, |_, _| ()).unwrap().revision, 1 << 52);
     for revision_min in [Revision::MAX, Revision::new(Revision::MAX.as_u64() - (1 << 40))] {
-        let request = Request { revision_min, replace: true, ..places.request() };
+        let request = Request { revision_min, replace: true, ..paths.request() };
         let restored = restore(&request, |_, _| ());
         assert!(matches!(restored, Err(RestoreError::Exhausted(_))), "{restored:?}");
     }
@@ -174,33 +174,30 @@ fn a_revision_that_is_asked_for_is_the_first() {
 
 #[test]
 fn a_damaged_backup_is_refused_before_anything_is_made() {
-    let places = Places::with_backup_of(&store(4));
-    let whole = fs::read(&places.file).unwrap();
+    let paths = RestorePaths::with_backup_of(&store(4));
+    let whole = fs::read(&paths.file).unwrap();
     let mut altered = whole.clone();
     altered[whole.len() / 2] ^= 1;
     for damaged in [&whole[..whole.len() - 1], &altered[..], &b"something else"[..]] {
-        fs::write(&places.file, damaged).unwrap();
-        assert!(matches!(places.restore(), Err(RestoreError::Backup(_))));
-        assert!(!places.data_dir.exists());
+        fs::write(&paths.file, damaged).unwrap();
+        assert!(matches!(paths.restore(), Err(RestoreError::Backup(_))));
+        assert!(!paths.data_dir.exists());
     }
 }
 
 #[test]
 fn a_backup_that_changes_meanwhile_is_refused_and_nothing_is_left() {
-    let places = Places::with_backup_of(&store(5));
-    let other = Places::with_backup_of(&store(6));
+    let paths = RestorePaths::with_backup_of(&store(5));
+    let other = RestorePaths::with_backup_of(&store(6));
     let bytes = fs::read(&other.file).unwrap();
     // In place, as somebody does who writes a new backup over the old one.
-    let changed = restore(&places.request(), |stage, _| {
+    let changed = restore(&paths.request(), |stage, _| {
         if stage == Stage::Checking {
-            fs::write(&places.file, &bytes).unwrap();
+            fs::write(&paths.file, &bytes).unwrap();
         }
     });
     assert!(matches!(changed, Err(RestoreError::Changed | RestoreError::Backup(_))), "{changed:?}");
-    let left: Vec<_> = fs::read_dir(&places.data_dir)
-        .into_iter()
-        .flatten()
-        .map(|entry| entry.unwrap().file_name())
-        .collect();
+    let left: Vec<_> =
+        fs::read_dir(&paths.data_dir).into_iter().flatten().map(|entry| entry.unwrap().file_name()).collect();
     assert!(left.iter().all(|name| name == "LOCK"), "{left:?}");
 }

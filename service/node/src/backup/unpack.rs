@@ -9,7 +9,9 @@ use holdfast_core::domain::{Recount, Table};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use crate::backup::format::{BODY_BYTES_MAX, End, FIRST_LINE, FORMAT, HEAD_BYTES, Head, Kind, Manifest, hex};
+use crate::backup::format::{
+    BODY_BYTES_MAX, BackupTrailer, FIRST_LINE, FORMAT, HEADER_BYTES, Manifest, PartHeader, PartKind, hex,
+};
 
 /// What is read from a file at once.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -21,20 +23,20 @@ pub enum Fault {
     #[error("not a Holdfast backup: the first line is not \"holdfast backup\"")]
     Foreign,
     /// It ends too early.
-    #[error("backup is truncated after {at} bytes, in {place}")]
+    #[error("backup is truncated after {at} bytes, in {position}")]
     CutOff {
         /// Its length.
         at: u64,
         /// What it ends in.
-        place: RestoreTarget,
+        position: PartPosition,
     },
     /// It is not what was written.
-    #[error("backup is damaged at byte {at}, in {place}: {what}")]
+    #[error("backup is damaged at byte {at}, in {position}: {what}")]
     Damaged {
         /// Where what is wrong begins.
         at: u64,
         /// What that is a part of.
-        place: RestoreTarget,
+        position: PartPosition,
         /// What is wrong there.
         what: &'static str,
     },
@@ -78,13 +80,13 @@ pub enum Fault {
 
 /// A part of a backup, counted from the manifest, which is the first; its first line is none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RestoreTarget {
+pub struct PartPosition {
     number: u64,
     /// None while it is not known.
-    kind: Option<Kind>,
+    kind: Option<PartKind>,
 }
 
-impl fmt::Display for RestoreTarget {
+impl fmt::Display for PartPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.number, self.kind) {
             (0, _) => f.write_str("the first line"),
@@ -132,11 +134,11 @@ impl Summary {
 #[derive(Default)]
 pub struct Unpacker {
     /// What came and is not read yet.
-    ahead: BytesMut,
+    buffered: BytesMut,
     /// Where that begins.
     at: u64,
     /// What it begins with.
-    place: RestoreTarget,
+    position: PartPosition,
     /// The checksum of all before it.
     hash: Sha256,
     manifest: Option<Manifest>,
@@ -156,15 +158,15 @@ impl Unpacker {
         bytes: &[u8],
         mut take: impl FnMut(Piece<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.ahead.extend_from_slice(bytes);
-        while let Some(head) = self.next_head()? {
-            let whole = HEAD_BYTES + head.length as usize;
-            if self.ahead.len() < whole {
+        self.buffered.extend_from_slice(bytes);
+        while let Some(header) = self.next_header()? {
+            let whole = HEADER_BYTES + header.length as usize;
+            if self.buffered.len() < whole {
                 break;
             }
-            let part = self.ahead.split_to(whole);
-            self.read(head, &part[HEAD_BYTES..], &mut take)?;
-            self.pass(&part);
+            let part = self.buffered.split_to(whole);
+            self.read(header, &part[HEADER_BYTES..], &mut take)?;
+            self.consume(&part);
         }
         Ok(())
     }
@@ -178,74 +180,76 @@ impl Unpacker {
             Some(manifest) if self.ended => {
                 Ok(Summary { manifest, size: self.at, sha256: self.hash.finalize().into(), rows: self.rows })
             }
-            Some(_) | None => Err(Fault::CutOff { at: self.at + self.ahead.len() as u64, place: self.place }),
+            Some(_) | None => {
+                Err(Fault::CutOff { at: self.at + self.buffered.len() as u64, position: self.position })
+            }
         }
     }
 
     /// The head of the part that comes next, once it is there.
-    fn next_head(&mut self) -> Result<Option<Head>, Fault> {
-        if self.place.number == 0 && !self.pass_first_line()? {
+    fn next_header(&mut self) -> Result<Option<PartHeader>, Fault> {
+        if self.position.number == 0 && !self.consume_first_line()? {
             return Ok(None);
         }
-        if self.ended && !self.ahead.is_empty() {
+        if self.ended && !self.buffered.is_empty() {
             return Err(Fault::Trailing { at: self.at });
         }
-        let Some(head) = self.ahead.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
-        let Some(head) = Head::read(self.at, head) else {
+        let Some(header) = self.buffered.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
+        let Some(header) = PartHeader::read(self.at, header) else {
             return Err(self.damaged(0, "checksum mismatch"));
         };
-        self.place.kind = Some(head.kind);
-        if (head.kind == Kind::Manifest) != self.manifest.is_none() {
+        self.position.kind = Some(header.kind);
+        if (header.kind == PartKind::Manifest) != self.manifest.is_none() {
             return Err(self.damaged(0, "unexpected part type"));
         }
-        if BODY_BYTES_MAX < head.length as usize {
+        if BODY_BYTES_MAX < header.length as usize {
             return Err(self.damaged(0, "part exceeds the size limit"));
         }
-        Ok(Some(head))
+        Ok(Some(header))
     }
 
     /// Checks what there is of the first line. Returns whether that is all of it.
-    fn pass_first_line(&mut self) -> Result<bool, Fault> {
-        let there = self.ahead.len().min(FIRST_LINE.len());
-        if self.ahead[..there] != FIRST_LINE[..there] {
+    fn consume_first_line(&mut self) -> Result<bool, Fault> {
+        let there = self.buffered.len().min(FIRST_LINE.len());
+        if self.buffered[..there] != FIRST_LINE[..there] {
             return Err(Fault::Foreign);
         }
         let all = there == FIRST_LINE.len();
         if all {
-            let line = self.ahead.split_to(there);
-            self.pass(&line);
+            let line = self.buffered.split_to(there);
+            self.consume(&line);
         }
         Ok(all)
     }
 
     /// Leaves what was read behind.
-    fn pass(&mut self, read: &[u8]) {
+    fn consume(&mut self, read: &[u8]) {
         self.hash.update(read);
         self.at += read.len() as u64;
-        self.place = RestoreTarget { number: self.place.number + 1, kind: None };
+        self.position = PartPosition { number: self.position.number + 1, kind: None };
     }
 
     fn read<E: From<Fault>>(
         &mut self,
-        head: Head,
+        header: PartHeader,
         body: &[u8],
         take: &mut impl FnMut(Piece<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        if crc32c::crc32c(body) != head.checksum {
-            return Err(self.damaged(HEAD_BYTES, "checksum mismatch").into());
+        if crc32c::crc32c(body) != header.checksum {
+            return Err(self.damaged(HEADER_BYTES, "checksum mismatch").into());
         }
-        match head.kind {
-            Kind::Manifest => {
+        match header.kind {
+            PartKind::Manifest => {
                 let manifest = self.read_manifest(body)?;
                 take(Piece::Manifest(&manifest))?;
                 self.manifest = Some(manifest);
             }
-            Kind::Rows => {
-                let rows = rows_of(body).ok_or_else(|| self.damaged(HEAD_BYTES, "incomplete row"))?;
-                self.note(&rows)?;
+            PartKind::Rows => {
+                let rows = rows_of(body).ok_or_else(|| self.damaged(HEADER_BYTES, "incomplete row"))?;
+                self.check_rows(&rows)?;
                 take(Piece::Rows(&rows))?;
             }
-            Kind::End => self.read_end(body)?,
+            PartKind::End => self.read_end(body)?,
         }
         Ok(())
     }
@@ -257,7 +261,7 @@ impl Unpacker {
             format: u32,
             version: String,
         }
-        let malformed = |_| self.damaged(HEAD_BYTES, "invalid manifest");
+        let malformed = |_| self.damaged(HEADER_BYTES, "invalid manifest");
         let Origin { format, version } = serde_json::from_slice(body).map_err(malformed)?;
         if FORMAT < format {
             return Err(Fault::Newer { version });
@@ -266,13 +270,13 @@ impl Unpacker {
     }
 
     /// Counts rows, which must go on in order and be what they were when they were written.
-    fn note(&mut self, rows: &[(&[u8], &[u8])]) -> Result<(), Fault> {
+    fn check_rows(&mut self, rows: &[(&[u8], &[u8])]) -> Result<(), Fault> {
         let mut recount = Recount::default();
         for (key, value) in rows {
-            let Some((table, place)) = key.split_first().filter(|_| self.last_key.as_slice() < *key) else {
-                return Err(self.damaged(HEAD_BYTES, "rows are out of order"));
+            let Some((table, row_key)) = key.split_first().filter(|_| self.last_key.as_slice() < *key) else {
+                return Err(self.damaged(HEADER_BYTES, "rows are out of order"));
             };
-            recount.add(*table, place, value);
+            recount.add(*table, row_key, value);
             *self.rows.entry(*table).or_default() += 1;
             self.bytes += (key.len() + value.len()) as u64;
             self.last_key.clear();
@@ -287,17 +291,17 @@ impl Unpacker {
             return Err(Fault::Newer { version: manifest.version.clone() });
         }
         if recount.is_damaged() {
-            return Err(self.damaged(HEAD_BYTES, "a row was already damaged when the backup was created"));
+            return Err(self.damaged(HEADER_BYTES, "a row was already damaged when the backup was created"));
         }
         Ok(())
     }
 
     fn read_end(&mut self, body: &[u8]) -> Result<(), Fault> {
-        let end: End =
-            serde_json::from_slice(body).map_err(|_| self.damaged(HEAD_BYTES, "invalid end record"))?;
+        let end: BackupTrailer =
+            serde_json::from_slice(body).map_err(|_| self.damaged(HEADER_BYTES, "invalid end record"))?;
         let sha256 = hex(&self.hash.clone().finalize());
-        if end != (End { rows: self.rows.values().sum(), bytes: self.bytes, sha256 }) {
-            return Err(self.damaged(HEAD_BYTES, "end record does not match the contents of the backup"));
+        if end != (BackupTrailer { rows: self.rows.values().sum(), bytes: self.bytes, sha256 }) {
+            return Err(self.damaged(HEADER_BYTES, "end record does not match the contents of the backup"));
         }
         self.ended = true;
         Ok(())
@@ -305,7 +309,7 @@ impl Unpacker {
 
     /// Something is wrong so many bytes after the beginning of the part that comes next.
     fn damaged(&self, after: usize, what: &'static str) -> Fault {
-        Fault::Damaged { at: self.at + after as u64, place: self.place, what }
+        Fault::Damaged { at: self.at + after as u64, position: self.position, what }
     }
 }
 
@@ -323,13 +327,13 @@ fn rows_of(body: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
     Some(rows)
 }
 
-/// Reads a whole backup: `take` gets what it holds, and `tell` how many bytes are read.
+/// Reads a whole backup: `take` gets what it holds, and `progress` how many bytes are read.
 ///
 /// # Errors
 /// [`Fault`] says what is wrong with it; also what `from` fails and `take` refuses with.
 pub fn read<E: From<Fault> + From<io::Error>>(
     mut from: impl Read,
-    mut tell: impl FnMut(u64),
+    mut progress: impl FnMut(u64),
     mut take: impl FnMut(Piece<'_>) -> Result<(), E>,
 ) -> Result<Summary, E> {
     let (mut unpacker, mut chunk, mut total) = (Unpacker::default(), vec![0; CHUNK_BYTES], 0);
@@ -342,6 +346,6 @@ pub fn read<E: From<Fault> + From<io::Error>>(
         };
         unpacker.push(&chunk[..count], &mut take)?;
         total += count as u64;
-        tell(total);
+        progress(total);
     }
 }

@@ -49,12 +49,17 @@ fn names(dir: &Path) -> Vec<String> {
 const COMPLETE: [&str; 6] = ["CURRENT_STATE", "LOCK", "identity", "log", "snapshots", "state"];
 
 #[test]
-fn an_empty_directory_becomes_a_new_node_and_stays_it() {
+fn an_empty_directory_gets_a_permanent_identity() {
     let (_dir, root) = root();
     let identity = open(&root).unwrap().identity();
     assert_eq!(
         identity,
-        Identity { node_id: identity.node_id, name: "node-0".into(), cluster_id: None, founder: false }
+        Identity {
+            node_id: identity.node_id,
+            name: "node-0".into(),
+            cluster_id: None,
+            is_bootstrap_node: false
+        }
     );
     assert_eq!(names(&root), COMPLETE);
     assert_eq!(open(&root).unwrap().identity(), identity);
@@ -105,7 +110,7 @@ fn a_directory_that_belongs_to_no_cluster_may_join_the_expected_one() {
 }
 
 #[test]
-fn another_nodes_directory_is_refused_and_says_whose_it_is() {
+fn another_nodes_directory_is_rejected_with_its_owner() {
     let (_dir, root, identity) = used();
     let error = DataDir::open(&root, "node-1", &Expected::default()).unwrap_err();
     let OpenError::AnotherNode { node, found, expected, .. } = error else { panic!("{error}") };
@@ -113,15 +118,15 @@ fn another_nodes_directory_is_refused_and_says_whose_it_is() {
 }
 
 #[test]
-fn only_the_founder_of_a_cluster_may_go_on_founding_it() {
-    let (_dir, founder) = root();
-    let data = open(&founder).unwrap();
+fn only_the_bootstrap_node_may_resume_a_bootstrap() {
+    let (_dir, first) = root();
+    let data = open(&first).unwrap();
     data.bootstrap_cluster("red").unwrap();
     data.bootstrap_cluster("red").unwrap();
     data.join_cluster("red").unwrap();
     assert!(matches!(data.bootstrap_cluster("blue"), Err(OpenError::AnotherCluster { .. })));
     drop(data);
-    open(&founder).unwrap().bootstrap_cluster("red").unwrap();
+    open(&first).unwrap().bootstrap_cluster("red").unwrap();
     let (_dir, member) = root();
     let data = open(&member).unwrap();
     data.join_cluster("red").unwrap();
@@ -183,7 +188,7 @@ fn golden_bytes_of_the_identity() {
         node_id: NodeId::new(5).unwrap(),
         name: "n".into(),
         cluster_id: Some("c".into()),
-        founder: true,
+        is_bootstrap_node: true,
     };
     let (_dir, root) = root();
     fs::create_dir(&root).unwrap();
@@ -198,7 +203,7 @@ fn golden_bytes_of_the_identity() {
 }
 
 #[test]
-fn what_a_used_directory_lacks_is_not_made_up_for() {
+fn missing_parts_of_a_used_directory_are_not_recreated() {
     for name in ["log", "snapshots", "state", CURRENT_STATE, IDENTITY] {
         let (_dir, root, _) = used();
         fs::write(root.join("reserve"), []).unwrap();
@@ -217,7 +222,7 @@ fn what_a_used_directory_lacks_is_not_made_up_for() {
 }
 
 #[test]
-fn a_directory_of_something_else_is_left_alone() {
+fn a_foreign_directory_is_left_unchanged() {
     let (_dir, root) = root();
     fs::create_dir_all(&root).unwrap();
     fs::write(root.join("letters"), "dear").unwrap();

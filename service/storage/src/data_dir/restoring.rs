@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     DataDir, FIRST_START, IDENTITY, Identity, OpenError, RESTORED, STATE, check_empty, clear, complete,
-    io_error, lay_out, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
+    create_layout, io_error, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
 };
 use crate::durable;
 use crate::record::Kind;
@@ -97,7 +97,7 @@ impl NewDirectory {
 
     fn make(root: PathBuf, replaces: Option<PathBuf>, locks: Vec<super::DirLock>) -> Result<Self, OpenError> {
         let mut new = Self { root, state: String::new(), replaces, complete: false, _locks: locks };
-        new.state = lay_out(&new.root)?;
+        new.state = create_layout(&new.root)?;
         Ok(new)
     }
 
@@ -178,9 +178,9 @@ impl DataDir {
 
 impl Identity {
     /// A node that never was, the first of the cluster `cluster_id`. Without a name it takes that of its first start.
-    pub fn new_founder(name: Option<String>, cluster_id: &str) -> Self {
+    pub fn new_bootstrap_node(name: Option<String>, cluster_id: &str) -> Self {
         let (name, cluster_id) = (name.unwrap_or_default(), Some(cluster_id.to_owned()));
-        Self { node_id: new_node_id(), name, cluster_id, founder: true }
+        Self { node_id: new_node_id(), name, cluster_id, is_bootstrap_node: true }
     }
 }
 
@@ -274,7 +274,7 @@ mod tests {
     }
 
     fn identity() -> Identity {
-        Identity::new_founder(None, "restored")
+        Identity::new_bootstrap_node(None, "restored")
     }
 
     fn root() -> (TempDir, PathBuf) {
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_nodes_is_never_replaced_and_damage_is() {
+    fn a_foreign_directory_is_never_replaced_but_a_damaged_one_is() {
         let (_dir, root) = root();
         fs::create_dir(&root).unwrap();
         fs::write(root.join("notes"), "mine").unwrap();

@@ -50,14 +50,14 @@ fn row(index: u64, payload: &[u8]) -> Bytes {
 
 /// Calls `request` with a callback and waits until that was called.
 fn wait(request: impl FnOnce(super::FlushCallback)) {
-    let (done, answer) = answer();
+    let (done, completion) = callback();
     request(done);
-    answer.recv().unwrap().unwrap();
+    completion.recv().unwrap().unwrap();
 }
 
-fn answer() -> (super::FlushCallback, Receiver<Result<(), StorageError>>) {
-    let (sender, answer) = channel();
-    (Box::new(move |result| sender.send(result).unwrap()), answer)
+fn callback() -> (super::FlushCallback, Receiver<Result<(), StorageError>>) {
+    let (sender, completion) = channel();
+    (Box::new(move |result| sender.send(result).unwrap()), completion)
 }
 
 fn payloads(db: &LogDb, start: u64, end: u64) -> Vec<String> {
@@ -70,7 +70,7 @@ fn reopen(path: &Path) -> LogDb {
     LogDb::open(path, ROW).unwrap()
 }
 
-fn refusal(path: &Path) -> String {
+fn open_error(path: &Path) -> String {
     LogDb::open(path, ROW).err().unwrap().to_string()
 }
 
@@ -106,13 +106,13 @@ fn an_append_that_would_leave_a_hole_is_refused() {
     let fixture = fixture();
     fixture.append(0, &["a"]);
     for first in [0, 2] {
-        let (done, answer) = answer();
+        let (done, completion) = callback();
         let refused = fixture.db.append(first, vec![row(first, b"x")], done).unwrap_err();
         assert_eq!(
             refused,
             StorageError::NotNext { path: fixture.db.path().into(), expected: 1, found: first }
         );
-        assert_eq!(answer.recv().unwrap(), Err(refused));
+        assert_eq!(completion.recv().unwrap(), Err(refused));
     }
     fixture.append(1, &["b"]);
     assert_eq!(payloads(&fixture.db, 0, 9), ["a", "b"]);
@@ -163,7 +163,7 @@ fn rows_older_than_the_tail_in_memory_are_read_from_the_database() {
 }
 
 #[test]
-fn what_is_written_out_needs_no_more_room_and_is_still_there() {
+fn a_memtable_flush_leaves_nothing_unflushed_and_keeps_the_entries() {
     let Fixture { dir: _dir, db } = fixture();
     append(&db, 0, vec![vec![b'x'; 1_000]; 1_000]);
     let before = db.maintenance().space_demand();
@@ -190,7 +190,7 @@ fn a_crash_keeps_what_was_synced_and_loses_the_rest() {
     wait(|done| fixture.db.save_vote(b"vote", done));
     fixture.db.put_meta(MetaRow::Committed, b"unsynced").unwrap();
     let held = hold_sync_thread(&fixture.db);
-    let (done, appended) = answer();
+    let (done, appended) = callback();
     fixture.db.append(1, vec![row(1, b"unsynced")], done).unwrap();
     assert_eq!(payloads(&fixture.db, 0, 9), ["synced", "unsynced"]);
     assert_eq!(*fixture.db.flushed().borrow(), Some(0));
@@ -223,13 +223,13 @@ fn hold_sync_thread(db: &LogDb) -> std::sync::mpsc::Sender<()> {
 }
 
 #[test]
-fn a_truncation_lowers_the_flushed_index_until_its_place_is_flushed_again() {
+fn a_truncation_lowers_the_flushed_index_until_the_next_flush() {
     let fixture = fixture();
     fixture.append(0, &["a", "b", "c"]);
     let flushed = fixture.db.flushed();
     assert_eq!(*flushed.borrow(), Some(2));
     let held = hold_sync_thread(&fixture.db);
-    let (done, appended) = answer();
+    let (done, appended) = callback();
     fixture.db.truncate_after(Some(0)).unwrap();
     assert_eq!(*flushed.borrow(), Some(0));
     fixture.db.append(1, vec![row(1, b"B")], done).unwrap();
@@ -250,7 +250,7 @@ fn a_flush_under_way_does_not_count_what_was_truncated_meanwhile() {
     let fixture = fixture();
     fixture.append(0, &["a"]);
     let held = hold_sync_thread(&fixture.db);
-    let (done, appended) = answer();
+    let (done, appended) = callback();
     fixture.db.append(1, vec![row(1, b"b")], done).unwrap();
     fixture.db.log.mark();
     fixture.db.truncate_after(Some(0)).unwrap();
@@ -282,7 +282,7 @@ fn a_hole_is_refused_with_its_index() {
     assert_eq!(fixture.db.sticky_error().check(), Err(error), "the failure is latched");
     let path = fixture.db.path().to_owned();
     drop(fixture.db);
-    assert_eq!(refusal(&path), format!("in {}: log entry 1 is missing", path.display()));
+    assert_eq!(open_error(&path), format!("in {}: log entry 1 is missing", path.display()));
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn entries_that_begin_after_the_purge_position_leave_a_hole() {
     fixture.db.log.db.delete(entry_key(1)).unwrap();
     let path = fixture.db.path().to_owned();
     drop(fixture.db);
-    assert_eq!(refusal(&path), format!("in {}: log entry 1 is missing", path.display()));
+    assert_eq!(open_error(&path), format!("in {}: log entry 1 is missing", path.display()));
 }
 
 #[test]
@@ -305,14 +305,14 @@ fn a_damaged_row_is_refused_with_its_index_and_a_newer_one_by_name() {
     *damaged.last_mut().unwrap() ^= 1;
     fixture.db.log.db.put(entry_key(1), damaged).unwrap();
     drop(fixture.db);
-    assert_eq!(refusal(&path), format!("in {}: log entry 1 is damaged", path.display()));
+    assert_eq!(open_error(&path), format!("in {}: log entry 1 is damaged", path.display()));
 
     let db = rocksdb::DB::open_default(&path).unwrap();
     let newer = Kind { version: 2, ..ROW };
     db.put(entry_key(1), newer.seal(&entry_key(1), |out| out.push(ENTRY_PREFIX))).unwrap();
     drop(db);
     let reason = "log entry format 2 is newer than 1, the newest that this build supports";
-    assert_eq!(refusal(&path), format!("in {}: {reason}", path.display()));
+    assert_eq!(open_error(&path), format!("in {}: {reason}", path.display()));
 }
 
 #[test]

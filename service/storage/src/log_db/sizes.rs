@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 /// A running total of entry sizes. Positions outside the log count as its nearest end.
 #[derive(Debug, Default)]
-pub struct Sizes {
+pub struct EntrySizes {
     /// The index of the first entry.
     first: u64,
     /// The total before the first entry.
@@ -13,7 +13,7 @@ pub struct Sizes {
     totals: VecDeque<u64>,
 }
 
-impl Sizes {
+impl EntrySizes {
     /// The bytes of all entries after `index`; of the whole log for `None`.
     pub fn bytes_after(&self, index: Option<u64>) -> u64 {
         self.total(self.totals.len()) - self.total(self.count_up_to(index))
@@ -60,11 +60,11 @@ impl Sizes {
 
 #[cfg(test)]
 mod tests {
-    use super::Sizes;
+    use super::EntrySizes;
 
     #[test]
     fn sizes_follow_appends_truncations_and_purges() {
-        let mut sizes = Sizes::default();
+        let mut sizes = EntrySizes::default();
         for (index, bytes) in (5..).zip([1, 10, 100, 1_000]) {
             sizes.push(index, bytes);
         }

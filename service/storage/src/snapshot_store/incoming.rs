@@ -20,8 +20,8 @@ use bytes::Bytes;
 
 use crate::durable;
 use crate::snapshot_store::{
-    DB, MANIFEST, Manifest, Snapshot, SnapshotError, SnapshotFile, SnapshotStore, Unfinished, copy,
-    damaged_files, io_error,
+    DB, MANIFEST, Snapshot, SnapshotError, SnapshotFile, SnapshotManifest, SnapshotStore, UnfinishedSnapshot,
+    copy, damaged_files, io_error,
 };
 use crate::state_db::RetiredDir;
 
@@ -95,7 +95,7 @@ impl SnapshotStore {
     /// When the manifest is damaged or newer than this build, or the directory cannot be made.
     pub fn receive(&self, manifest: Bytes) -> Result<Incoming, SnapshotError> {
         let path = self.root.join(INCOMING);
-        let Manifest { meta, files } = Manifest::decode(&manifest)
+        let SnapshotManifest { meta, files } = SnapshotManifest::decode(&manifest)
             .map_err(|source| SnapshotError::Manifest { path: path.clone(), source })?;
         if !fs::read(path.join(MANIFEST)).is_ok_and(|found| found == manifest) {
             self.begin(&path, &manifest).map_err(|source| io_error("initialize", &path, source))?;
@@ -133,7 +133,7 @@ impl SnapshotStore {
         }
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let dir = RetiredDir::new(&incoming.path);
-        self.finish(Unfinished { number, dir }, &incoming.manifest).inspect_err(|_| {
+        self.finish(UnfinishedSnapshot { number, dir }, &incoming.manifest).inspect_err(|_| {
             self.forget_incoming(|_| true);
         })
     }
@@ -143,7 +143,7 @@ impl SnapshotStore {
         let path = self.root.join(INCOMING);
         // Without a manifest that reads nothing can be gone on with.
         let manifest =
-            fs::read(path.join(MANIFEST)).ok().and_then(|found| Manifest::decode(&found.into()).ok());
+            fs::read(path.join(MANIFEST)).ok().and_then(|found| SnapshotManifest::decode(&found.into()).ok());
         let useless = manifest.is_none_or(|manifest| is_useless(&manifest.meta.into()));
         if useless && let Err(error) = durable::remove_dir(&path) {
             tracing::warn!(path = %path.display(), %error, "failed to remove a partially received snapshot");

@@ -6,27 +6,30 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::{Incoming, KEPT, MANIFEST, Manifest, Snapshot, SnapshotError, SnapshotFile, SnapshotStore};
+use super::{
+    Incoming, MANIFEST, SNAPSHOTS_KEPT, Snapshot, SnapshotError, SnapshotFile, SnapshotManifest,
+    SnapshotStore,
+};
 use crate::data_dir::{DataDir, Expected};
 use crate::state_db::{StateDb, StateHandle, StateView};
 
-pub(super) struct Node {
+pub(super) struct TestNode {
     _dir: TempDir,
     pub(super) data: DataDir,
     pub(super) state: StateHandle,
     pub(super) store: SnapshotStore,
 }
 
-pub(super) fn node() -> Node {
+pub(super) fn node() -> TestNode {
     let dir = TempDir::new().unwrap();
     let data = DataDir::open(&dir.path().join("data"), "node-0", &Expected::default()).unwrap();
     let state = StateHandle::new(StateDb::open(&data.current_state_dir().unwrap()).unwrap());
     let (store, errors) = SnapshotStore::open(&data.snapshots_dir()).unwrap();
     assert!(errors.is_empty());
-    Node { _dir: dir, data, state, store }
+    TestNode { _dir: dir, data, state, store }
 }
 
-impl Node {
+impl TestNode {
     pub(super) fn write(&self, value: &str) {
         self.state.current().write([("value", Some(value))]).unwrap();
     }
@@ -67,7 +70,7 @@ pub(super) fn send(snapshot: &Snapshot, incoming: &Incoming) {
 }
 
 #[test]
-fn a_snapshot_is_of_one_moment_and_describes_itself() {
+fn a_snapshot_and_its_metadata_are_consistent() {
     let node = node();
     node.write("before");
     let snapshot = node.store.build(&node.state.current(), |view| {
@@ -97,7 +100,7 @@ fn the_newest_two_snapshots_are_kept_and_any_in_use() {
     assert_eq!(node.numbers(), ["0000000000000001", "0000000000000003", "0000000000000004"]);
     in_use.verify().unwrap();
     drop(in_use);
-    assert_eq!(node.numbers().len(), KEPT);
+    assert_eq!(node.numbers().len(), SNAPSHOTS_KEPT);
     assert_eq!(node.store.newest().unwrap().meta(), "3");
 }
 
@@ -166,7 +169,7 @@ fn the_installed_state_is_there_after_a_crash() {
     let snapshot = node.build();
     node.write("later");
     let state = SnapshotStore::install(&snapshot, &node.data, |_| Ok(())).unwrap();
-    let Node { _dir, data, state: old, store } = node;
+    let TestNode { _dir, data, state: old, store } = node;
     let root = data.root().to_owned();
     drop((state, old, store, data, snapshot));
     let data = DataDir::open(&root, "node-0", &Expected::default()).unwrap();
@@ -214,7 +217,7 @@ fn no_damaged_byte_of_any_file_is_installed() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_passed_over_for_an_older_one_and_goes_when_there_are_enough() {
+fn a_damaged_snapshot_is_skipped_and_removed_once_enough_others_exist() {
     let node = node();
     node.write("old");
     node.build();
@@ -240,9 +243,9 @@ fn a_damaged_snapshot_is_passed_over_for_an_older_one_and_goes_when_there_are_en
 #[test]
 fn golden_bytes_of_the_manifest() {
     let file = SnapshotFile { name: "a.sst".into(), size: 300, crc: 5 };
-    let manifest = Manifest { meta: b"meta".to_vec(), files: vec![file] };
+    let manifest = SnapshotManifest { meta: b"meta".to_vec(), files: vec![file] };
     let record = manifest.encode();
     assert_eq!(record[0], 1);
     assert_eq!(record[5..], *b"\x04meta\x01\x05a.sst\xac\x02\x05");
-    assert_eq!(Manifest::decode(&record).unwrap(), manifest);
+    assert_eq!(SnapshotManifest::decode(&record).unwrap(), manifest);
 }

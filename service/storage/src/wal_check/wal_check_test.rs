@@ -18,7 +18,7 @@ use crate::testing::copy_dir;
 const ROW: Kind = Kind { what: "log entry", version: 1 };
 
 /// A log as a crash leaves it, and what was in it.
-struct Crashed {
+struct CrashedLog {
     dir: TempDir,
     wal: PathBuf,
     bytes: Vec<u8>,
@@ -27,7 +27,7 @@ struct Crashed {
     ends: Vec<usize>,
 }
 
-fn crashed(payloads: &[Vec<u8>]) -> Crashed {
+fn crashed(payloads: &[Vec<u8>]) -> CrashedLog {
     let dir = TempDir::new().unwrap();
     let live = dir.path().join("live");
     LogDb::create(&live).unwrap();
@@ -45,7 +45,7 @@ fn crashed(payloads: &[Vec<u8>]) -> Crashed {
     let copy = dir.path().join("crashed");
     copy_dir(&live, &copy);
     let wal = newest_wal(&copy);
-    Crashed { bytes: fs::read(&wal).unwrap(), wal, dir, rows, ends }
+    CrashedLog { bytes: fs::read(&wal).unwrap(), wal, dir, rows, ends }
 }
 
 fn newest_wal(dir: &Path) -> PathBuf {
@@ -53,7 +53,7 @@ fn newest_wal(dir: &Path) -> PathBuf {
     paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max().unwrap()
 }
 
-impl Crashed {
+impl CrashedLog {
     fn path(&self) -> PathBuf {
         self.dir.path().join("crashed")
     }

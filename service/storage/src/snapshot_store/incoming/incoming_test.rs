@@ -5,10 +5,10 @@ use std::fs;
 use crate::data_dir::{DataDir, Expected};
 use crate::durable;
 use crate::snapshot_store::snapshot_store_test::{node, send};
-use crate::snapshot_store::{Manifest, SnapshotError, SnapshotFile, SnapshotStore};
+use crate::snapshot_store::{SnapshotError, SnapshotFile, SnapshotManifest, SnapshotStore};
 
 #[test]
-fn what_came_before_a_crash_is_gone_on_with() {
+fn a_transfer_resumes_after_a_crash() {
     let (leader, follower) = (node(), node());
     leader.write("value");
     let sent = leader.build();
@@ -37,7 +37,7 @@ fn what_came_before_a_crash_is_gone_on_with() {
 }
 
 #[test]
-fn another_snapshot_takes_the_place_of_what_came_before() {
+fn another_snapshot_replaces_a_partial_one() {
     let (leader, follower) = (node(), node());
     leader.write("old");
     let old = leader.build();
@@ -94,7 +94,7 @@ fn nothing_stays_of_a_snapshot_that_could_not_be_made_durable() {
 }
 
 #[test]
-fn a_snapshot_that_is_here_is_not_sent_again() {
+fn a_stored_snapshot_is_not_sent_again() {
     let (leader, follower) = (node(), node());
     leader.write("value");
     let sent = leader.build();
@@ -107,7 +107,7 @@ fn a_snapshot_that_is_here_is_not_sent_again() {
 }
 
 #[test]
-fn what_is_useless_goes() {
+fn an_obsolete_partial_snapshot_is_removed() {
     let (leader, follower) = (node(), node());
     follower.store.forget_incoming(|_| panic!("there is nothing"));
     leader.write("value");
@@ -124,7 +124,7 @@ fn a_manifest_whose_names_lead_out_of_the_directory_is_refused() {
     let node = node();
     let manifest = |names: &[&str]| {
         let file = |name: &&str| SnapshotFile { name: (*name).to_owned(), size: 1, crc: 0 };
-        Manifest { meta: vec![], files: names.iter().map(file).collect() }.encode()
+        SnapshotManifest { meta: vec![], files: names.iter().map(file).collect() }.encode()
     };
     for names in [&["../x"][..], &["/x"], &[".."], &[""], &["a/b"], &["b", "a"], &["a", "a"]] {
         let refused = node.store.receive(manifest(names));
