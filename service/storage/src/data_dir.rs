@@ -1,8 +1,8 @@
-//! The data directory of one node: who may use it, whose it is, and which state is the live one.
+//! A node's data directory: its lock, its identity, and the pointer to the live state.
 //!
-//! A first start is bracketed by the file `FIRST_START`: while it exists nothing in the directory was ever used, so the
-//! next start removes all and begins again. Without it, a directory that has an identity must have everything else too;
-//! what is missing is never made up for by an empty database.
+//! The file `FIRST_START` exists while a first start initializes the directory. As long as it exists the directory
+//! was never used, so the next start clears it and begins again. Without that file, a directory with an identity must
+//! be complete: a missing part is an error, and is never replaced by an empty database.
 
 mod repair;
 mod restoring;
@@ -36,30 +36,31 @@ const LOG: &str = "log";
 const STATE: &str = "state";
 const SNAPSHOTS: &str = "snapshots";
 const RESTORED: &str = "RESTORED";
-/// What `mkfs` leaves in a volume of its own.
+/// The directory that `mkfs` creates on a dedicated volume.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// The version of the whole directory's layout is the identity's, with it that of the state's rows and the log's commands.
+/// The identity record. Its version is that of the directory layout, which covers the state's rows and the log's
+/// commands at the first cluster level.
 pub const IDENTITY_RECORD: Kind = Kind { what: "data directory", version: 4 };
-/// The oldest layout that this build reads: those before were written by builds that were never released.
+/// The oldest layout that this build reads. Only pre-release builds wrote older ones.
 pub const LAYOUT_OLDEST: u8 = 4;
 const POINTER_RECORD: Kind = Kind { what: "state pointer", version: 1 };
 
-/// Whose directory it is.
+/// The node that owns a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Drawn at the first start, kept for ever.
+    /// Chosen at random at the first start, and permanent.
     pub node_id: NodeId,
-    /// The label the node had at its first start; empty until then, where a backup was restored for a node of any name.
+    /// The node's name at its first start. Empty until then if a backup was restored without a name.
     pub name: String,
     /// The cluster it belongs to, once it belongs to one.
     pub cluster_id: Option<String>,
-    /// Whether it began that cluster. Only a founder may go on with a foundation that was cut off; a node that joined
-    /// would make a second cluster of the same name.
+    /// Whether this node bootstrapped the cluster. Only that node may resume an interrupted bootstrap: a node that
+    /// joined would create a second cluster with the same id.
     pub is_bootstrap_node: bool,
 }
 
-/// What the caller knows of the directory it asks for.
+/// The caller's requirements on the directory's identity.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Expected {
     /// Refuse a directory that belongs to another cluster.
@@ -75,12 +76,12 @@ pub enum OpenError {
         /// The directory.
         path: PathBuf,
     },
-    /// It cannot be written: a matter of mounts, permissions or room, not of lost data.
+    /// It cannot be written because of its mount, permissions or free space. No data is lost.
     #[error("{} is not writable: {source}", path.display())]
     Unwritable {
-        /// The directory, or what is in it.
+        /// The directory, or a file in it.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// It belongs to another cluster than the caller expects.
@@ -88,12 +89,12 @@ pub enum OpenError {
     AnotherCluster {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The directory's owner.
         found: String,
-        /// What was asked for.
+        /// The caller's value.
         expected: String,
     },
-    /// It is another node's: it was first used under another name.
+    /// It belongs to another node: it was first used under another name.
     #[error(
         "data directory {} belongs to node {node}, which is named {found}, not {expected}; start the node as \
          {found}, or use another directory",
@@ -102,11 +103,11 @@ pub enum OpenError {
     AnotherNode {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The directory's owner.
         node: NodeId,
         /// Its name.
         found: String,
-        /// What was asked for.
+        /// The caller's value.
         expected: String,
     },
     /// Written by a newer build.
@@ -114,7 +115,7 @@ pub enum OpenError {
     Newer {
         /// The file.
         path: PathBuf,
-        /// Which format.
+        /// The format found, and the newest supported one.
         source: RecordError,
     },
     /// Written by a build that is too old.
@@ -130,21 +131,21 @@ pub enum OpenError {
         /// Its format.
         found: u8,
     },
-    /// A file is not what was written there.
+    /// A file is corrupt.
     #[error("{} is damaged: {reason}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The kind of damage.
         reason: &'static str,
     },
-    /// Something that every used directory has is not there.
+    /// A required file or directory is missing.
     #[error("{} is missing", path.display())]
     Missing {
         /// The file or directory.
         path: PathBuf,
     },
-    /// It holds something, but no identity.
+    /// It is not empty, and has no identity.
     #[error("unexpected file {}: the directory is neither empty nor a data directory", path.display())]
     NotOurs {
         /// The first name that does not belong there.
@@ -153,11 +154,11 @@ pub enum OpenError {
     /// An operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// An empty database could not be created.
@@ -172,13 +173,13 @@ pub struct DataDir {
     identity: Mutex<Identity>,
     sticky_error: StickyError,
     space: watch::Sender<Space>,
-    /// Held, not read.
+    /// Released on drop.
     _lock: DirLock,
 }
 
 impl DataDir {
-    /// Locks and checks the directory `root`, makes it a data directory of a new node named `name` if it is empty, and
-    /// removes what crashes left behind.
+    /// Locks and checks the directory `root`, and removes the leftovers of crashes. Initializes an empty directory
+    /// for a new node named `name`.
     ///
     /// # Errors
     /// [`OpenError`], each with the path it is about.
@@ -216,27 +217,27 @@ impl DataDir {
         &self.root
     }
 
-    /// The first failure of the disk when one of the directory's own files was written, for ever.
+    /// The first failed write of one of the directory's own files.
     pub fn sticky_error(&self) -> &StickyError {
         &self.sticky_error
     }
 
-    /// The room on its disk, at the last look.
+    /// The disk space at the latest check.
     pub fn space(&self) -> Space {
         *self.space.borrow()
     }
 
-    /// The same, and its changes.
+    /// Subscribes to [`Self::space`].
     pub fn watch_space(&self) -> watch::Receiver<Space> {
         self.space.subscribe()
     }
 
-    /// Tells everybody what a look at the disk found.
+    /// Publishes the result of a disk space check.
     pub fn report_space(&self, space: Space) {
         self.space.send_if_modified(|before| std::mem::replace(before, space) != space);
     }
 
-    /// Whose it is.
+    /// The directory's owner.
     pub fn identity(&self) -> Identity {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -246,7 +247,7 @@ impl DataDir {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner).cluster_id.clone()
     }
 
-    /// Makes the node the founder of the cluster `cluster_id`, durably and for ever; the same id again changes nothing.
+    /// Durably and permanently records that this node bootstraps the cluster `cluster_id`. Idempotent.
     ///
     /// # Errors
     /// [`OpenError::AnotherCluster`] when it belongs to another one, or joined this one; [`OpenError::Io`].
@@ -254,7 +255,7 @@ impl DataDir {
         self.enter_cluster(cluster_id, true)
     }
 
-    /// Makes the node a member of the cluster `cluster_id`, durably and for ever; the same id again changes nothing.
+    /// Durably and permanently records that this node belongs to the cluster `cluster_id`. Idempotent.
     ///
     /// # Errors
     /// [`OpenError::AnotherCluster`] when it belongs to another one; [`OpenError::Io`].
@@ -278,7 +279,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// After a failed write or sync nobody knows what is on the disk, and another try would not tell.
+    /// After a failed write or sync the content of the disk is unknown, and a retry would not reveal it.
     fn note_failure(&self, error: &OpenError) {
         if let OpenError::Io { action, path, source } = error {
             self.sticky_error.fail(StorageError::failed(action, path, source));
@@ -303,15 +304,14 @@ impl DataDir {
         Ok(self.root.join(STATE).join(read_pointer(&self.root)?))
     }
 
-    /// A name for another state's directory, which does not exist.
+    /// Returns an unused path for a new state directory.
     pub(crate) fn unused_state_dir(&self) -> Result<PathBuf, OpenError> {
         let dir = self.root.join(STATE);
         let last = names_in(&dir)?.iter().filter_map(|name| durable::number_of(name)).max();
         Ok(dir.join(durable::numbered(last.map_or(1, |last| last + 1))))
     }
 
-    /// Makes `state`, a complete and synced directory from [`Self::unused_state_dir`], the live one. It is when this
-    /// returns, and after any crash from then on.
+    /// Durably makes `state`, a complete and synced directory from [`Self::unused_state_dir`], the live state.
     ///
     /// # Errors
     /// [`OpenError::Io`]; then it is unknown which state is the live one, and the process must end.
@@ -351,13 +351,13 @@ impl DataDir {
     }
 }
 
-/// Takes the directory for this process; makes it if there is none.
+/// Locks the directory for this process, and creates it if needed.
 fn lock(root: &Path) -> Result<DirLock, OpenError> {
     let unwritable = |source| OpenError::Unwritable { path: root.to_owned(), source };
     let is_new = !root.exists();
     fs::create_dir_all(root).map_err(unwritable)?;
     if is_new {
-        // Or a power cut could take the whole directory, and with it what this node has confirmed by then.
+        // Otherwise a power failure could lose the whole directory, including writes that this node has acknowledged.
         let root = fs::canonicalize(root).map_err(|source| io_error("resolve", root, source))?;
         sync_parent(&root)?;
     }
@@ -399,7 +399,8 @@ fn new_node_id() -> NodeId {
     NodeId::new(rand::random_range(1..=NodeId::MAX.as_u64())).expect("the range is that of node ids")
 }
 
-/// Begins a first start: makes everything but what says whose it is. Returns the name of the state.
+/// Begins a first start: creates everything but the identity and the state pointer. Returns the name of the state
+/// directory.
 fn create_layout(root: &Path) -> Result<String, OpenError> {
     write(root, FIRST_START, &[])?;
     clear(root)?;
@@ -414,7 +415,7 @@ fn create_layout(root: &Path) -> Result<String, OpenError> {
     Ok(state)
 }
 
-/// Removes what a first start made that was cut off.
+/// Removes the files of an interrupted first start.
 fn clear(root: &Path) -> Result<(), OpenError> {
     for name in names_in(root)? {
         if ![LOCK, LOST_AND_FOUND, FIRST_START].contains(&&*name) {
@@ -424,7 +425,7 @@ fn clear(root: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Ends a first start: from now on the directory is in use.
+/// Completes a first start. From then on the directory counts as used.
 fn complete(root: &Path, state: &str, identity: &Identity) -> Result<(), OpenError> {
     write_pointer(root, state)?;
     write_identity(root, identity)?;
@@ -432,7 +433,7 @@ fn complete(root: &Path, state: &str, identity: &Identity) -> Result<(), OpenErr
     durable::sync_dir(root).map_err(|source| io_error("sync", root, source))
 }
 
-/// Whether the directory is a node's, a first start's, or empty.
+/// Checks that the directory belongs to a node, holds an interrupted first start, or is empty.
 fn check_ours(root: &Path, names: &[String]) -> Result<(), OpenError> {
     if names.iter().any(|name| name == IDENTITY || name == FIRST_START) {
         return Ok(());
@@ -460,7 +461,7 @@ fn check_name(root: &Path, identity: &Identity, name: &str) -> Result<(), OpenEr
     Err(OpenError::AnotherNode { path: root.to_owned(), node: identity.node_id, found, expected })
 }
 
-/// The identity with the name of its first start.
+/// Stores the name of the first start in an identity that has none.
 fn named(root: &Path, identity: Identity, name: &str) -> Result<Identity, OpenError> {
     if !identity.name.is_empty() {
         return Ok(identity);
@@ -518,7 +519,7 @@ fn write_pointer(root: &Path, name: &str) -> Result<(), OpenError> {
     write(root, CURRENT_STATE, &record)
 }
 
-/// The version and the payload of a record that is a file.
+/// Reads a file that holds one record, and returns its version and payload.
 fn read(root: &Path, name: &str, kind: Kind) -> Result<(u8, Bytes), OpenError> {
     let path = root.join(name);
     let record = match fs::read(&path) {

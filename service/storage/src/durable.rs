@@ -1,10 +1,10 @@
-//! File operations that are on the disk when they return.
+//! File operations that are durable when they return.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
-/// The suffix of what is being written; a crash leaves such names behind and the next start removes them.
+/// The suffix of files and directories under construction. The next start removes those that a crash left.
 pub(super) const TEMPORARY: &str = "tmp";
 
 /// Replaces or creates the file `name` in `dir`: after a crash it holds either the old or the new bytes.
@@ -28,7 +28,7 @@ pub(super) fn sync_file(file: &Path) -> io::Result<()> {
     File::open(file)?.sync_all()
 }
 
-/// Removes `dir` with all it holds; nothing to remove is fine.
+/// Removes `dir` recursively, if it exists.
 pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -36,7 +36,7 @@ pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// The names in `dir`. A name that is not UTF-8 is none of ours and is left out.
+/// Returns the sorted names in `dir`. Skips names that are not UTF-8, which Holdfast never creates.
 pub(super) fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir)? {

@@ -1,10 +1,10 @@
-//! What is on the disk: the data directory, the Raft log, the state and its snapshots.
+//! A node's persistent storage: the data directory, the Raft log, the state and its snapshots.
 //!
-//! Only this module names RocksDB, and it knows nothing of Raft or of the domain: rows are bytes, and the record kinds and
-//! metadata are the callers'. What it promises:
+//! Only this crate uses RocksDB. It knows nothing of Raft or the state machine: rows are bytes, and callers define
+//! the record kinds and metadata. It guarantees:
 //!
 //! - A row reported as flushed survives a power cut; a failed flush is final ([`sticky_error`]), never retried.
-//! - Damage is refused with the file or index named; only a write that was cut off at the end is cut away ([`wal_check`]).
+//! - Damage is reported with its file or index. Only a torn last write is truncated ([`wal_check`]).
 //! - The state on disk is a prefix of what was applied, and is replaced as a whole or not at all.
 //!
 //! ```text
@@ -14,13 +14,13 @@
 //! ├── FIRST_START     only while a first start is under way
 //! ├── RESTORED        only until the first start on a restored backup
 //! ├── CURRENT_STATE   the name of the live directory below state/
-//! ├── reserve         room that is kept back for what must go on when the disk is full
+//! ├── reserve         space set aside for essential operations on a full disk
 //! ├── repair/         only after `holdfast repair`: copies of what it cut off
 //! ├── log/            RocksDB: the Raft log, the vote
 //! ├── state/<number>/ RocksDB: the applied state
 //! └── snapshots/
 //!     ├── <number>/{manifest, db/}
-//!     └── incoming/{manifest, db/}    what has come of another node's, to be gone on with
+//!     └── incoming/{manifest, db/}    a partially received snapshot
 //! ```
 
 pub mod data_dir;

@@ -37,11 +37,11 @@ use crate::wal_check::{self, Database, WalError};
 const MEMTABLE_BYTES_MAX: usize = 128 << 20;
 /// At this size the sync thread switches, at a moment when everything is synced.
 const MEMTABLE_BYTES_SWITCH: u64 = 48 << 20;
-/// The write-ahead log takes the disk's blocks in steps of this size, ahead of what is written: within a step it needs none.
+/// The write-ahead log preallocates disk blocks in steps of this size, so writes within a step need none.
 const WAL_STEP_BYTES: u64 = 8 << 20;
-/// What a row costs in a memtable beyond its bytes: an upper estimate of RocksDB's key encoding and skip list node.
+/// The overhead of a row in a memtable: an upper estimate of RocksDB's key encoding and skip list node.
 const ROW_OVERHEAD_BYTES: u64 = 128;
-/// Replication and apply read what was just appended: these many bytes of it need no look into RocksDB.
+/// Replication and apply read the newest entries. This many bytes of them are cached outside RocksDB.
 const TAIL_CACHE_BYTES_MAX: usize = 32 << 20;
 const BLOCK_CACHE_BYTES: usize = 8 << 20;
 const OPEN_FILES_MAX: i32 = 64;
@@ -71,13 +71,13 @@ pub(super) fn index_of(key: &[u8]) -> Option<u64> {
 /// A row that is not an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetaRow {
-    /// For whom this node voted.
+    /// This node's vote.
     Vote,
-    /// Up to where it knows the log to be committed.
+    /// The last entry that the node knows to be committed.
     Committed,
-    /// Up to where the log was purged.
+    /// The last purged entry.
     Purged,
-    /// An entry that it had acknowledged and was found to lack. A sound log has no such row.
+    /// An entry that the node acknowledged and later lacked. An intact log has no such row.
     Acknowledged,
 }
 
@@ -96,7 +96,7 @@ impl MetaRow {
 /// Why the log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum LogOpenError {
-    /// There is no database where one must be: creating an empty one would forget the log.
+    /// The database is missing. Creating an empty one would lose the log.
     #[error("no Raft log found in {}", path.display())]
     Absent {
         /// The database's directory.
@@ -111,11 +111,11 @@ pub enum LogOpenError {
 }
 
 impl LogOpenError {
-    /// What it says of the data.
+    /// Classifies the error.
     pub fn finding(&self) -> Finding {
         match self {
             Self::Absent { .. } | Self::Files(WalError::Damaged { .. }) => Finding::Damaged,
-            // A file that another one names.
+            // A file that another file refers to is missing.
             Self::Files(WalError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
                 Finding::Damaged
             }
@@ -125,7 +125,7 @@ impl LogOpenError {
     }
 }
 
-/// What the log holds.
+/// The index range of the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogBounds {
     /// Everything up to here was purged.
@@ -158,7 +158,8 @@ struct SharedLog {
     compactions: Mutex<Compactions>,
 }
 
-/// What the order of writes depends on. Whoever writes holds the lock until the write is queued for the sync thread.
+/// The state that depends on the order of writes. A writer holds its lock until the write is queued for the sync
+/// thread.
 #[derive(Debug, Default)]
 struct WriteState {
     bounds: LogBounds,
@@ -188,8 +189,8 @@ impl LogDb {
     /// Opens the log in `path` and checks every record of its write-ahead log and every entry. `entries` is the kind of
     /// the entries' rows.
     ///
-    /// What a crash left of an unfinished write is cut. What the open log then holds is durable: RocksDB writes what it
-    /// recovered to a synced file before it returns.
+    /// A torn last write is truncated. Everything in the opened log is durable: RocksDB writes the recovered rows to
+    /// a synced file before it returns.
     ///
     /// # Errors
     /// [`LogOpenError`], which names the damaged file or entry.
@@ -218,7 +219,7 @@ impl LogDb {
         Ok(Self { sync, log })
     }
 
-    /// The first failure of this database, for ever.
+    /// The first failure of this database.
     pub fn sticky_error(&self) -> &StickyError {
         &self.log.sticky_error
     }
@@ -233,7 +234,7 @@ impl LogDb {
         self.log.not_next(expected, found)
     }
 
-    /// What the log holds now.
+    /// Returns the index range of the log.
     pub fn bounds(&self) -> LogBounds {
         self.log.writer().bounds
     }
@@ -519,7 +520,7 @@ impl Wal for SharedLog {
     }
 
     fn publish(&self) {
-        // The lock is held, so that no truncation falls between its look at the mark and the announcement.
+        // The lock keeps a truncation from falling between reading the mark and publishing it.
         let writer = self.writer();
         self.flushed.send_if_modified(|flushed| {
             let higher = *flushed < writer.marked;
@@ -612,7 +613,7 @@ fn entries_of(db: &DB) -> DBRawIterator<'_> {
     db.raw_iterator_opt(options)
 }
 
-/// Reads every entry: that none is missing, that each is intact. Memory is bounded by one row.
+/// Checks that the entries are contiguous and intact. Holds one row in memory at a time.
 fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<(LogBounds, EntrySizes), StorageError> {
     let failed = |error: &rocksdb::Error| StorageError::failed("verify the Raft log", path, error);
     let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
@@ -664,12 +665,12 @@ fn options() -> Options {
     // Writes are ordered by one lock.
     options.set_allow_concurrent_memtable_write(false);
     options.set_max_background_jobs(2);
-    // Until somebody has looked at the disk (`Compactions::Undecided`).
+    // Until the free space has been checked (`Compactions::Undecided`).
     options.set_disable_auto_compactions(true);
     // A single level below level 0, so that the first compaction of a purge removes all of its entries.
     options.set_max_bytes_for_level_base(1 << 40);
     options.set_max_open_files(OPEN_FILES_MAX);
-    // With a single column family this bounds nothing but the steps.
+    // With a single column family, this limits only the preallocation step.
     options.set_max_total_wal_size(WAL_STEP_BYTES);
     options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);

@@ -1,9 +1,10 @@
 //! Group commit: one thread that makes writes of the log durable.
 //!
-//! It takes *all* requests that wait, flushes the write-ahead log once, and answers them in order; the next group forms
-//! during that flush. There is no timer: a lone write waits for one fsync, and a thousand concurrent ones share one.
+//! The thread takes *all* queued requests, flushes the write-ahead log once, and completes them in order. The next
+//! group forms during that flush. There is no timer: a lone write waits for one fsync, and a thousand concurrent ones
+//! share one.
 //!
-//! The first failed flush is latched: every request waiting then or later gets that error, and nothing is tried again.
+//! The first failed flush is final: every queued and later request gets that error, and nothing is retried.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,22 +17,21 @@ use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
 use crate::sticky_error::{StickyError, StorageError};
 
-/// Called once, on the sync thread, when what was written before it was queued is durable, or never will be.
-/// It must not block.
+/// Called once, on the sync thread, when all writes before the request are durable or have failed. It must not block.
 pub type FlushCallback = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
 
 /// A write-ahead log that the thread flushes.
 pub(super) trait Wal: Send + Sync + 'static {
-    /// Notes what is written so far: the next flush makes it durable.
+    /// Marks the writes so far, which the next flush makes durable.
     fn mark(&self);
 
     /// Makes everything written so far durable.
     fn flush(&self) -> Result<(), StorageError>;
 
-    /// Announces that what was marked is durable.
+    /// Publishes that the marked writes are durable.
     fn publish(&self);
 
-    /// Work that may wait until the answers are out.
+    /// Starts a new write-ahead log if one is due. Runs after the requests have completed.
     fn rotate_if_due(&self) -> Result<(), StorageError>;
 }
 
@@ -39,7 +39,7 @@ pub(super) trait Wal: Send + Sync + 'static {
 pub const SYNC_DURATION_US_MAX: [u64; 13] =
     [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000];
 
-/// What the sync thread did, since the start.
+/// Counters of the sync thread since it started.
 #[derive(Debug, Default)]
 pub struct SyncStats {
     syncs: AtomicU64,
@@ -49,22 +49,22 @@ pub struct SyncStats {
     recent: Mutex<RecentSyncs>,
 }
 
-/// The syncs since somebody asked last.
+/// The syncs since the last [`SyncStats::take_quickest`].
 #[derive(Debug, Default)]
 struct RecentSyncs {
-    /// The quickest that made appends durable.
+    /// The fastest sync that made appends durable.
     fastest: Option<Duration>,
-    /// When the one that is under way began.
+    /// The start of the sync in progress.
     begun: Option<Instant>,
 }
 
 impl SyncStats {
-    /// How often the log was flushed to the disk for waiting requests.
+    /// The number of syncs for queued requests.
     pub fn syncs(&self) -> u64 {
         self.syncs.load(Ordering::Relaxed)
     }
 
-    /// How many appends those flushes made durable.
+    /// The number of appends that those syncs made durable.
     pub fn appends(&self) -> u64 {
         self.appends.load(Ordering::Relaxed)
     }
@@ -74,13 +74,14 @@ impl SyncStats {
         self.duration_us_sum.load(Ordering::Relaxed)
     }
 
-    /// How many took at most [`SYNC_DURATION_US_MAX`] each and more than the bound before; the last: longer than all.
+    /// The histogram of sync durations over [`SYNC_DURATION_US_MAX`]. It is not cumulative, and the last bucket is
+    /// unbounded.
     pub fn durations(&self) -> [u64; SYNC_DURATION_US_MAX.len() + 1] {
         self.durations.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
-    /// How quick the disk was since this was asked last, `period` ago: the quickest sync of appends, or how long a sync lasts
-    /// that was under way all the time. Nothing when there was none.
+    /// Returns the fastest sync of appends since the previous call, `period` ago, or else the age of a sync that was
+    /// in progress for that whole period. `None` if there was neither.
     pub fn take_quickest(&self, period: Duration) -> Option<Duration> {
         let mut recent = self.recent();
         let lasting = recent.begun.map(|begun| begun.elapsed()).filter(|lasting| period <= *lasting);
@@ -107,7 +108,7 @@ impl SyncStats {
         self.appends.fetch_add(appends, Ordering::Relaxed);
         self.duration_us_sum.fetch_add(micros, Ordering::Relaxed);
         self.durations[bucket].fetch_add(1, Ordering::Relaxed);
-        // One that had nothing to write says nothing of the disk.
+        // A sync without appends may have had nothing to write, so it does not measure the disk.
         if appends != 0 {
             let mut recent = self.recent();
             recent.fastest = Some(recent.fastest.map_or(duration, |fastest| fastest.min(duration)));
@@ -115,11 +116,11 @@ impl SyncStats {
     }
 }
 
-/// What waits for the next flush.
+/// A request that waits for the next flush.
 pub(super) enum SyncRequest {
     /// Rows were appended.
     Append(FlushCallback),
-    /// Anything else that was written, or nothing.
+    /// Any other write, or a plain sync.
     Other(FlushCallback),
 }
 
@@ -138,7 +139,7 @@ impl SyncRequest {
     }
 }
 
-/// The handle of the thread. Dropping it answers what still waits, then ends the thread.
+/// The handle of the sync thread. Dropping it completes the queued requests, then stops the thread.
 pub(super) struct LogSync {
     /// Not bounded here: each request belongs to a write that its caller awaits or that the Raft core has accepted, and
     /// the core's own queues are bounded.

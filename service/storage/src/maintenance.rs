@@ -1,5 +1,5 @@
-//! What a database does beside its owner's reads and writes: it writes out what it has in memory, and merges its files. Both
-//! need room on the disk, and both can fail while nobody asks the database for anything.
+//! A database's background work: flushes and compactions. Both need disk space, and both can fail while the database
+//! is idle.
 
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,8 +9,8 @@ use rocksdb::{DB, WriteBatch};
 
 use crate::sticky_error::{StickyError, StorageError};
 
-/// The file that lists the others takes the disk's blocks in steps of this size, ahead of what is written: it must not find the
-/// disk full, or the database stops.
+/// The MANIFEST preallocates disk blocks in steps of this size, because the database stops if a write to it finds the
+/// disk full.
 pub(super) const MANIFEST_STEP_BYTES: usize = 1 << 20;
 
 /// RocksDB starts a new MANIFEST at this size. It only ever appends to one, and every snapshot has a copy.
@@ -18,18 +18,18 @@ pub(super) const MANIFEST_BYTES_MAX: usize = 16 << 20;
 /// Less deleted data than this is not worth an extra flush or compaction.
 pub const RECLAIM_BYTES_MIN: u64 = 16 << 20;
 
-/// When the files of a database are merged. New files are written beside the old ones.
+/// The compaction policy of a database. A compaction writes its new files before it removes the old ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compactions {
-    /// Not before somebody has looked whether there is room: a database that is opened would begin at once.
+    /// Disabled until the free space has been checked. Otherwise a database would compact as soon as it is opened.
     Undecided,
-    /// When some have come together.
+    /// Compact when several files have accumulated.
     Usual,
-    /// At once, because at least half of their content is deleted.
+    /// Compact at once, because at least half of the files' content is deleted.
     Reclaiming,
-    /// At once: what was deleted from them takes room that is needed.
+    /// Compact at once, because the space of deleted data is needed.
     Eager,
-    /// Never, because there is no room for new ones.
+    /// Disabled, because there is no space for new files.
     Paused,
 }
 
@@ -46,30 +46,31 @@ impl Compactions {
     }
 }
 
-/// What one database needs of the disk.
+/// A database's demand for disk space.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SpaceDemand {
-    /// Bytes that are in memory and go to new files sooner or later.
+    /// Bytes in memtables, which a flush will write to new files.
     pub owed: u64,
     /// Bytes of its files.
     pub files: u64,
-    /// Bytes that would be left of them, were they merged.
+    /// Bytes that would remain after a full compaction.
     pub live: u64,
 }
 
-/// The upkeep of one database. Each call takes the lock of the database for a moment; a change also writes to the disk.
+/// The flush and compaction controls of one database. Each call briefly holds the database's mutex, and a change also
+/// writes to the disk.
 pub struct Maintenance<'a> {
     pub(super) db: &'a DB,
     pub(super) path: &'a Path,
     pub(super) sticky_error: &'a StickyError,
-    /// How its files are merged at present.
+    /// The current policy.
     pub(super) compactions: &'a Mutex<Compactions>,
-    /// What its owner knows to be left of its files.
+    /// The live bytes of its files, if its owner knows them.
     pub(super) live: Option<u64>,
 }
 
 impl Maintenance<'_> {
-    /// What the database needs.
+    /// Returns the database's demand for disk space.
     pub fn space_demand(&self) -> SpaceDemand {
         let number = |name: &PropName| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
         let files = number(properties::LIVE_SST_FILES_SIZE);
@@ -81,27 +82,27 @@ impl Maintenance<'_> {
         self.compactions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// When its files are merged.
+    /// Returns the compaction policy.
     pub fn compactions(&self) -> Compactions {
         *self.current()
     }
 
-    /// Merges its files in another way from here on. A merge that is under way goes on.
+    /// Sets the compaction policy. A running compaction continues.
     pub fn set_compactions(&self, wanted: Compactions) {
         let mut current = self.current();
         if *current == wanted {
             return;
         }
         *current = wanted;
-        // They are in force before RocksDB notes them in a file, which nobody reads.
+        // The options take effect before RocksDB saves them to a file, which is never read.
         if let Err(error) = self.db.set_options(&wanted.options()) {
             tracing::debug!(%error, ?wanted, "failed to persist database options; they are still in effect");
         }
     }
 
-    /// Fails the database if its work in the background has failed for good. RocksDB tells that to the next one who writes,
-    /// which may be long after; this asks by a write of nothing. A merge for which there was no room does not count: it is
-    /// tried again when there is.
+    /// Sets the sticky error if a background flush or compaction has failed permanently. RocksDB reports that only to
+    /// the next writer, which may come much later, so this makes an empty write. A compaction that ran out of space
+    /// does not count: it is retried when there is space.
     pub fn check_background(&self) {
         let failures = self.db.property_int_value(properties::BACKGROUND_ERRORS);
         let checked = match failures {

@@ -1,4 +1,4 @@
-//! The envelope of everything we write to a disk or a wire: version byte, checksum, payload.
+//! The envelope of every record on disk or on the wire: version byte, checksum, payload.
 //!
 //! ```text
 //! +---------+----------------------+---------+
@@ -39,7 +39,7 @@ pub enum RecordError {
 }
 
 impl RecordError {
-    /// What it says of the data.
+    /// Classifies the error.
     pub const fn finding(&self) -> Finding {
         match self {
             Self::Newer { .. } => Finding::Newer,
@@ -48,21 +48,22 @@ impl RecordError {
     }
 }
 
-/// What a failure says of the data. Nothing but damage is a reason to give up a disk, and whoever replaces nodes goes by that.
+/// The meaning of a storage failure for the data. Only damage justifies giving up a disk, and the operator replaces
+/// members on that basis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Finding {
-    /// It is not what was written, or is gone.
+    /// The data is corrupt or missing.
     Damaged,
     /// A newer build wrote it.
     Newer,
-    /// Nothing. The disk may have no room, forbid something, or be away for a while.
+    /// The data may be intact. The disk may be full, deny access, or be temporarily unavailable.
     Nothing,
 }
 
 impl Finding {
-    /// What is left of an error when only its words are. All that this build cannot read yet says that it "is newer than" what
-    /// it can. RocksDB tells its errors by their first word: it speaks of corruption also when the system did not let it look at
-    /// a file, and then adds what that said.
+    /// Classifies an error of which only the text is left. Every error about data that this build cannot read yet
+    /// contains "is newer than". RocksDB's errors start with their kind. It also reports corruption when the
+    /// operating system denied it a file, and then appends that I/O error.
     pub fn of_text(text: &str) -> Self {
         if text.contains(" is newer than ") {
             Self::Newer
@@ -90,9 +91,9 @@ impl std::fmt::Display for IndexSuffix {
 /// Where older builds must read what this one writes, write with [`Kind::with_version`].
 #[derive(Debug, Clone, Copy)]
 pub struct Kind {
-    /// What a message calls it, such as "log entry".
+    /// The name used in messages, such as "log entry".
     pub what: &'static str,
-    /// From 1.
+    /// Versions start at 1.
     pub version: u8,
 }
 
@@ -133,7 +134,7 @@ impl Kind {
         Ok(record.slice(HEADER_LEN..))
     }
 
-    /// [`Self::open`] with the version, where older ones are not all alike.
+    /// [`Self::open`] that also returns the version, for callers that treat older versions differently.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -161,7 +162,7 @@ impl Kind {
         Ok(())
     }
 
-    /// This kind of record, damaged.
+    /// Returns the error for a damaged record of this kind.
     pub fn damaged(self, index: Option<u64>) -> RecordError {
         RecordError::Damaged { what: self.what, index }
     }

@@ -27,7 +27,7 @@ const MASK_DELTA: u32 = 0xa282_ead8;
 /// The CRC-32C polynomial, bit-reversed.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// What the writer of a file guarantees about its records.
+/// The guarantees of a file's writer about its records.
 #[derive(Clone, Copy)]
 pub(super) struct WriterGuarantees {
     /// No record ends with a zero byte, so trailing zeros were never written.

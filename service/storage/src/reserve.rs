@@ -1,5 +1,5 @@
-//! The reserve: a file that nobody reads. It keeps blocks of the disk from everybody else, to be given to what must go on when
-//! there are no others.
+//! The disk reserve: a file that is never read. It holds disk blocks, which are released for essential operations
+//! when the disk is full.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -10,7 +10,7 @@ use rustix::fs::FallocateFlags;
 
 /// Its name in the data directory.
 pub(super) const RESERVE: &str = "reserve";
-/// In which `st_blocks` counts, whatever the size of the disk's own blocks (stat(2)).
+/// The unit of `st_blocks`, whatever the disk's own block size (stat(2)).
 const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The reserve of one data directory.
@@ -21,15 +21,15 @@ pub struct ReserveFile {
 }
 
 impl ReserveFile {
-    /// The reserve in the data directory `dir`; a new one is empty.
+    /// Opens the reserve in the data directory `dir`. A new one is empty.
     ///
     /// # Errors
-    /// When the file cannot be made or looked at.
+    /// When the file cannot be created or inspected.
     pub fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(RESERVE);
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
         let found = file.metadata()?;
-        // A copy of a directory has a file of this length, and perhaps no block behind it.
+        // In a copied directory, the file may be sparse.
         let is_whole = found.len() <= found.blocks() * STAT_BLOCK_BYTES;
         let mut reserve = Self { file, bytes: found.len() };
         if !is_whole {
@@ -38,20 +38,20 @@ impl ReserveFile {
         Ok(reserve)
     }
 
-    /// Bytes of the disk that it has.
+    /// The allocated bytes.
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Gives blocks back, or takes some more.
+    /// Releases or allocates blocks.
     ///
     /// # Errors
-    /// When there are no more to take, or the file system takes none ahead of what is written. It has what it had then.
+    /// When the disk is full, or the file system does not support preallocation. The reserve keeps its size.
     pub fn resize(&mut self, bytes: u64) -> io::Result<()> {
         if self.bytes < bytes {
             let taken = rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, bytes);
             if let Err(error) = taken {
-                // It may have taken all that there was before it failed.
+                // It may have allocated all free blocks before it failed.
                 self.file.set_len(self.bytes)?;
                 return Err(error.into());
             }
@@ -77,7 +77,7 @@ mod tests {
         let mut reserve = ReserveFile::open(dir.path()).unwrap();
         assert_eq!(reserve.bytes(), 0);
         if reserve.resize(1 << 20).is_err() {
-            // Not every file system can; the node then goes by what is free alone.
+            // Not every file system supports preallocation. The node then relies on the free space alone.
             assert_eq!(reserve.bytes(), 0);
             return;
         }

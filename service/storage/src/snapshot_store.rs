@@ -6,10 +6,10 @@
 //! └── db/         a RocksDB checkpoint
 //! ```
 //!
-//! A snapshot is written under another name and renamed when all of it is on the disk, so a directory whose name is a number
-//! is complete. Its metadata are read from the checkpoint itself and can thus not belong to another moment.
-//! A received snapshot ([`incoming`]) becomes a snapshot like any other; installing one copies it to a state directory (by
-//! hard links, where files never change), and switches the data directory to that.
+//! A snapshot is written under a temporary name and renamed once it is durable, so a directory whose name is a number
+//! is complete. Its metadata is read from the checkpoint itself, and so matches its content. A received snapshot
+//! ([`incoming`]) becomes a snapshot like any other. Installing one copies it to a state directory, with hard links
+//! for immutable files, and switches the data directory to that.
 
 mod incoming;
 
@@ -32,10 +32,10 @@ use crate::sticky_error::StorageError;
 
 const MANIFEST: &str = "manifest";
 const DB: &str = "db";
-/// So many snapshots are kept: one may still be on its way to a follower while the next one is made.
+/// The number of snapshots kept: one may still be in transfer to a follower while the next is built.
 const SNAPSHOTS_KEPT: usize = 2;
 const READ_BYTES: usize = 256 << 10;
-/// A checkpoint has a few files per 64 MiB; more than this is not a manifest of ours.
+/// A checkpoint has a few files per 64 MiB, so a manifest with more than this is invalid.
 const FILES_MAX: usize = 100_000;
 const FILE_NAME_BYTES_MAX: usize = 64;
 
@@ -48,11 +48,11 @@ pub enum SnapshotError {
     /// A file system operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// The manifest is damaged or newer than this build.
@@ -60,7 +60,7 @@ pub enum SnapshotError {
     Manifest {
         /// The snapshot's directory.
         path: PathBuf,
-        /// Which.
+        /// The cause.
         source: RecordError,
     },
     /// A file is not what the manifest says.
@@ -69,7 +69,7 @@ pub enum SnapshotError {
         /// The file.
         path: PathBuf,
     },
-    /// The state's database refuses.
+    /// The state's database failed.
     #[error(transparent)]
     State(#[from] StorageError),
     /// The data directory cannot be switched to the new state. Fatal: see [`DataDir::switch_state`].
@@ -123,7 +123,7 @@ pub struct Snapshot {
     record: Bytes,
     meta: Bytes,
     files: Vec<SnapshotFile>,
-    /// Every byte was read since the process began, and none was wrong since.
+    /// Whether this process has verified every byte, and has seen no mismatch since.
     verified: AtomicBool,
 }
 
@@ -138,12 +138,12 @@ impl Snapshot {
         Ok(Self { number, dir, record, meta: meta.into(), files, verified })
     }
 
-    /// Where it lies.
+    /// Its directory.
     pub fn path(&self) -> &Path {
         &self.dir.path
     }
 
-    /// What the caller read from the checkpoint when it was made.
+    /// The metadata that the caller read from the checkpoint when it was built.
     pub fn meta(&self) -> &Bytes {
         &self.meta
     }
@@ -158,7 +158,7 @@ impl Snapshot {
         &self.files
     }
 
-    /// Where the content of a file of it lies.
+    /// The path of one of its files.
     pub fn file_path(&self, file: &SnapshotFile) -> PathBuf {
         self.path().join(DB).join(&file.name)
     }
@@ -168,8 +168,8 @@ impl Snapshot {
         self.files.iter().map(|file| file.size).sum()
     }
 
-    /// Size and checksum of a file at `path` that is a link to the file of this name here. Files of sorted rows never
-    /// change, so one that both have need not be read twice; whether it is damaged by then is for [`Self::verify`] to say.
+    /// Returns the size and checksum of the file at `path`, if it is a hard link to this snapshot's file `name`.
+    /// Table files are immutable, so a shared one need not be read twice. [`Self::verify`] detects later damage.
     fn checksum_of(&self, name: &str, path: &Path) -> Option<(u64, u32)> {
         if !is_immutable(path) {
             return None;
@@ -205,14 +205,13 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Somebody read a byte that is not what it should be: all are read again before this is used the next time.
+    /// Records that a reader found a wrong byte, so that the snapshot is verified again before its next use.
     pub fn doubt(&self) {
         self.verified.store(false, Ordering::Release);
     }
 }
 
-/// Finds the files in `dir` that the manifest does not have or that are not what it says, and those that `dir` lacks. Each is
-/// read when it is its turn.
+/// Lazily finds the files in `dir` that are not in the manifest or differ from it, and those that are missing.
 fn damaged_files(
     dir: &Path,
     files: &[SnapshotFile],
@@ -289,8 +288,8 @@ impl SnapshotStore {
         self.kept().iter().nth_back(1).cloned()
     }
 
-    /// The newest snapshot of which every byte is intact, and what is wrong with newer ones. Blocks when one of them was not
-    /// read since the process began.
+    /// Returns the newest fully intact snapshot, and the errors of newer ones. Blocks if this process has not
+    /// verified one of them yet.
     pub fn newest_valid(&self) -> (Option<Arc<Snapshot>>, Vec<SnapshotError>) {
         let candidates = self.kept().clone();
         let mut errors = Vec::new();
@@ -303,9 +302,8 @@ impl SnapshotStore {
         (None, errors)
     }
 
-    /// Makes a snapshot of `state`; `describe` reads its metadata from the checkpoint. The state goes on being written.
-    /// When this returns, the snapshot is durable. Blocks for as long as it takes to read what was written to files since
-    /// the snapshot before.
+    /// Builds a durable snapshot of `state` while writes continue. `describe` reads its metadata from the checkpoint.
+    /// Blocks while it reads the files that are new since the previous snapshot.
     ///
     /// # Errors
     /// When a part of it fails; nothing of the snapshot is left then.
@@ -353,7 +351,8 @@ impl SnapshotStore {
         Ok(state)
     }
 
-    /// Verifies `snapshot` and opens a copy of it, which is not the live state: whoever has no use for it retires it. Blocks.
+    /// Verifies `snapshot` and opens a copy of it, without making it the live state. The caller retires a copy that
+    /// it does not use. Blocks.
     ///
     /// # Errors
     /// Nothing is left of the copy then.
@@ -372,25 +371,25 @@ impl SnapshotStore {
         Ok(state)
     }
 
-    /// Forgets all snapshots but the newest: older ones may be all that keeps files on the disk.
+    /// Removes all snapshots but the newest. An older one may hold the last link to obsolete files.
     pub fn keep_newest(&self) {
         let newest = self.newest().map(|newest| newest.number);
         self.forget_unless(|kept| newest <= Some(kept.number));
     }
 
-    /// Forgets all snapshots but one: the others are of a state that nobody must get.
+    /// Removes all snapshots but one, because the others hold a state that must not be sent to any member.
     pub fn keep_only(&self, snapshot: &Arc<Snapshot>) {
         self.forget_unless(|kept| Arc::ptr_eq(kept, snapshot));
     }
 
-    /// Forgets one snapshot.
+    /// Removes one snapshot.
     pub fn forget(&self, snapshot: &Arc<Snapshot>) {
         self.forget_unless(|kept| !Arc::ptr_eq(kept, snapshot));
     }
 
     fn forget_unless(&self, stays: impl Fn(&Arc<Snapshot>) -> bool) {
         let forgotten: Vec<_> = self.kept().extract_if(.., |kept| !stays(kept)).collect();
-        // Each directory goes with its last user.
+        // Each directory is removed when its last user drops it.
         forgotten.iter().for_each(|snapshot| snapshot.dir.retire());
     }
 
@@ -408,7 +407,7 @@ impl SnapshotStore {
         Ok(UnfinishedSnapshot { number, dir })
     }
 
-    /// Everything but the manifest is written: makes it durable, gives it its name, and drops the oldest.
+    /// Completes a snapshot that lacks only its manifest: syncs and renames it, and removes the oldest.
     fn finish(&self, work: UnfinishedSnapshot, manifest: &[u8]) -> Result<Arc<Snapshot>, SnapshotError> {
         let path = &work.dir.path;
         let complete = self.root.join(durable::numbered(work.number));
@@ -424,7 +423,7 @@ impl SnapshotStore {
         };
         sync().map_err(|source| io_error("finalize", path, source))?;
         let snapshot = Arc::new(Snapshot::load(&complete, work.number)?);
-        // Its checksums were made from its files, or compared with them, a moment ago.
+        // Its checksums were just computed from its files, or compared with them.
         snapshot.verified.store(true, Ordering::Release);
         let mut kept = self.kept();
         kept.push(Arc::clone(&snapshot));
@@ -441,8 +440,8 @@ impl SnapshotStore {
         Ok(snapshot)
     }
 
-    /// Removes what is older than the oldest of enough good snapshots and was never loaded. What is loaded goes with its
-    /// last user.
+    /// Removes unreadable snapshots numbered below `before`. A loaded snapshot is removed when its last user drops
+    /// it.
     fn remove_unreadable(&self, before: u64) {
         for name in durable::names_in(&self.root).unwrap_or_default() {
             let path = self.root.join(&name);
@@ -457,7 +456,7 @@ impl SnapshotStore {
     }
 }
 
-/// A directory for another state. Two may be made at the same time: one of them takes the next name.
+/// Creates a directory for a new state. If two calls race, one retries with the next name.
 fn new_state_dir(data: &DataDir) -> Result<PathBuf, SnapshotError> {
     loop {
         let dir = data.unused_state_dir()?;
@@ -474,7 +473,7 @@ fn is_immutable(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "sst")
 }
 
-/// A file that RocksDB never changes is shared; the few small ones that it replaces or appends to are copied.
+/// Hard-links an immutable file, and copies the few small ones that RocksDB replaces or appends to.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     if is_immutable(from) {
         return fs::hard_link(from, to);
@@ -483,7 +482,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     durable::sync_file(to)
 }
 
-/// A directory that goes unless it is finished.
+/// A snapshot directory that is removed on drop unless it was finished.
 struct UnfinishedSnapshot {
     number: u64,
     dir: RetiredDir,

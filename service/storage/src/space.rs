@@ -1,29 +1,29 @@
-//! How much room the disk of a node has, as everybody on the node reads it. Who finds it out is `disk::space`.
+//! The free space of a node's disk, as shared within the node. The node's disk monitor measures it.
 
 use std::io;
 use std::path::Path;
 
-/// What is left for the databases beside something large that is received.
+/// The space that must remain for the databases beside a large incoming snapshot.
 const HEADROOM_BYTES: u64 = 8 << 20;
-/// What counts as free where nothing is counted, more than any disk has.
+/// The free space assumed for a file system that reports no size: more than any disk has.
 const UNCOUNTED_BYTES: u64 = 1 << 50;
 
-/// What there is room for.
+/// The operations that the free space allows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fullness {
-    /// Everything.
+    /// All operations.
     #[default]
     Ample,
-    /// What must go on: releases, deletes, expiry. The room for it was kept back.
+    /// Only essential operations, which use the disk reserve: releases, deletes and expiry.
     Reserve,
-    /// Nothing that another node can do without: of that, too, little is left.
+    /// The reserve is almost used up: nothing that another node can do without.
     Spent,
-    /// Nothing. The next write of a database may find no block, so the node must end before it.
+    /// None. A database's next write may find no free block, so the node must exit first.
     Exhausted,
 }
 
 impl Fullness {
-    /// How the API and metrics call it.
+    /// The name in the API and the metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ample => "ample",
@@ -34,37 +34,37 @@ impl Fullness {
     }
 }
 
-/// The room on the disk at one moment.
+/// The disk space at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
-    /// What there is room for.
+    /// The operations that the free space allows.
     pub fullness: Fullness,
-    /// Bytes that anybody may take.
+    /// Bytes that any process may use.
     pub free_bytes: u64,
-    /// Bytes that are kept back.
+    /// Bytes in the disk reserve.
     pub reserve_bytes: u64,
-    /// Whether the node should let go of what it can do without.
+    /// Whether the node should free the space that it can do without.
     pub is_low: bool,
 }
 
 impl Default for Space {
-    /// Nobody has looked.
+    /// The value before the first check.
     fn default() -> Self {
         Self { fullness: Fullness::Ample, free_bytes: u64::MAX, reserve_bytes: 0, is_low: false }
     }
 }
 
 impl Space {
-    /// Whether so many bytes may come at once.
+    /// Whether `bytes` more fit on the disk.
     pub const fn has_space_for(&self, bytes: u64) -> bool {
         bytes.saturating_add(HEADROOM_BYTES) <= self.free_bytes
     }
 }
 
-/// The size of a disk, and what is free of it for everybody.
+/// The size and free space of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSize {
-    /// Bytes in all.
+    /// Total bytes.
     pub bytes: u64,
     /// Bytes that a process without privileges may take.
     pub free_bytes: u64,
@@ -74,7 +74,7 @@ impl DiskSize {
     /// The size of the disk that `dir` is on. Costs a few microseconds.
     ///
     /// # Errors
-    /// When the system does not tell.
+    /// When `statvfs` fails.
     pub fn of(dir: &Path) -> io::Result<Self> {
         let stats = rustix::fs::statvfs(dir)?;
         if stats.f_blocks == 0 {

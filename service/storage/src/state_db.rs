@@ -1,8 +1,8 @@
 //! The applied state in a RocksDB instance: one ordered table of byte keys.
 //!
-//! There is no write-ahead log: what is on the disk is whatever memtables were flushed, always a prefix of what was
-//! applied because there is one column family, and the Raft log replays the rest. An entry is applied only after it is
-//! durable in the log, hence the state on the disk is never ahead of the log on the disk.
+//! There is no write-ahead log. The disk holds the flushed memtables, which are always a prefix of the applied
+//! entries because there is one column family, and the Raft log replays the rest. An entry is applied only after it
+//! is durable in the log, so the state on disk is never ahead of the log on disk.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, M
 use crate::sticky_error::{StickyError, StorageError};
 use crate::wal_check::{self, Database};
 
-/// Every write looks for its place in the memtable: in a larger one, less of that is in the processor's cache.
+/// Every write searches the memtable, and less of a larger one fits in the CPU cache.
 const MEMTABLE_BYTES: usize = 16 << 20;
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
 /// About one false positive in a hundred look-ups of an absent key.
@@ -82,7 +82,7 @@ impl StateDb {
         &self.dir.path
     }
 
-    /// The first failure of this database, for ever.
+    /// The first failure of this database.
     pub fn sticky_error(&self) -> &StickyError {
         &self.sticky_error
     }
@@ -129,8 +129,8 @@ impl StateDb {
         read(&StateView { state: self, snapshot: self.db.snapshot() })
     }
 
-    /// [`StateView::scan`] of the state as it is, for the one writer: nobody else changes it meanwhile, so it costs no
-    /// snapshot.
+    /// [`StateView::scan`] of the current state, for the single writer. Nothing else changes the state, so it needs
+    /// no RocksDB snapshot.
     ///
     /// # Errors
     /// As [`Self::get`].
@@ -193,7 +193,7 @@ impl StateDb {
         iterator.status().map_err(|error| self.fail("read the state", &error))
     }
 
-    /// The upkeep of the database.
+    /// Returns the flush and compaction controls.
     pub fn maintenance(&self) -> Maintenance<'_> {
         let Self { db, dir, sticky_error, compactions } = self;
         Maintenance { db, path: &dir.path, sticky_error, compactions, live: None }
@@ -221,7 +221,7 @@ impl StateDb {
         sync_tree(path).map_err(|error| StorageError::failed("sync the checkpoint", path, &error))
     }
 
-    /// Lets the directory be removed once nobody uses this state any more.
+    /// Marks the directory for removal when the last user drops this state.
     pub fn retire(&self) {
         self.dir.retire();
     }
@@ -238,11 +238,11 @@ fn sync_tree(dir: &Path) -> std::io::Result<()> {
     durable::sync_dir(dir)
 }
 
-/// What an iterator reads: from `start` to before `end`.
+/// Returns the options for an iterator from `start` to before `end`.
 fn bounded(start: &[u8], end: &[u8]) -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_iterate_lower_bound(start);
-    // RocksDB takes a bound below the lower one for undefined behaviour.
+    // An upper bound below the lower one is undefined behavior in RocksDB.
     options.set_iterate_upper_bound(end.max(start));
     options
 }
@@ -263,7 +263,7 @@ impl StateView<'_> {
         self.snapshot.get(key).map_err(|error| self.state.fail("read the state", &error))
     }
 
-    /// About how many pairs there are. What was written again lately counts more than once.
+    /// Estimates the number of pairs. Recently overwritten keys count more than once.
     pub fn pairs_about(&self) -> u64 {
         let pairs = self.state.db.property_int_value(rocksdb::properties::ESTIMATE_NUM_KEYS);
         pairs.ok().flatten().unwrap_or(0)
@@ -313,11 +313,11 @@ impl StateView<'_> {
         self.state.visit_back(self.snapshot.raw_iterator_opt(bounded(start, end)), visit)
     }
 
-    /// Calls `visit` with each pair before `end` in order of their keys, until it breaks off. Leaves the cache to those who
-    /// read what they need.
+    /// Calls `visit` with each pair before `end` in key order, until it breaks. Does not fill the block cache, which
+    /// is left to regular reads.
     ///
     /// # Errors
-    /// When a pair cannot be read. Whoever counts rows looks for damage, so finding it is no failure of the database for good.
+    /// When a pair cannot be read. The integrity scan exists to find damage, so this does not set the sticky error.
     pub fn sweep(
         &self,
         end: &[u8],
@@ -349,13 +349,13 @@ impl StateHandle {
         Self(Arc::new(RwLock::new(Arc::new(state))))
     }
 
-    /// The live state. Whoever keeps it goes on reading that one after a replacement.
+    /// Returns the live state. A caller that keeps it continues to read the old state after a replacement.
     pub fn current(&self) -> Arc<StateDb> {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Makes `state`, to which the data directory already points, the live one. The directory of the state before goes
-    /// with its last user.
+    /// Makes `state`, to which the data directory already points, the live one. The previous state's directory is
+    /// removed when its last user drops it.
     pub fn replace(&self, state: impl Into<Arc<StateDb>>) {
         let state = state.into();
         let before = std::mem::replace(&mut *self.0.write().unwrap_or_else(PoisonError::into_inner), state);
@@ -388,7 +388,7 @@ impl Drop for RetiredDir {
         if !*self.retired.get_mut() {
             return;
         }
-        // What stays behind is removed at the next start.
+        // The next start removes any leftovers.
         if let Err(error) = durable::remove_dir(&self.path) {
             tracing::warn!(
                 path = %self.path.display(),
@@ -404,8 +404,8 @@ fn options() -> Options {
     table.set_format_version(super::TABLE_FORMAT_VERSION);
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    // Filters stay in memory, a byte and a quarter for each row. In the cache, a large one would have no room in its shard, and
-    // be read again for every row that is looked up.
+    // Filters stay in memory, at 1.25 bytes per row. A large one would not fit its shard of the block cache, and
+    // would be read again for every lookup.
     table.set_cache_index_and_filter_blocks(false);
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
@@ -413,10 +413,10 @@ fn options() -> Options {
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_max_write_buffer_number(3);
-    // There is one writer, and whoever else writes waits for it.
+    // There is one regular writer, and any other waits for it.
     options.set_allow_concurrent_memtable_write(false);
     options.set_max_background_jobs(2);
-    // Until somebody has looked at the disk (`Compactions::Undecided`).
+    // Until the free space has been checked (`Compactions::Undecided`).
     options.set_disable_auto_compactions(true);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);

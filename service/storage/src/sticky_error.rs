@@ -1,14 +1,14 @@
-//! The first failure of a disk, kept for ever.
+//! The first storage failure, which is never cleared.
 //!
-//! After a failed fsync the kernel may have dropped the dirty pages, so that a second fsync succeeds although the data is
-//! gone. Hence nothing is retried: whoever comes after the first failure gets the same error, and the process ends.
+//! After a failed fsync the kernel may have dropped the dirty pages, so a second fsync can succeed although the data
+//! is gone. Nothing is retried: every operation after the first failure gets the same error, and the process exits.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use crate::record::{Finding, RecordError};
 
-/// How RocksDB says that a file is not there.
+/// RocksDB's messages for a missing file.
 const GONE: [&str; 2] = ["No such file or directory", "does not exist (create_if_missing is false)"];
 
 /// Why a database of this node can no longer be used.
@@ -17,11 +17,11 @@ pub enum StorageError {
     /// RocksDB or the file system refused.
     #[error("cannot {action} in {}: {detail}", path.display())]
     Failed {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
         /// The database's directory, or the file.
         path: PathBuf,
-        /// What the system said.
+        /// The error of RocksDB or the operating system.
         detail: String,
     },
     /// A file of the database is damaged.
@@ -46,7 +46,7 @@ pub enum StorageError {
         /// The index of the hole.
         index: u64,
     },
-    /// The log has gone back behind what a leader was told of it.
+    /// The log lacks an entry that this node acknowledged to a leader.
     #[error(
         "in {}: log entry {index} is missing although this node acknowledged it: the disk was rolled back to \
          an older copy, or lost synced writes",
@@ -81,10 +81,10 @@ impl StorageError {
         Self::Failed { action, path: path.to_owned(), detail: error.to_string() }
     }
 
-    /// What it says of the data when a node starts.
+    /// Classifies the error at startup.
     pub fn finding(&self) -> Finding {
         match self {
-            // Its directory was there a moment ago, so the disk is not away: what is missing is lost.
+            // The directory existed a moment ago, so the disk is mounted and the missing file is lost.
             Self::Failed { detail, .. } if GONE.iter().any(|gone| detail.contains(gone)) => Finding::Damaged,
             Self::Failed { detail, .. } => Finding::of_text(detail),
             Self::Record { source, .. } => source.finding(),
@@ -110,7 +110,7 @@ impl StickyError {
         self.0.get()
     }
 
-    /// Refuses when there was a failure.
+    /// Returns the failure as an error, if there was one.
     pub fn check(&self) -> Result<(), StorageError> {
         self.error().map_or(Ok(()), |error| Err(error.clone()))
     }

@@ -1,4 +1,4 @@
-//! What tests of crashes share.
+//! Helpers for crash tests.
 
 use std::fs;
 use std::path::Path;

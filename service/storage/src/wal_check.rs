@@ -45,11 +45,11 @@ pub enum WalError {
     /// A file cannot be read or cut.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A file is invalid in a way that a torn write does not explain, or not with certainty.
@@ -63,7 +63,7 @@ pub enum WalError {
         path: PathBuf,
         /// Where its first invalid fragment starts.
         offset: usize,
-        /// What is wrong there.
+        /// The kind of damage.
         reason: &'static str,
         /// Whether `holdfast repair` can cut it off.
         is_repairable: bool,
@@ -90,7 +90,7 @@ pub struct Tail {
     pub bytes: Vec<u8>,
     /// Where and why it does not count as a torn write; `None` if it does.
     pub damage: Option<(usize, &'static str)>,
-    /// What the tail of a write-ahead log contains. A MANIFEST lists files and contains no data.
+    /// The content of a write-ahead log's tail. A MANIFEST lists files and contains no data.
     pub loss: Option<TailLoss>,
 }
 
@@ -111,7 +111,7 @@ impl Tail {
     }
 }
 
-/// What is lost with the tail of a write-ahead log.
+/// The data that is lost with the tail of a write-ahead log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TailLoss {
     /// The last entry that the file has before the tail.

@@ -1,18 +1,18 @@
-//! The form of a backup, byte by byte.
+//! The file format of a backup.
 //!
 //! ```text
 //!   "holdfast backup\n"
-//!   manifest  what it is a backup of, as JSON
+//!   manifest  the origin of the backup, as JSON
 //!   rows      keys and values in the order of their keys, in as many parts as they fill
-//!   end       how much that was and the SHA-256 of everything before this part, as JSON
+//!   end       the row and byte counts, and the SHA-256 of everything before this part, as JSON
 //!
-//!   a part:   kind (1 byte) · length of its body (4) · CRC-32C of its body (4) · CRC-32C of its place in the file and of
+//!   a part:   kind (1 byte) · length of its body (4) · CRC-32C of its body (4) · CRC-32C of its offset in the file and of
 //!             these nine bytes (4) · body
 //!   a row:    length of its key (4) · length of its value (4) · key · value
 //! ```
 //!
-//! Numbers are little-endian. A key is that of the state: its first byte is the number of its table. The place of a part is
-//! in its checksum, so that none can stand for another. What a later version adds to the JSON, this one leaves out.
+//! Numbers are little-endian. Keys are those of the state: the first byte is the table's number. A part's checksum
+//! covers its offset, so parts cannot be exchanged. JSON fields that a later version adds are ignored.
 
 use holdfast_core::NodeId;
 use holdfast_raft::{Export, supported_level};
@@ -24,14 +24,14 @@ use crate::backup::unpack::Fault;
 
 /// The format that this build writes. It also reads all older ones.
 pub const FORMAT: u32 = 1;
-/// What every backup begins with, of whatever format.
+/// The first line of a backup in every format.
 pub(super) const FIRST_LINE: &[u8] = b"holdfast backup\n";
-/// The bytes of a part before its body.
+/// The size of a part's header.
 pub(super) const HEADER_BYTES: usize = 13;
-/// The largest body that is read: a part of rows with one more row than it should have is far smaller.
+/// The largest body that is read. A part of rows, even with its last row, is far smaller.
 pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// What a part holds.
+/// The type of a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PartKind {
     Manifest,
@@ -50,7 +50,7 @@ impl PartKind {
         }
     }
 
-    /// What messages call it.
+    /// The name used in messages.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Manifest => "manifest",
@@ -60,7 +60,7 @@ impl PartKind {
     }
 }
 
-/// What stands before a body.
+/// The header of a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PartHeader {
     pub(super) kind: PartKind,
@@ -71,13 +71,13 @@ pub(super) struct PartHeader {
 }
 
 impl PartHeader {
-    /// The head of this body.
+    /// Returns the header for `body`.
     pub(super) fn of(kind: PartKind, body: &[u8]) -> Self {
         let length = u32::try_from(body.len()).expect("a part is far smaller than 4 GiB");
         Self { kind, length, checksum: crc32c::crc32c(body) }
     }
 
-    /// Its bytes where the part begins at byte `at` of the file.
+    /// Encodes the header of a part at offset `at`.
     pub(super) fn to_bytes(self, at: u64) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[0] = self.kind.byte();
@@ -88,7 +88,7 @@ impl PartHeader {
         bytes
     }
 
-    /// The head that these bytes are; none when they are no head of a part at this place.
+    /// Decodes the header of a part at offset `at`, or returns `None` if it is invalid.
     pub(super) fn read(at: u64, bytes: &[u8; HEADER_BYTES]) -> Option<Self> {
         let [kind, l0, l1, l2, l3, b0, b1, b2, b3, own @ ..] = *bytes;
         let kind = PartKind::ALL.into_iter().find(|known| known.byte() == kind)?;
@@ -105,20 +105,20 @@ fn checksum_at(at: u64, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&at.to_le_bytes()), bytes)
 }
 
-/// What a backup is of.
+/// The origin of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The format of the file.
     pub format: u32,
     /// The version of the node that made it.
     pub version: String,
-    /// When, by that node's clock.
+    /// The time of creation, by that node's clock.
     pub made_at: String,
     /// That node.
     pub node_id: u64,
     /// Its cluster.
     pub cluster_id: String,
-    /// The line of history of that.
+    /// The cluster's history id.
     pub history_id: u64,
     /// The store's revision.
     pub revision: u64,
@@ -126,18 +126,18 @@ pub struct Manifest {
     pub applied_index: u64,
     /// The term of that entry.
     pub term: u64,
-    /// Whether it may lack what the cluster had acknowledged.
+    /// Whether it may lack acknowledged writes.
     pub stale: bool,
     /// The layout of its rows: that of a data directory.
     pub(crate) layout: u8,
-    /// The highest level that an entry of the log needed.
+    /// The cluster level.
     pub level: u32,
-    /// About how many rows it has, to tell how far one is. The end has the number.
+    /// The estimated number of rows, for progress reports. The trailer has the exact number.
     pub rows_about: u64,
 }
 
 impl Manifest {
-    /// The manifest of a backup that is begun now; none before there is a cluster.
+    /// Returns the manifest for a backup that starts now, or `None` before the cluster is bootstrapped.
     pub fn of(export: &Export<'_>, node: NodeId, stale: bool) -> Option<Self> {
         let meta = &export.meta;
         Some(Self {
@@ -157,7 +157,7 @@ impl Manifest {
         })
     }
 
-    /// Whether this version can go on with the rows.
+    /// Checks that this build can restore the rows.
     ///
     /// # Errors
     /// [`Fault::Level`], [`Fault::Newer`] and [`Fault::Older`].
@@ -176,18 +176,18 @@ impl Manifest {
     }
 }
 
-/// How much a backup holds, and the checksum of it.
+/// The last part of a backup: its size and checksum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BackupTrailer {
     /// Its rows.
     pub(super) rows: u64,
     /// The bytes of their keys and values.
     pub(super) bytes: u64,
-    /// The SHA-256 of everything before the part that says so.
+    /// The SHA-256 of everything before this part.
     pub(super) sha256: String,
 }
 
-/// Bytes as people compare them.
+/// Formats bytes as lower-case hex.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

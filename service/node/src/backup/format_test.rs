@@ -1,4 +1,4 @@
-//! The bytes of a backup, and that none of them can be another one, be missing or be too much unnoticed.
+//! The bytes of a backup. Every changed, missing or extra byte is detected.
 
 use holdfast_core::domain::Table;
 
@@ -44,7 +44,7 @@ fn pack<'a>(rows: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Vec<u8> {
     backup
 }
 
-/// The backup of these bytes, which come in pieces of `step`, and its rows.
+/// Decodes `backup` in chunks of `step` bytes, and returns its summary and rows.
 fn unpack(backup: &[u8], step: usize) -> Result<(Summary, Rows), Fault> {
     let (mut unpacker, mut all) = (Unpacker::default(), Vec::new());
     for bytes in backup.chunks(step) {
@@ -118,7 +118,7 @@ fn every_changed_byte_is_detected_and_located() {
                     panic!("byte {at}: {fault}")
                 }
             };
-            // The beginning of what the checksum is of.
+            // The start of the section that the checksum covers.
             let begin = [0, 16, 29, 227, 240, 279, 292].into_iter().rfind(|begin| *begin <= at);
             assert_eq!(Some(named), begin, "byte {at}");
         }

@@ -1,13 +1,12 @@
-//! Backups: all that a cluster keeps, at one moment, in one file that every later version reads.
+//! Backups: the whole state of a cluster at one revision, in one file that every later version reads.
 //!
 //! ```text
 //!   GET /v1/cluster/snapshot ── Packer ──▶ bytes ──▶ Unpacker ── holdfast backup, holdfast backup verify
 //!                                                       └─────── restore ──▶ the data directory of a new cluster
 //! ```
 //!
-//! A backup holds the rows of the state and not the files of its database, so it does not depend on how that stores them.
-//! Nothing of it is believed unread: whoever takes a backup checks every byte, and a restore does so before it changes
-//! anything.
+//! A backup holds the state's rows, not its database files, so it does not depend on the storage engine. Taking a
+//! backup verifies every byte, and a restore does so before it changes anything.
 
 mod format;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Writes a backup: rows go in one by one, and parts come out. Holds one part at a time.
+//! Encodes rows into the parts of a backup. Holds one part in memory at a time.
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -10,9 +10,9 @@ const ROWS_BYTES: usize = 256 << 10;
 
 /// A backup that is being written.
 pub struct Packer {
-    /// The rows that are not out yet, after room for the head of their part.
+    /// The current part: space for its header, then its rows.
     part: Vec<u8>,
-    /// How many bytes are out.
+    /// The number of bytes emitted.
     at: u64,
     /// The checksum of those.
     hash: Sha256,
@@ -21,7 +21,7 @@ pub struct Packer {
 }
 
 impl Packer {
-    /// Begins a backup, and returns what it begins with.
+    /// Begins a backup, and returns its first bytes.
     pub fn begin(manifest: &Manifest) -> (Self, Bytes) {
         let at = FIRST_LINE.len() as u64;
         let hash = Sha256::new_with_prefix(FIRST_LINE);
@@ -43,7 +43,7 @@ impl Packer {
         (HEADER_BYTES + ROWS_BYTES <= self.part.len()).then(|| self.close_rows())
     }
 
-    /// Ends the backup, and returns what is left of it.
+    /// Ends the backup, and returns its last bytes.
     pub fn finish(mut self) -> Bytes {
         let mut last = Vec::new();
         if HEADER_BYTES < self.part.len() {
@@ -60,7 +60,7 @@ impl Packer {
         self.close(PartKind::Rows, part)
     }
 
-    /// Gives a part its head: then it is out.
+    /// Fills in the header of a part, and counts the part as emitted.
     fn close(&mut self, kind: PartKind, mut part: Vec<u8>) -> Bytes {
         let header = PartHeader::of(kind, &part[HEADER_BYTES..]).to_bytes(self.at);
         part[..HEADER_BYTES].copy_from_slice(&header);
@@ -70,13 +70,13 @@ impl Packer {
     }
 }
 
-/// Room for a head.
+/// Returns a part with space for its header.
 fn empty_part() -> Vec<u8> {
     vec![0; HEADER_BYTES]
 }
 
 fn json_part(body: &impl serde::Serialize) -> Vec<u8> {
     let mut part = empty_part();
-    serde_json::to_writer(&mut part, body).expect("it is texts and numbers, and memory takes them");
+    serde_json::to_writer(&mut part, body).expect("plain data serializes into memory");
     part
 }

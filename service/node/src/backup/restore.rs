@@ -1,7 +1,7 @@
 //! Makes the data directory of a new cluster from a backup.
 //!
-//! The whole backup is checked before anything is changed, and read again to be copied. The directory is in its place only when
-//! it is complete and durable; until then there is nothing, or what was there before.
+//! The whole backup is verified before anything changes, and then read again to be copied. The new directory is
+//! installed only when it is complete and durable. Until then the target is empty or has its previous data.
 
 use std::fs::File;
 use std::io::{self, Seek};
@@ -18,36 +18,36 @@ use jiff::Timestamp;
 
 use crate::backup::unpack::{Fault, Piece, Summary, read};
 
-/// The beginning of 2025, in milliseconds of the calendar.
+/// The start of 2025, in Unix milliseconds.
 const YEAR_2025_MS: i64 = 1_735_689_600_000;
 
 /// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
 const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
 
-/// What to restore, and where.
+/// The parameters of a restore.
 pub struct Request<'a> {
     /// The backup.
     pub file: &'a Path,
-    /// The data directory that is to be.
+    /// The data directory to create.
     pub data_dir: &'a Path,
-    /// Whether it may take the place of data.
+    /// Whether to replace existing data.
     pub replace: bool,
-    /// Where its history begins at least.
+    /// The lower bound of the first revision.
     pub revision_min: Revision,
     /// The name of its node; without one, that of its first start.
     pub name: Option<String>,
 }
 
-/// What a restore is doing.
+/// The current stage of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// It reads the backup to see whether it is right.
+    /// Verifying the backup.
     Checking,
-    /// It reads it again and writes what it holds.
+    /// Reading it again and writing its rows.
     Copying,
 }
 
-/// A directory that was made of a backup.
+/// The result of a restore.
 #[derive(Debug)]
 pub struct Restoration {
     /// The backup.
@@ -56,9 +56,9 @@ pub struct Restoration {
     pub node_id: NodeId,
     /// Its cluster.
     pub cluster_id: String,
-    /// Where its history begins.
+    /// The cluster's first revision.
     pub revision: u64,
-    /// Where the data is that was there before.
+    /// The new path of the replaced data.
     pub kept: Option<PathBuf>,
     /// Whether an earlier restore of the same backup made it, and this one changed nothing.
     pub earlier: bool,
@@ -70,10 +70,10 @@ pub enum RestoreError {
     /// The backup cannot be read.
     #[error("{0}")]
     Read(#[from] io::Error),
-    /// It is not what was backed up, or not for this version.
+    /// The backup is damaged, or this build cannot restore it.
     #[error(transparent)]
     Backup(#[from] Fault),
-    /// It is another one than a moment ago.
+    /// The file changed between the two reads.
     #[error("the backup file changed while it was being read")]
     Changed,
     /// Too few revisions are left above this one.
@@ -91,7 +91,7 @@ pub enum RestoreError {
     /// Its state cannot be written.
     #[error(transparent)]
     State(#[from] StorageError),
-    /// What the backup holds is not a store.
+    /// The rows are not a valid state.
     #[error("cannot load the rows of the backup: {0}")]
     Rows(io::Error),
 }
@@ -103,7 +103,7 @@ impl RestoreError {
     }
 }
 
-/// Restores a backup. `progress` hears what is being done and how many bytes of the backup it has passed. Blocks.
+/// Restores a backup. `progress` receives the stage and the number of bytes read in it. Blocks.
 ///
 /// # Errors
 /// [`RestoreError`]; then the directory is as it was.
@@ -162,20 +162,20 @@ pub fn restore(
 }
 
 impl Request<'_> {
-    /// Whether a directory is what this would make of the backup: then somebody has done it before, and may not know.
+    /// Whether a directory already holds the result of this request, which may be a retry.
     fn is_met_by(&self, backup: &Summary, node: &Identity, restored: &Restored) -> bool {
         restored.backup == backup.sha256
             && self.revision_min.as_u64() <= restored.revision
             && self.name.as_ref().is_none_or(|name| *name == node.name)
     }
 
-    /// Where a history begins that goes on from a backup at this revision.
+    /// Returns the first revision of a cluster restored from a backup at revision `backup`.
     fn first_revision(&self, backup: Revision) -> Result<Revision, RestoreError> {
         if seeded_bugs::active(SeededBug::RestoreKeepsRevision) {
             return Ok(backup);
         }
         let since_2025_ms = Timestamp::now().as_millisecond() - YEAR_2025_MS;
-        // A clock from before then decides nothing.
+        // A clock before 2025 has no effect.
         let since_2025_ms = u64::try_from(since_2025_ms).unwrap_or(0);
         let first = Revision::of_restore(backup, since_2025_ms, self.revision_min).unwrap_or(Revision::MAX);
         if FIRST_REVISION_MAX < first.as_u64() { Err(RestoreError::Exhausted(first)) } else { Ok(first) }

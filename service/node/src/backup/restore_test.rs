@@ -1,4 +1,4 @@
-//! A restored directory holds what the core makes of the rows; whatever is refused changes nothing.
+//! A restored directory matches an in-memory restore of the same rows, and a failed restore changes nothing.
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::backup::{Manifest, Packer, Request, Restoration, RestoreError, Stage, restore};
 
-/// A store with a past.
+/// Returns a store with a random history.
 fn store(seed: u64) -> MemoryTables {
     let mut tables = MemoryTables::default();
     let mut machine = Machine::load(&tables).unwrap();
@@ -85,7 +85,7 @@ fn tables_in(data_dir: &Path) -> MemoryTables {
     let state = StateDb::open(&data.current_state_dir().unwrap()).unwrap();
     let mut changes = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
-        // The consensus has a row that is of no table.
+        // Raft's own row belongs to no table.
         if let Some(table) = Table::ALL.into_iter().find(|table| table.number() == key[0]) {
             changes.push(((table, key[1..].to_vec()), Some(value.to_vec())));
         }
@@ -97,7 +97,7 @@ fn tables_in(data_dir: &Path) -> MemoryTables {
     tables
 }
 
-/// Makes a store in memory what a lineage begins with.
+/// Restores a store in memory.
 fn begin(tables: &mut MemoryTables, lineage: &Lineage) {
     let mut more = true;
     while more {
@@ -190,7 +190,7 @@ fn a_backup_that_changes_meanwhile_is_refused_and_nothing_is_left() {
     let paths = RestorePaths::with_backup_of(&store(5));
     let other = RestorePaths::with_backup_of(&store(6));
     let bytes = fs::read(&other.file).unwrap();
-    // In place, as somebody does who writes a new backup over the old one.
+    // In place, as when a new backup overwrites the old one.
     let changed = restore(&paths.request(), |stage, _| {
         if stage == Stage::Checking {
             fs::write(&paths.file, &bytes).unwrap();

@@ -1,4 +1,4 @@
-//! Reads a backup and checks every byte of it: what is wrong is named with its place.
+//! Decodes a backup and verifies every byte. Errors name the offset and the part.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,13 +13,13 @@ use crate::backup::format::{
     BODY_BYTES_MAX, BackupTrailer, FIRST_LINE, FORMAT, HEADER_BYTES, Manifest, PartHeader, PartKind, hex,
 };
 
-/// What is read from a file at once.
+/// The size of one read from a file.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// What is wrong with a backup.
+/// The reason why a backup cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// Its first line is another one.
+    /// It does not start with the first line of a backup.
     #[error("not a Holdfast backup: the first line is not \"holdfast backup\"")]
     Foreign,
     /// It ends too early.
@@ -27,20 +27,20 @@ pub enum Fault {
     CutOff {
         /// Its length.
         at: u64,
-        /// What it ends in.
+        /// The part in which it ends.
         position: PartPosition,
     },
-    /// It is not what was written.
+    /// It is corrupt.
     #[error("backup is damaged at byte {at}, in {position}: {what}")]
     Damaged {
-        /// Where what is wrong begins.
+        /// The offset of the damaged section.
         at: u64,
-        /// What that is a part of.
+        /// The damaged part.
         position: PartPosition,
-        /// What is wrong there.
+        /// The kind of damage.
         what: &'static str,
     },
-    /// It goes on after its end.
+    /// It has data after its end.
     #[error("unexpected data after the end of the backup at byte {at}")]
     Trailing {
         /// Where the backup ends.
@@ -68,7 +68,7 @@ pub enum Fault {
         /// The level of its cluster.
         level: u32,
     },
-    /// A version made it that is too old.
+    /// A version that is too old made it.
     #[error(
         "backup was created by holdfast {version}, a pre-release build whose format is no longer supported"
     )]
@@ -78,7 +78,7 @@ pub enum Fault {
     },
 }
 
-/// A part of a backup, counted from the manifest, which is the first; its first line is none.
+/// The position of a part. The manifest is number 1, and the first line is number 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PartPosition {
     number: u64,
@@ -96,19 +96,19 @@ impl fmt::Display for PartPosition {
     }
 }
 
-/// What a backup holds, in its order.
+/// An item of a backup, in file order.
 #[derive(Debug)]
 pub enum Piece<'a> {
-    /// What it is of.
+    /// The manifest.
     Manifest(&'a Manifest),
     /// The next keys and values.
     Rows(&'a [(&'a [u8], &'a [u8])]),
 }
 
-/// What a whole backup is.
+/// The summary of a verified backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
-    /// What it is of.
+    /// The manifest.
     pub manifest: Manifest,
     /// Its size in bytes.
     pub size: u64,
@@ -133,11 +133,11 @@ impl Summary {
 /// A backup that is being read. Holds one part at a time.
 #[derive(Default)]
 pub struct Unpacker {
-    /// What came and is not read yet.
+    /// Received bytes that are not decoded yet.
     buffered: BytesMut,
-    /// Where that begins.
+    /// Their offset in the file.
     at: u64,
-    /// What it begins with.
+    /// The part that they begin with.
     position: PartPosition,
     /// The checksum of all before it.
     hash: Sha256,
@@ -149,10 +149,10 @@ pub struct Unpacker {
 }
 
 impl Unpacker {
-    /// Takes the next bytes of a backup, and gives `take` whatever is complete with them.
+    /// Decodes the next bytes of a backup, and passes each completed item to `take`.
     ///
     /// # Errors
-    /// [`Fault`] says what is wrong; what was taken before is right all the same. Also what `take` refuses with.
+    /// A [`Fault`], which does not invalidate earlier items, or the error of `take`.
     pub fn push<E: From<Fault>>(
         &mut self,
         bytes: &[u8],
@@ -171,7 +171,7 @@ impl Unpacker {
         Ok(())
     }
 
-    /// The backup, when it was all there.
+    /// Returns the summary, if the backup was complete.
     ///
     /// # Errors
     /// [`Fault::CutOff`].
@@ -186,7 +186,7 @@ impl Unpacker {
         }
     }
 
-    /// The head of the part that comes next, once it is there.
+    /// Returns the header of the next part, once it is buffered.
     fn next_header(&mut self) -> Result<Option<PartHeader>, Fault> {
         if self.position.number == 0 && !self.consume_first_line()? {
             return Ok(None);
@@ -208,7 +208,7 @@ impl Unpacker {
         Ok(Some(header))
     }
 
-    /// Checks what there is of the first line. Returns whether that is all of it.
+    /// Checks the buffered start of the first line, and returns whether the line is complete.
     fn consume_first_line(&mut self) -> Result<bool, Fault> {
         let there = self.buffered.len().min(FIRST_LINE.len());
         if self.buffered[..there] != FIRST_LINE[..there] {
@@ -222,7 +222,7 @@ impl Unpacker {
         Ok(all)
     }
 
-    /// Leaves what was read behind.
+    /// Advances past a decoded part.
     fn consume(&mut self, read: &[u8]) {
         self.hash.update(read);
         self.at += read.len() as u64;
@@ -255,7 +255,7 @@ impl Unpacker {
     }
 
     fn read_manifest(&self, body: &[u8]) -> Result<Manifest, Fault> {
-        /// What every format has.
+        /// The manifest fields that every format has.
         #[derive(Deserialize)]
         struct Origin {
             format: u32,
@@ -269,7 +269,7 @@ impl Unpacker {
         serde_json::from_slice(body).map_err(malformed)
     }
 
-    /// Counts rows, which must go on in order and be what they were when they were written.
+    /// Counts rows, and checks their order and checksums.
     fn check_rows(&mut self, rows: &[(&[u8], &[u8])]) -> Result<(), Fault> {
         let mut recount = Recount::default();
         for (key, value) in rows {
@@ -307,13 +307,13 @@ impl Unpacker {
         Ok(())
     }
 
-    /// Something is wrong so many bytes after the beginning of the part that comes next.
+    /// Returns the error for damage at `after` bytes into the current part.
     fn damaged(&self, after: usize, what: &'static str) -> Fault {
         Fault::Damaged { at: self.at + after as u64, position: self.position, what }
     }
 }
 
-/// The rows of a body; none when it ends within one.
+/// Splits a body into rows, or returns `None` if it ends within one.
 fn rows_of(body: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
     let (mut rows, mut rest) = (Vec::new(), body);
     while !rest.is_empty() {
@@ -327,10 +327,10 @@ fn rows_of(body: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
     Some(rows)
 }
 
-/// Reads a whole backup: `take` gets what it holds, and `progress` how many bytes are read.
+/// Reads a whole backup. `take` receives its items, and `progress` the number of bytes read.
 ///
 /// # Errors
-/// [`Fault`] says what is wrong with it; also what `from` fails and `take` refuses with.
+/// A [`Fault`], or the error of `from` or `take`.
 pub fn read<E: From<Fault> + From<io::Error>>(
     mut from: impl Read,
     mut progress: impl FnMut(u64),

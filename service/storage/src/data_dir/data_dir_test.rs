@@ -1,4 +1,5 @@
-//! First starts, identities and refusals; and each place where a crash can interrupt a first start or a swap.
+//! First starts, identities and rejected directories, and every point at which a crash can interrupt a first start or
+//! a state switch.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
-//! A data directory that is made of a backup: whole and durable before anybody can start it.
+//! Creates a data directory from a backup. No node can start on it before it is complete and durable.
 //!
 //! ```text
-//!   no data there        made in its place, as a first start is: cut off, it counts as empty
-//!   a node's data there  made beside it; then both change places in one step, so that one of the two is always there
+//!   empty target       built in place, like a first start: if interrupted, it counts as empty
+//!   target with data   built beside it, then exchanged atomically: one of the two is always in place
 //! ```
 
 use std::fs;
@@ -23,58 +23,58 @@ use crate::reserve::RESERVE;
 
 const RESTORED_RECORD: Kind = Kind { what: "restore record", version: 1 };
 
-/// What a directory was made of, as it says until its node first starts.
+/// The origin of a restored directory, kept until its node first starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
     /// The SHA-256 of the backup.
     pub backup: [u8; 32],
-    /// Where its history begins.
+    /// The first revision of the restored cluster.
     pub revision: u64,
 }
 
-/// Whose data is in a directory.
+/// The data that a directory already holds.
 #[derive(Debug)]
 pub enum Occupant {
-    /// A node's that was made of a backup and never started.
+    /// A restored backup whose node never started.
     Restored(Identity, Restored),
-    /// A node's.
+    /// A node's data.
     Node(Identity),
-    /// A node's that cannot start on it.
+    /// A node's data that cannot be opened.
     Unusable(OpenError),
 }
 
-/// A directory that a backup is to be restored into.
+/// The result of preparing a directory for a restore.
 #[derive(Debug)]
 pub enum RestoreTarget {
-    /// It can be.
+    /// The restore can proceed.
     Free(NewDirectory),
-    /// It holds data, which is not to be replaced.
+    /// The directory holds data, and replacing it was not requested.
     Taken(Occupant),
 }
 
-/// A data directory in the making. Dropped before it is complete, it leaves nothing.
+/// A data directory under construction. Dropping it before it is complete removes its content.
 #[derive(Debug)]
 pub struct NewDirectory {
-    /// Where it is made.
+    /// The directory being built.
     root: PathBuf,
     /// The name of its state.
     state: String,
-    /// The directory whose place it takes, when that holds data.
+    /// The directory that it will replace, if that holds data.
     replaces: Option<PathBuf>,
-    /// Whether it stays.
+    /// Whether to keep it on drop.
     complete: bool,
-    /// Of this directory and of the one that it replaces. Held, not read.
+    /// The locks of this directory and of the one that it replaces. Released on drop.
     _locks: Vec<super::DirLock>,
 }
 
 impl NewDirectory {
-    /// Begins a data directory at `target`. Data that is there stays as it is until the new directory is complete; it is
-    /// only to be replaced when `replace` says so.
+    /// Begins a data directory at `target`. Existing data is replaced only if `replace` is set, and is untouched
+    /// until the new directory is complete.
     ///
     /// # Errors
-    /// As [`DataDir::open`]; also when the directory cannot change places because it is a mount point.
+    /// As [`DataDir::open`], and if the directory to replace is a mount point.
     pub fn begin(target: &Path, replace: bool) -> Result<RestoreTarget, OpenError> {
-        // In what is to stay not even the lock's file is made.
+        // A directory that is not replaced does not even get a lock file.
         if target.is_dir()
             && let Some(occupant) = occupant(target)?
             && !replace
@@ -90,7 +90,7 @@ impl NewDirectory {
                 let locks = vec![held, lock(&beside)?];
                 Self::make(beside, Some(target), locks).map(RestoreTarget::Free)
             }
-            // Somebody was faster.
+            // Another process initialized it before the lock was acquired.
             Some(occupant) => Ok(RestoreTarget::Taken(occupant)),
         }
     }
@@ -106,11 +106,10 @@ impl NewDirectory {
         self.root.join(STATE).join(&self.state)
     }
 
-    /// Puts the directory in its place, durably, as that of the node `identity`. Returns where the data is now that was there
-    /// before.
+    /// Durably installs the directory with `identity`. Returns the new path of the data that it replaced.
     ///
     /// # Errors
-    /// [`OpenError`]; then what was there before is still there.
+    /// [`OpenError`]. The previous data is still in place.
     pub fn complete(
         mut self,
         identity: &Identity,
@@ -126,10 +125,10 @@ impl NewDirectory {
         };
         rustix::fs::renameat_with(CWD, &self.root, CWD, &target, RenameFlags::EXCHANGE)
             .map_err(|error| io_error("replace", &target, error.into()))?;
-        // The old directory is what has that name now.
+        // After the exchange, `root` names the old directory.
         self.complete = true;
         sync_parent(&target)?;
-        // Data that is only kept keeps no room back; a node that starts on it takes some anew.
+        // Data that was moved aside needs no disk reserve. A node that starts on it allocates a new one.
         let _ = fs::remove_file(self.root.join(RESERVE));
         Ok(Some(self.root.clone()))
     }
@@ -150,7 +149,7 @@ impl Drop for NewDirectory {
             return;
         }
         let removed = if self.replaces.is_some() { remove(&self.root) } else { self.empty() };
-        // What stays behind counts as a first start that was cut off.
+        // Any leftovers count as an interrupted first start.
         if let Err(error) = removed {
             tracing::warn!(%error, "failed to remove an incomplete data directory");
         }
@@ -158,7 +157,7 @@ impl Drop for NewDirectory {
 }
 
 impl DataDir {
-    /// What the directory was made of, if its node never started.
+    /// Returns the origin of a restored directory whose node never started.
     ///
     /// # Errors
     /// When that cannot be read.
@@ -166,7 +165,7 @@ impl DataDir {
         read_restored(&self.root)
     }
 
-    /// Makes the directory one like any other: its node starts.
+    /// Removes the restore record when the node first starts.
     ///
     /// # Errors
     /// [`OpenError::Io`].
@@ -177,14 +176,15 @@ impl DataDir {
 }
 
 impl Identity {
-    /// A node that never was, the first of the cluster `cluster_id`. Without a name it takes that of its first start.
+    /// Creates the identity of the first node of the cluster `cluster_id`. Without a name, it gets the name of its
+    /// first start.
     pub fn new_bootstrap_node(name: Option<String>, cluster_id: &str) -> Self {
         let (name, cluster_id) = (name.unwrap_or_default(), Some(cluster_id.to_owned()));
         Self { node_id: new_node_id(), name, cluster_id, is_bootstrap_node: true }
     }
 }
 
-/// Whose data is in a directory; none where nothing was ever used.
+/// Returns the data that a directory holds, or `None` if it was never used.
 fn occupant(root: &Path) -> Result<Option<Occupant>, OpenError> {
     let names = names_in(root)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
@@ -218,7 +218,7 @@ fn read_restored(root: &Path) -> Result<Option<Restored>, OpenError> {
     }
 }
 
-/// A name beside `target` for the directory that takes its place, and then for the one that was there.
+/// Returns an unused path beside `target`. It holds the new directory until the exchange, and the old one after it.
 fn free_name_beside(target: &Path) -> Result<PathBuf, OpenError> {
     let device = |path: &Path| {
         fs::metadata(path).map(|file| file.dev()).map_err(|source| io_error("stat", path, source))
@@ -236,7 +236,7 @@ fn free_name_beside(target: &Path) -> Result<PathBuf, OpenError> {
         let mut name = target.as_os_str().to_owned();
         name.push(format!(".before-restore-{number}"));
         let path = PathBuf::from(name);
-        // A restore that was cut off left it.
+        // An interrupted restore left it.
         if path.join(FIRST_START).exists() {
             remove(&path)?;
         }

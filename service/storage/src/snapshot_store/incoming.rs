@@ -1,14 +1,14 @@
-//! The snapshot that comes from another node.
+//! Receives a snapshot from another node.
 //!
 //! ```text
 //! snapshots/incoming/
-//! ├── manifest    the sender's, there before the first file
-//! └── db/         whole files, and the beginning of the one that was under way
+//! ├── manifest    the sender's, written before the first file
+//! └── db/         complete files, and the start of the one in transfer
 //! ```
 //!
-//! There is one at most. What is here stays through broken connections and crashes, so that only the rest has to be sent; it
-//! goes when another snapshot comes, or when the node has what is in it. Nothing of it is used before every byte was compared
-//! with the manifest.
+//! There is at most one. It survives broken connections and crashes, so that only the rest has to be sent. It is
+//! removed when another snapshot arrives, or when the node already has its content. It is used only after every byte
+//! was checked against the manifest.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -25,7 +25,7 @@ use crate::snapshot_store::{
 };
 use crate::state_db::RetiredDir;
 
-/// The name of its directory: no number, so that it never counts as a complete snapshot.
+/// The name of its directory. It is not a number, so it never counts as a complete snapshot.
 const INCOMING: &str = "incoming";
 
 /// A snapshot on its way from another node.
@@ -53,17 +53,17 @@ impl Incoming {
         self.files.iter().map(|file| file.size).sum()
     }
 
-    /// The directory for the files. It has what came before, and may not exist: who receives the files creates it.
+    /// The directory for the files, with those received earlier. The receiver creates it if it does not exist.
     pub fn files_dir(&self) -> PathBuf {
         self.path.join(DB)
     }
 
-    /// Whether something of it was here before.
+    /// Whether this transfer resumes an earlier one.
     pub fn is_continued(&self) -> bool {
         durable::names_in(&self.files_dir()).is_ok_and(|names| !names.is_empty())
     }
 
-    /// Bytes that have still to come. Blocks.
+    /// Returns the bytes that remain to be received. Blocks.
     pub fn missing_bytes(&self) -> u64 {
         let dir = self.files_dir();
         let here = |name: &str| fs::metadata(dir.join(name)).map_or(0, |found| found.len());
@@ -88,8 +88,8 @@ impl Incoming {
 }
 
 impl SnapshotStore {
-    /// Begins to receive the snapshot that `manifest` describes, or goes on where it was broken off. One at a time: the
-    /// caller has given up whatever was received before. Blocks.
+    /// Begins or resumes receiving the snapshot that `manifest` describes. The caller must have given up any other
+    /// transfer. Blocks.
     ///
     /// # Errors
     /// When the manifest is damaged or newer than this build, or the directory cannot be made.
@@ -106,14 +106,14 @@ impl SnapshotStore {
     fn begin(&self, path: &Path, manifest: &Bytes) -> io::Result<()> {
         durable::remove_dir(path)?;
         fs::create_dir(path)?;
-        // A node that died between the installation of a snapshot and its answer is sent the same one again.
+        // A node that crashed between installing a snapshot and responding is sent the same one again.
         let same = self.kept().iter().find(|kept| kept.manifest() == manifest).cloned();
         if let Some(same) = same {
             let db = path.join(DB);
             fs::create_dir(&db)?;
             for file in same.files() {
                 let from = same.file_path(file);
-                // A file that is shorter would be gone on with, and others share it.
+                // The transfer would append to a shorter file, which other snapshots share.
                 if fs::metadata(&from)?.len() == file.size {
                     copy(&from, &db.join(&file.name))?;
                 }
@@ -125,8 +125,8 @@ impl SnapshotStore {
     /// Makes a received snapshot one of this node's: verified and durable when this returns. Blocks.
     ///
     /// # Errors
-    /// [`SnapshotError::Damaged`] with the first file that is incomplete or differs; the others stay. When it cannot be made
-    /// durable nothing stays: what reads well after a failed sync may still not be on the disk.
+    /// [`SnapshotError::Damaged`] with the first file that is incomplete or differs; the others are kept. After a
+    /// failed sync nothing is kept, because data that reads back correctly may still not be on the disk.
     pub fn accept(&self, mut incoming: Incoming) -> Result<Arc<Snapshot>, SnapshotError> {
         if !incoming.verified {
             incoming.verify()?;
@@ -138,10 +138,10 @@ impl SnapshotStore {
         })
     }
 
-    /// Removes what was received of a snapshot, if it is useless by its metadata. Blocks.
+    /// Removes the partial snapshot if `is_useless` holds for its metadata. Blocks.
     pub fn forget_incoming(&self, is_useless: impl FnOnce(&Bytes) -> bool) {
         let path = self.root.join(INCOMING);
-        // Without a manifest that reads nothing can be gone on with.
+        // A transfer cannot resume without a readable manifest.
         let manifest =
             fs::read(path.join(MANIFEST)).ok().and_then(|found| SnapshotManifest::decode(&found.into()).ok());
         let useless = manifest.is_none_or(|manifest| is_useless(&manifest.meta.into()));

@@ -1,4 +1,4 @@
-//! Snapshots made, sent, received and installed; and that no damaged byte of one is ever used.
+//! Building, receiving and installing snapshots. No damaged byte is ever used.
 
 use std::fs;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ fn describe(view: &StateView<'_>) -> Result<Bytes, super::StorageError> {
     Ok(view.get(b"value")?.unwrap_or_default().into())
 }
 
-/// Brings all files over.
+/// Copies all files, as a transfer does.
 pub(super) fn send(snapshot: &Snapshot, incoming: &Incoming) {
     fs::create_dir(incoming.files_dir()).unwrap();
     for file in incoming.files() {

@@ -1,4 +1,4 @@
-//! Snapshots that come in parts: what is kept, what is not, and that nothing wrong is ever used.
+//! Interrupted snapshot transfers: they resume, and never use wrong data.
 
 use std::fs;
 
@@ -85,7 +85,7 @@ fn nothing_stays_of_a_snapshot_that_could_not_be_made_durable() {
     let sent = leader.build();
     let incoming = follower.store.receive(sent.manifest().clone()).unwrap();
     send(&sent, &incoming);
-    // The place that it is to get is taken.
+    // Its final name is already in use.
     let taken = follower.data.snapshots_dir().join(durable::numbered(1)).join("x");
     fs::create_dir_all(&taken).unwrap();
     assert!(follower.store.accept(incoming).is_err());
