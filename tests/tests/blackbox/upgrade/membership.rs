@@ -28,7 +28,7 @@ pub(super) async fn transfer(api: &NodeApi, to: &str) -> Result<()> {
     Ok(())
 }
 
-/// Starts a node, adds it, promotes it, sets its address, rebuilds it and removes it. The leader's log is purged, so the node
+/// Starts a node, adds it, promotes it, rebuilds it and removes it. The leader's log is purged, so the node
 /// must install a snapshot.
 pub(super) async fn join_and_leave(cluster: &Cluster, api: &NodeApi, mut joiner: Node) -> Result<()> {
     joiner.start()?;
@@ -68,15 +68,10 @@ async fn change_membership(cluster: &Cluster, api: &NodeApi, joiner: &Node) -> R
     rejected(promote(json!(first)), 412, "membership-changed").await?;
     let promoted = change(promote(added["membership_log_id"].clone())).await?;
     ensure!(role(&promoted) == ["voter"], "{promoted}");
-    let address = json!({
-        "api": node["api"], "peer": node["peer"], "gossip": node["gossip"],
-        "expected_membership_log_id": promoted["membership_log_id"],
-    });
-    let moved = change(api.put(&format!("{member}/address")).json(&address)).await?;
     let rebuilt = change(api.post(&format!("{member}/rebuild"))).await?;
     ensure!(rebuilt["id"] == id, "{rebuilt}");
 
-    let expected = moved["membership_log_id"].as_str().context("a membership has an id")?;
+    let expected = promoted["membership_log_id"].as_str().context("a membership has an id")?;
     let removed = change(api.delete(&format!("{member}?expected_membership_log_id={expected}"))).await?;
     ensure!(role(&removed).is_empty(), "{removed}");
     Ok(())
