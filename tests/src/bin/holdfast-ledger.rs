@@ -9,12 +9,12 @@ use anyhow::{Context as _, Result};
 use holdfast_tests::harness::openapi;
 
 fn main() -> Result<ExitCode> {
-    let directory = std::env::args_os().nth(1).context("say where the ledger is")?;
+    let directory = std::env::args_os().nth(1).context("missing argument: the coverage directory")?;
     let (count, wrong) = openapi::report(Path::new(&directory))?;
     let mut out = std::io::stdout().lock();
     for line in &wrong {
         writeln!(out, "{line}")?;
     }
-    writeln!(out, "the ledger: {count} answers are described; {} are wrong", wrong.len())?;
+    writeln!(out, "OpenAPI coverage: {count} documented responses; {} problems", wrong.len())?;
     Ok(if wrong.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -19,7 +19,7 @@ impl Binary {
     pub fn locate() -> Result<Self> {
         if let Some(path) = std::env::var_os(BINARY_ENV) {
             return Self::at(PathBuf::from(path))
-                .with_context(|| format!("take the binary that {BINARY_ENV} names"));
+                .with_context(|| format!("use the binary named by {BINARY_ENV}"));
         }
         let test = std::env::current_exe().context("find the running test")?;
         Self::beside(&test)

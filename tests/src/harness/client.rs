@@ -21,7 +21,7 @@ const NAMESPACE_URL: &str = "/v1/namespaces/default";
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// A 2xx without what the call must be answered with.
-    #[error("{call:?} was answered {status}, which is not understood: {body}")]
+    #[error("{call:?} returned an invalid {status} response: {body}")]
     InvalidResponse {
         /// The call.
         call: Box<Call>,

@@ -204,14 +204,15 @@ impl Cluster {
     async fn wait_responding(&mut self, index: usize) -> Result<bool> {
         let (node, http) = (&mut self.nodes[index], &self.http);
         let url = node.api_url();
-        let responding = poll("an answer or an end", SETTLE_TIMEOUT, async || match node.is_running() {
-            Ok(false) => Polled::Ready(false),
-            Ok(true) => match status_at(http, &url).await {
-                Ok(_) => Polled::Ready(true),
+        let responding =
+            poll("the node to respond or exit", SETTLE_TIMEOUT, async || match node.is_running() {
+                Ok(false) => Polled::Ready(false),
+                Ok(true) => match status_at(http, &url).await {
+                    Ok(_) => Polled::Ready(true),
+                    Err(error) => Polled::NotYet(format!("{error:#}")),
+                },
                 Err(error) => Polled::NotYet(format!("{error:#}")),
-            },
-            Err(error) => Polled::NotYet(format!("{error:#}")),
-        });
+            });
         responding.await.with_context(|| self.nodes[index].describe())
     }
 
@@ -221,7 +222,7 @@ impl Cluster {
         let bootstrap = json!({ "node_id": first.this.id });
         let (status, body) = self.post(0, "/v1/cluster/bootstrap", &bootstrap).await?;
         if !status.is_success() {
-            bail!("bootstrap answered {status}: {body}");
+            bail!("bootstrap returned {status}: {body}");
         }
         self.wait_node_serving(0).await
     }
@@ -263,7 +264,7 @@ impl Cluster {
                 if response.is_success() {
                     Ok(false)
                 } else {
-                    Err(anyhow!("{path} answered {response}: {body}"))
+                    Err(anyhow!("{path} returned {response}: {body}"))
                 }
             };
             match step.await {
@@ -452,6 +453,6 @@ impl Cluster {
 async fn status_at(http: &reqwest::Client, api_url: &str) -> Result<ClusterStatus> {
     let url = format!("{api_url}/v1/cluster");
     let response = send(http.get(&url)).await.with_context(|| format!("get {url}"))?;
-    let text = || format!("{url} answered {}: {}", response.status, response.text());
+    let text = || format!("{url} returned {}: {}", response.status, response.text());
     serde_json::from_slice(&response.body).with_context(text)
 }

@@ -43,7 +43,7 @@ pub struct EventStream {
 impl SentEvent {
     /// Its data as a type of the API.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
-        serde_json::from_str(&self.data).with_context(|| format!("{self:?} is not what its kind says"))
+        serde_json::from_str(&self.data).with_context(|| format!("{self:?} does not match its event type"))
     }
 
     /// The event in the lines between two empty ones; none when they only have comments and settings.
@@ -83,13 +83,13 @@ impl EventStream {
         let (sent, response) = send_only(request).await.with_context(|| format!("get {url}"))?;
         let (status, headers) = (response.status(), response.headers().clone());
         if status != StatusCode::OK {
-            let body = response.bytes().await.with_context(|| format!("{url} answered {status}"))?;
+            let body = response.bytes().await.with_context(|| format!("{url} returned {status}"))?;
             sent.validate_response(status, &headers, Some(&body));
             return Ok(Err(RejectedStream { status, problem: serde_json::from_slice(&body)? }));
         }
         sent.validate_response(status, &headers, None);
         let content_type = response.headers().get("content-type").map(|value| value.as_bytes().to_vec());
-        ensure!(content_type.as_deref() == Some(b"text/event-stream"), "{url} answered {content_type:?}");
+        ensure!(content_type.as_deref() == Some(b"text/event-stream"), "{url} returned {content_type:?}");
         Ok(Ok(Self { response, target: sent.target, text: Vec::new(), searched: 0 }))
     }
 

@@ -102,7 +102,7 @@ impl LoopDisk {
 
     /// Bytes that are free.
     pub fn free_bytes(&self) -> Result<u64> {
-        let found = rustix::fs::statvfs(&self.dir).context("look at the disk")?;
+        let found = rustix::fs::statvfs(&self.dir).context("stat the file system")?;
         Ok(found.f_bavail * found.f_frsize)
     }
 

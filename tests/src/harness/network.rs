@@ -91,7 +91,7 @@ impl NetNamespace {
         let output = child.wait_with_output().with_context(|| format!("wait for {program}"))?;
         let message = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{program}: {}: {}\n{script}", output.status, message.trim());
-        written.with_context(|| format!("tell {program} what to do"))
+        written.with_context(|| format!("write to the input of {program}"))
     }
 }
 
@@ -167,7 +167,7 @@ impl Network {
     pub fn new(nodes: usize) -> Result<Self> {
         let numbers = (1..TEST_HOST).take(nodes);
         let hosts = numbers.map(Host::new).collect::<Result<Vec<_>>>()?;
-        ensure!(hosts.len() == nodes, "a network has no room for {nodes} nodes");
+        ensure!(hosts.len() == nodes, "a network cannot hold {nodes} nodes");
         let network = Self { switch: NetNamespace::new()?, test: Host::new(TEST_HOST)?, hosts };
         let mut wiring = "link add switch type bridge\nlink set switch up\n".to_owned();
         for (port, host) in network.all().enumerate() {

@@ -102,12 +102,12 @@ impl Node {
         command.args(["--gossip-addr", &self.addresses.gossip.to_string()]);
         command.args(["--ops-addr", &self.addresses.ops.to_string()]);
         command.args(["--log-format", "json"]);
-        let says = |flag: &str| self.options.args.iter().any(|arg| arg == flag);
-        if !says(DISK_RESERVE[0]) {
+        let has_flag = |flag: &str| self.options.args.iter().any(|arg| arg == flag);
+        if !has_flag(DISK_RESERVE[0]) {
             command.args(DISK_RESERVE);
         }
         command.args(&self.options.args);
-        if !says("--advertise-host") {
+        if !has_flag("--advertise-host") {
             command.args(["--advertise-host", &self.addresses.api.ip().to_string()]);
         }
         command.envs(self.options.env.iter().map(|(key, value)| (key, value)));
@@ -173,7 +173,7 @@ impl Node {
     /// Whether the process runs; a paused one does.
     pub fn is_running(&mut self) -> Result<bool> {
         let Some(child) = &mut self.child else { return Ok(false) };
-        if child.try_wait().context("look after the process")?.is_none() {
+        if child.try_wait().context("check whether the process runs")?.is_none() {
             return Ok(true);
         }
         self.child = None;

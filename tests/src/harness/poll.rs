@@ -47,9 +47,9 @@ mod tests {
     #[tokio::test]
     async fn polling_ends_when_the_condition_holds() {
         let mut checks = 0;
-        let value = poll("three looks", Duration::from_secs(10), async || {
+        let value = poll("three checks", Duration::from_secs(10), async || {
             checks += 1;
-            if checks == 3 { Polled::Ready(checks) } else { Polled::NotYet(format!("look {checks}")) }
+            if checks == 3 { Polled::Ready(checks) } else { Polled::NotYet(format!("check {checks}")) }
         });
         assert_eq!(value.await.unwrap(), 3);
     }

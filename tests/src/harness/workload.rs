@@ -104,17 +104,17 @@ pub struct OperationCounts {
 impl OperationCounts {
     /// Counts a history.
     pub fn of(history: &History) -> Self {
-        let mut tally = Self { operations: history.operations.len(), ..Self::default() };
+        let mut counts = Self { operations: history.operations.len(), ..Self::default() };
         for op in &history.operations {
             match &op.outcome {
-                Outcome::Ok { answer: CallResult::Written { .. }, .. } => tally.writes += 1,
-                Outcome::Ok { answer: CallResult::Held { .. }, .. } => tally.grants += 1,
+                Outcome::Ok { answer: CallResult::Written { .. }, .. } => counts.writes += 1,
+                Outcome::Ok { answer: CallResult::Held { .. }, .. } => counts.grants += 1,
                 Outcome::Ok { .. } => {}
-                Outcome::Refused { .. } => tally.refused += 1,
-                Outcome::Unknown => tally.unknown += 1,
+                Outcome::Refused { .. } => counts.refused += 1,
+                Outcome::Unknown => counts.unknown += 1,
             }
         }
-        tally
+        counts
     }
 }
 

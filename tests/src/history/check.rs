@@ -119,7 +119,7 @@ pub fn check(recording: &Recording, budget: Budget) -> Report {
                 report.violations.push(Violation {
                     rule: Rule::Linearizable,
                     operations: window,
-                    why: format!("no order explains all answers on {}{blame}", object.object),
+                    why: format!("no order explains all results on {}{blame}", object.object),
                 });
             }
             Verdict::BudgetExhausted { steps } => {

@@ -115,7 +115,10 @@ impl<'h> ContractChecker<'h> {
                 violations.push(violation(
                     Rule::L2,
                     vec![highest.operation, hold.operation],
-                    format!("token {} was asked for after token {} was told", hold.token, highest.token),
+                    format!(
+                        "token {} was requested after token {} was acknowledged",
+                        hold.token, highest.token
+                    ),
                 ));
             }
         }
@@ -282,7 +285,7 @@ impl<'h> ContractChecker<'h> {
                 violations.push(violation(
                     Rule::L8,
                     vec![first, index],
-                    format!("claim {claim} was answered token {first_token} and token {token}"),
+                    format!("claim {claim} received token {first_token} and token {token}"),
                 ));
             }
             let released = self.history.operations.iter().position(|other| {
@@ -293,7 +296,7 @@ impl<'h> ContractChecker<'h> {
                 violations.push(violation(
                     Rule::L8,
                     vec![released, index],
-                    format!("claim {claim} was answered token {token} after it had been released"),
+                    format!("claim {claim} received token {token} after it had been released"),
                 ));
             }
         }

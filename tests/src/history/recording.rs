@@ -57,7 +57,7 @@ pub enum RecordingError {
         number: usize,
     },
     /// An answer is not one to its call.
-    #[error("line {number}: the answer is of another kind than the call")]
+    #[error("line {number}: the result does not match the call")]
     ResultMismatch {
         /// The line's number, from 1.
         number: usize,

@@ -125,7 +125,7 @@ fn backward_revisions(observations: &[RevisionObservation<'_>]) -> Vec<Violation
                 rule: Rule::Revisions,
                 operations: vec![highest.operation, observation.operation],
                 why: format!(
-                    "revision {} was made after revision {} had been answered",
+                    "revision {} was created after revision {} had been acknowledged",
                     observation.revision, highest.revision
                 ),
             });

@@ -75,7 +75,7 @@ async fn wait_out_of_service(cluster: &Cluster, node: usize) -> Result<()> {
         if reported == 0 { Polled::NotYet("it serves".to_owned()) } else { Polled::Ready(reported) }
     });
     let reported = left.await?;
-    ensure!(reported == 1, "it says so {reported} times");
+    ensure!(reported == 1, "the mismatch was logged {reported} times");
     Ok(())
 }
 
@@ -87,7 +87,7 @@ async fn check_out_of_service(cluster: &Cluster, node: usize) -> Result<()> {
     let ready = cluster.http().get(format!("{}/readyz", cluster.nodes()[node].ops_url())).send().await?;
     let (status, reasons) = (ready.status().as_u16(), ready.text().await?);
     ensure!(status == 503 && reasons.contains("differs from that of a quorum"), "{status}: {reasons}");
-    ensure!(0.5 < cluster.metric(node, "holdfast_state_differs").await?, "the metric does not tell");
+    ensure!(0.5 < cluster.metric(node, "holdfast_state_differs").await?, "holdfast_state_differs is not set");
     let view = send(cluster, node, &raw_request("GET", "/v1/cluster")).await?.expect(200).value();
     ensure!(view["phase"] == "synchronizing", "{view}");
     Ok(())
@@ -151,7 +151,7 @@ async fn lose_on_the_leader(cluster: &mut Cluster) -> Result<()> {
 
     // Its first answer after a restart: it has had no time to compare anything.
     cluster.node_mut(wrong).restart()?;
-    let back = poll("the node to answer", TIMEOUT, async || {
+    let back = poll("the node to respond", TIMEOUT, async || {
         match send(cluster, wrong, &raw_request("GET", "/v1/cluster")).await {
             Ok(_) => Polled::Ready(()),
             Err(error) => Polled::NotYet(format!("{error:#}")),
@@ -220,7 +220,7 @@ async fn lose_on_two_nodes(cluster: &Cluster) -> Result<()> {
     let txn = raw_request("POST", "/v1/namespaces/default/txn").json(&json!({ "success": [put(0), put(1)] }));
     send(cluster, 2, &txn).await?.expect(200);
     for node in 0..3 {
-        let alarmed = poll("the node to doubt all members", TIMEOUT, async || {
+        let alarmed = poll("the node to report a hash mismatch for all members", TIMEOUT, async || {
             let view = send(cluster, node, &raw_request("GET", "/v1/cluster"))
                 .await
                 .map(|response| response.value());
@@ -235,7 +235,7 @@ async fn lose_on_two_nodes(cluster: &Cluster) -> Result<()> {
         alarmed.await?;
     }
     for node in 0..3 {
-        ensure!(0.5 < cluster.metric(node, "holdfast_state_disputed").await?, "node {node} tells no alarm");
+        ensure!(0.5 < cluster.metric(node, "holdfast_state_disputed").await?, "node {node} raises no alarm");
         ensure!(cluster.metric(node, "holdfast_state_differs").await? < 0.5, "node {node} left service");
         send(cluster, node, &raw_request("PUT", config(&format!("after/{node}"))).body("x"))
             .await?

@@ -29,7 +29,7 @@ pub(crate) fn with_key(file: &Path) -> Result<NodeOptions> {
 async fn gossip_view(cluster: &Cluster, index: usize) -> Result<GossipView> {
     let url = format!("{}/v1/cluster/gossip", cluster.nodes()[index].api_url());
     let response = send(cluster.http().get(&url)).await.with_context(|| format!("get {url}"))?;
-    serde_json::from_slice(&response.body).with_context(|| format!("{url} answered {}", response.text()))
+    serde_json::from_slice(&response.body).with_context(|| format!("{url} returned {}", response.text()))
 }
 
 /// Waits until the node with this index knows exactly these nodes, and holds them for this.
@@ -39,7 +39,7 @@ async fn wait_gossip_status(
     expected: &[(&str, NodeStatus)],
 ) -> Result<GossipView> {
     let expected: BTreeMap<&str, NodeStatus> = expected.iter().copied().collect();
-    let what = format!("n{index} to hear that {expected:?}");
+    let what = format!("the gossip view of n{index} to be {expected:?}");
     poll(&what, TIMEOUT, async || match gossip_view(cluster, index).await {
         Ok(view) => {
             let seen = view.nodes.iter().map(|node| (node.name.as_str(), node.status));

@@ -41,7 +41,7 @@ async fn histories_under_kills_and_pauses_are_linearizable_and_keep_the_lock_con
     let run = run(&mut cluster, seed).await;
     let (history, nemesis) = run.map_err(|error| cluster.explain(error))?;
     let header = Header {
-        about: format!("three nodes, {} strikes", nemesis.injected().len()),
+        about: format!("three nodes, {} faults", nemesis.injected().len()),
         breaks: Vec::new(),
         seed: Some(seed),
     };
@@ -194,7 +194,7 @@ impl CountsByKind {
             ("refused tries", self.tries_refused, 100),
             ("releases", self.releases, 100),
             ("renewals", self.renewals, 200),
-            ("looks at locks", self.lock_reads, 20),
+            ("lock reads", self.lock_reads, 20),
             ("unknown outcomes", self.unknown, 1),
         ] {
             let min = usize::div_ceil(min * operations_min(), 10_000);

@@ -126,7 +126,7 @@ fn a_file_accepts_the_newest_token_and_rejects_older_ones() -> Result<()> {
     assert_eq!(write("42", "three")?, (Some(0), "three".to_owned()), "the same holder again");
     assert_eq!(write("", "none")?, (Some(2), "three".to_owned()), "no token at all");
     std::fs::write(file.with_extension("fence"), "damaged")?;
-    assert_eq!(write("99", "four")?, (Some(2), "three".to_owned()), "a mark that nobody can read");
+    assert_eq!(write("99", "four")?, (Some(2), "three".to_owned()), "an unreadable high-water mark");
     let mut left = std::fs::read_dir(scratch.path())?
         .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
         .collect::<Result<Vec<_>>>()?;

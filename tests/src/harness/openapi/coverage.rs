@@ -46,7 +46,7 @@ static LOG: LazyLock<Mutex<CoverageLog>> = LazyLock::new(|| {
     let file = std::env::var_os(DIRECTORY_ENV).map(|directory| {
         let path = Path::new(&directory).join(std::process::id().to_string());
         let file = OpenOptions::new().create(true).append(true).open(&path);
-        file.unwrap_or_else(|error| panic!("open the ledger {}: {error}", path.display()))
+        file.unwrap_or_else(|error| panic!("open the coverage log {}: {error}", path.display()))
     });
     Mutex::new(CoverageLog { file, lines: BTreeSet::new() })
 });
@@ -67,7 +67,7 @@ fn write(line: String) {
         return;
     }
     if let Some(file) = &mut log.file {
-        file.write_all(format!("{line}\n").as_bytes()).expect("the ledger takes a line");
+        file.write_all(format!("{line}\n").as_bytes()).expect("append to the coverage log");
     }
     log.lines.insert(line);
 }

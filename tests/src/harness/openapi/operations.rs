@@ -53,8 +53,8 @@ pub struct ResponseSpec {
 /// The description, read once.
 pub fn document() -> &'static OpenApiDocument {
     static DOCUMENT: LazyLock<OpenApiDocument> = LazyLock::new(|| {
-        let text = std::fs::read_to_string(in_checkout(PATH)).expect("the description is there");
-        let document: Value = serde_json::from_str(&text).expect("the description is JSON");
+        let text = std::fs::read_to_string(in_checkout(PATH)).expect("read the OpenAPI document");
+        let document: Value = serde_json::from_str(&text).expect("the OpenAPI document is JSON");
         OpenApiDocument::of(document)
     });
     &DOCUMENT

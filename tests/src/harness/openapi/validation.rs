@@ -54,8 +54,8 @@ pub fn validate_response(exchange: &Exchange<'_>) {
             let body = exchange.body.map(String::from_utf8_lossy).unwrap_or_default();
             let body: String = body.chars().take(600).collect();
             let Exchange { method, target, status, headers, .. } = exchange;
-            coverage::record_violation(&format!("{method} {target} answered {status}: {violation}"));
-            panic!("{method} {target} answered {status}: {violation}\n{headers:?}\n{body}");
+            coverage::record_violation(&format!("{method} {target} returned {status}: {violation}"));
+            panic!("{method} {target} returned {status}: {violation}\n{headers:?}\n{body}");
         }
     }
 }
@@ -109,7 +109,11 @@ fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<Cover
     let Some(response) = operation.responses.get(&exchange.status) else {
         // A node that loses its disk says so wherever it is, as the introduction of the description tells.
         let lost_its_disk = exchange.status == 504 && exchange.json()?["code"] == "outcome-unknown";
-        return if lost_its_disk { Ok(None) } else { Err("it never answers that".to_owned()) };
+        return if lost_its_disk {
+            Ok(None)
+        } else {
+            Err("this status is not documented for the route".to_owned())
+        };
     };
     check_headers(spec, exchange, response)?;
     if is_head {
@@ -173,7 +177,7 @@ fn check_body(
     let Some((media_type, schema)) = &response.content else {
         return match exchange.body {
             None | Some([]) => Ok(seen("")),
-            Some(_) => Err("it has no body by its description".to_owned()),
+            Some(_) => Err("the OpenAPI document specifies no body".to_owned()),
         };
     };
     let found = exchange.header("content-type").unwrap_or_default();

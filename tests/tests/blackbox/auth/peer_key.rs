@@ -68,7 +68,7 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
         Node::new(&Binary::locate()?, scratch.path(), "stranger", with_file("--peer-key-file", &late)?)?;
     outsider.start()?;
     let shell = Shell::at(&cluster.endpoints())?;
-    let added = poll("the stranger to be added", TIMEOUT, async || {
+    let added = poll("the node with the wrong key to be added", TIMEOUT, async || {
         match shell.text(&["cluster", "add", &outsider.api_url()]) {
             Ok(_) => Polled::Ready(()),
             Err(error) => Polled::NotYet(format!("{error:#}")),
@@ -92,7 +92,7 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
 
     // With the right key it needs no restart.
     std::fs::write(&late, NEW)?;
-    let joined = poll("the stranger to join", TIMEOUT, async || match view().await {
+    let joined = poll("the node with the corrected key to join", TIMEOUT, async || match view().await {
         Ok(reply) if reply.value()["phase"] == "serving" => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     });

@@ -82,7 +82,7 @@ async fn restore_replaces_data_only_with_force_and_keeps_a_copy() -> Result<()> 
     let forced = [&restore[..], &["--force"]].concat();
     check_contains(&shell.refusal(CONFLICT, &restore)?, "it contains the data of node ")?;
     check_contains(&shell.refusal(DATA_IN_USE, &forced)?, "in use")?;
-    ensure!(shell.text(&["config", "get", "app/color"])? == "green", "the node goes on");
+    ensure!(shell.text(&["config", "get", "app/color"])? == "green", "the running node was affected");
 
     cluster.node_mut(0).stop().await?;
     check_contains(&shell.refusal(CONFLICT, &restore)?, "--force")?;

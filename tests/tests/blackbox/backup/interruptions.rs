@@ -61,7 +61,7 @@ async fn killed_backup(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> R
     backup.wait()?;
     cluster.node_mut(0).resume()?;
     begun?;
-    ensure!(!Path::new(file).exists(), "a backup that was killed looks whole");
+    ensure!(!Path::new(file).exists(), "a killed backup left a file under its final name");
     let screen = shell.screen(&["backup", file])?;
     ensure!(screen.contains("] received: "), "no bar shows how far it is: {screen:?}");
     ensure!(!partial.exists(), "it is left");

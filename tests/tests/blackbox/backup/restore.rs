@@ -173,7 +173,7 @@ async fn check_data(restored: &RestoredCluster, source: &SourceHistory) -> Resul
                 && write.revision == item.mod_revision
                 && Some(write.value.as_bytes()) == item.value.as_deref()
         });
-        ensure!(written && item.mod_revision <= source.revision, "nobody wrote {item:?}");
+        ensure!(written && item.mod_revision <= source.revision, "no client wrote {item:?}");
     }
     for write in &source.before {
         let found = items.get(&write.key).map_or(0, |item| item.mod_revision);
@@ -182,7 +182,7 @@ async fn check_data(restored: &RestoredCluster, source: &SourceHistory) -> Resul
     let client = Client::new(restored.endpoints(0))?;
     let (key, item) = items.last_key_value().context("there are some")?;
     let history = client.config_history(NAMESPACE, key, &HistoryQuery::default()).await?.value;
-    ensure!(1 < history.versions.len(), "its past is gone: {history:?}");
+    ensure!(1 < history.versions.len(), "the key's history is gone: {history:?}");
     let then = ReadQuery { at_revision: Some(item.mod_revision), ..ReadQuery::default() };
     let value = client.get_config(NAMESPACE, key, &then).await?.value;
     ensure!(Some(&value.bytes[..]) == item.value.as_deref(), "{value:?}");
@@ -213,7 +213,7 @@ async fn check_sessions_ended(restored: &RestoredCluster, source: &SourceHistory
             Err(rejected) => {
                 ensure!(rejected.status.as_u16() == 410 && rejected.problem["code"] == code, "{rejected:?}");
             }
-            Ok(_) => bail!("{url} goes on after {event:?}"),
+            Ok(_) => bail!("{url} resumes after {event:?}"),
         }
     }
     Ok(())

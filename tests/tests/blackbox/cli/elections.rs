@@ -92,10 +92,10 @@ async fn an_election_watch_prints_each_leader_change_until_interrupted() -> Resu
     let mut running = ElectionWatchProcess(shell.command(&args).stdout(Stdio::piped()).spawn()?);
     let mut lines = BufReader::new(running.0.stdout.take().context("its output is piped")?).lines();
     let mut leader = || -> Result<Value> {
-        let line = lines.next().context("the watch goes on")??;
+        let line = lines.next().context("the watch ended")??;
         Ok(serde_json::from_str::<Value>(&line)?["leader"].take())
     };
-    ensure!(leader()? == Value::Null, "in the beginning nobody leads");
+    ensure!(leader()? == Value::Null, "there is no leader at the start");
     let token = campaign(&client, "alice.1", "alice").await?;
     ensure!(leader()?["fencing_token"].as_u64() == token, "alice leads");
     campaign(&client, "bob.1", "bob").await?;
@@ -105,7 +105,7 @@ async fn an_election_watch_prints_each_leader_change_until_interrupted() -> Resu
         "a candidate that waits is no change of leader, one that follows is"
     );
     client.delete_candidate("default", "scheduler", "bob.1").await?;
-    ensure!(leader()? == Value::Null, "in the end nobody leads");
+    ensure!(leader()? == Value::Null, "there is no leader at the end");
     kill_process(Pid::from_child(&running.0), Signal::INT)?;
     ensure!(running.0.wait()?.success());
     Ok(())

@@ -54,12 +54,12 @@ async fn votes_survive(cluster: &mut Cluster) -> RuleResult {
         cluster.node_mut(index).start()?;
         // Its very first answer counts: a term that goes back for a moment is a vote that is forgotten for a moment.
         let mut remembered = None;
-        let responded = poll("the node to answer", RESPONSE_TIMEOUT, async || {
+        let responded = poll("the node to respond", RESPONSE_TIMEOUT, async || {
             remembered = term(cluster, index).await.ok();
             if remembered.is_none() { Polled::NotYet(String::new()) } else { Polled::Ready(()) }
         });
         responded.await?;
-        let remembered = remembered.context("an answer")?;
+        let remembered = remembered.context("a response")?;
         if remembered < *promised {
             let name = cluster.nodes()[index].name();
             return Err(violation(format!("{name} was in term {promised} and woke up in term {remembered}")));
@@ -88,7 +88,7 @@ async fn one_holder_at_a_time(cluster: &mut Cluster) -> RuleResult {
     let stop = CancellationToken::new();
     let kill = async {
         let recorder = workload.recorder();
-        let begun = poll("the contest to begin", SETTLE_TIMEOUT, async || match recorder.informative() {
+        let begun = poll("the workload to start", SETTLE_TIMEOUT, async || match recorder.informative() {
             count if 60 < count => Polled::Ready(()),
             count => Polled::NotYet(format!("{count} operations")),
         });
@@ -139,7 +139,7 @@ async fn l2(cluster: &mut Cluster) -> RuleResult {
         for api in ContractApi::of_all(cluster)? {
             let seen = api.claim("l", &claim).await?;
             if seen.status == 404 || seen.text("state") != "held" || seen.token()? != token {
-                return Err(violation(format!("grant {token} was answered and then became {seen:?}")));
+                return Err(violation(format!("grant {token} was acknowledged and then became {seen:?}")));
             }
         }
         let api = ContractApi::of(cluster, 0)?;

@@ -67,10 +67,10 @@ async fn waiter_is_notified_of_session_end(apis: &[ContractApi]) -> RuleResult {
     apis[2].join_queue("l", "behind", "behind").await?;
     let ended = Instant::now();
     apis[2].end_session("leaver").await?;
-    let told = wait.await.context("the wait panicked")??;
-    if told.status != 410 || NOTIFY_TIMEOUT < ended.elapsed() {
+    let ended_wait = wait.await.context("the wait panicked")??;
+    if ended_wait.status != 410 || NOTIFY_TIMEOUT < ended.elapsed() {
         return Err(violation(format!(
-            "a waiter without a session was told {told:?} after {:?}",
+            "a waiter without a session received {ended_wait:?} after {:?}",
             ended.elapsed()
         )));
     }

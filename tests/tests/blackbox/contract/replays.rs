@@ -39,7 +39,7 @@ async fn claims_replay(apis: &[ContractApi]) -> RuleResult {
     for api in apis {
         let again = api.try_lock("l", "c", "owner").await?;
         if again.status != 200 || again.token()? != first.token()? {
-            return Err(violation(format!("a claim answered {first:?} replays as {again:?}")));
+            return Err(violation(format!("a claim that returned {first:?} replays as {again:?}")));
         }
     }
     apis[1].release("l", "c").await?;
@@ -59,21 +59,22 @@ async fn keyed_writes_replay(apis: &[ContractApi]) -> RuleResult {
     let first = apis[0].put_config("k", "one", &KEYED_PUT).await?.expect(201)?;
     let [put, rejected] = [("idempotency-key", "put-2"), ("idempotency-key", "put-3")];
     let second = apis[0].put_config("k", "two", &[put]).await?.expect(200)?;
-    let refusal = apis[0].put_config("k", "three", &[rejected, ("if-none-match", "*")]).await?.expect(412)?;
+    let rejection =
+        apis[0].put_config("k", "three", &[rejected, ("if-none-match", "*")]).await?.expect(412)?;
     for api in apis {
         same_response(&first, &api.put_config("k", "one", &KEYED_PUT).await?)?;
         same_response(&second, &api.put_config("k", "two", &[put]).await?)?;
     }
     let other = apis[1].put_config("k", "another value", &KEYED_PUT).await?;
     if other.status != 422 {
-        return Err(violation(format!("another request under a used key was answered {other:?}")));
+        return Err(violation(format!("another request under a used key returned {other:?}")));
     }
     let delete = [("idempotency-key", "delete-1"), ("if-match", &*format!("\"{}\"", etag(&second)?))];
     let deleted = apis[2].delete_config("k", &delete).await?.expect(204)?;
     for api in apis {
         same_response(&deleted, &api.delete_config("k", &delete).await?)?;
         // The key is absent by now, so evaluating the refused write again would write it.
-        same_response(&refusal, &api.put_config("k", "three", &[rejected, ("if-none-match", "*")]).await?)?;
+        same_response(&rejection, &api.put_config("k", "three", &[rejected, ("if-none-match", "*")]).await?)?;
         api.config("k").await?.expect(404)?;
     }
     Ok(())
@@ -145,7 +146,7 @@ async fn l10(cluster: &mut Cluster) -> RuleResult {
         } else if raced.status == 412 && raced.code() == "stale-token" {
             rejected += 1;
         } else {
-            return Err(vacuous(format!("a guarded write was answered {raced:?}")));
+            return Err(vacuous(format!("a guarded write returned {raced:?}")));
         }
         let late = apis[1].put_config("k", "late", &[("holdfast-guard", guard.as_str())]).await?;
         if late.status != 412 {

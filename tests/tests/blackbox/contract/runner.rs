@@ -13,7 +13,7 @@ pub(super) enum RuleFailure {
     #[error("the rule is broken: {0}")]
     Violation(String),
     /// The trial itself could not be carried out, or would have proved nothing.
-    #[error("the trial failed: {0:#}")]
+    #[error("the check was inconclusive: {0:#}")]
     Inconclusive(#[from] anyhow::Error),
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn caught(bug: &str, rule: impl AsyncFnOnce(&mut Cluster) -> Ru
     match rule(&mut cluster).await {
         Err(RuleFailure::Violation(_)) => Ok(()),
         Err(RuleFailure::Inconclusive(error)) => {
-            Err(cluster.explain(error.context(format!("{bug} was not judged"))))
+            Err(cluster.explain(error.context(format!("the run with {bug} was inconclusive"))))
         }
         Ok(()) => bail!("{bug} was not noticed"),
     }

@@ -47,12 +47,14 @@ async fn l3(cluster: &mut Cluster) -> RuleResult {
     for (api, session) in apis.iter().zip(["ended", "expired"]) {
         let response = api.try_lock("free", session, session).await?;
         if response.status != 410 || response.code() != "session-expired" {
-            return Err(violation(format!("session {session} is over and was answered {response:?}")));
+            return Err(violation(format!(
+                "session {session} has ended, but the claim returned {response:?}"
+            )));
         }
     }
     let unseen = apis[0].try_lock("free", "unseen", "unseen").await?;
     if unseen.status != 404 {
-        return Err(violation(format!("a session that never was was answered {unseen:?}")));
+        return Err(violation(format!("a claim of an unknown session returned {unseen:?}")));
     }
     apis[0].release("busy", "kept").await?;
     for lock in ["busy", "free"] {
@@ -94,7 +96,7 @@ async fn l4(cluster: &mut Cluster) -> RuleResult {
             return Ok(());
         }
     }
-    Err(vacuous(format!("keepalives got a definite answer in only {conclusive} rounds")))
+    Err(vacuous(format!("keepalives got a definite response in only {conclusive} rounds")))
 }
 
 /// Without any harm: keepalives carry a session far beyond its TTL, and it ends no earlier than one TTL after the last.
@@ -107,7 +109,7 @@ async fn lives_its_ttl(cluster: &Cluster) -> RuleResult {
         renewed = Instant::now();
         let response = api.keepalive("plain").await?;
         if response.status != 200 {
-            return Err(violation(format!("a session renewed in time was answered {response:?}")));
+            return Err(violation(format!("a timely keepalive returned {response:?}")));
         }
     }
     stays_for_its_ttl(&api, "plain", renewed, SHORT_TTL_MS).await
@@ -235,7 +237,7 @@ async fn l5(cluster: &mut Cluster) -> RuleResult {
         match response.status {
             200 => living.push((ttl_ms, renewed)),
             410 => regranted_after_the_end(&api, &session(ttl_ms), &response).await?,
-            _ => return Err(vacuous(format!("a keepalive was answered {response:?}"))),
+            _ => return Err(vacuous(format!("a keepalive returned {response:?}"))),
         }
     }
     if living.is_empty() {

@@ -74,7 +74,7 @@ async fn isolate(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
         ensure!(problem["code"] == "no-leader", "{problem}");
         ensure!(problem["request_id"].as_str() == stream.header("Request-Id"), "{problem}");
         problem["resume"].as_str().context("no resume position")?.clone_into(&mut resume);
-        ensure!(stream.next().await?.is_none(), "the stream goes on");
+        ensure!(stream.next().await?.is_none(), "the stream stays open");
     }
     ensure!(last_response(named, 504, "outcome-unknown").await?["replayable"] == true);
     ensure!(last_response(anonymous, 504, "outcome-unknown").await?["replayable"] == false);

@@ -28,7 +28,7 @@ async fn a_power_cut_detects_an_acknowledgement_before_the_fsync() -> Result<()>
             return Ok(());
         }
     }
-    bail!("{CUTS} power cuts lost nothing that was answered too early")
+    bail!("{CUTS} power cuts lost no write that was acknowledged before its fsync")
 }
 
 /// Cuts the power of all nodes right after a write was acknowledged, and says whether it is gone.
@@ -37,13 +37,13 @@ async fn loses_a_write(cluster: &mut Cluster, number: usize) -> Result<bool> {
     let url = format!("{}/v1/namespaces/default/config/early-{number}", cluster.nodes()[leader].api_url());
     tokio::time::sleep(QUIET).await;
     let written = send(cluster.http().put(&url).header("Content-Type", "text/plain").body("x")).await?;
-    ensure!(written.status.is_success(), "a write was answered {}: {}", written.status, written.text());
+    ensure!(written.status.is_success(), "a write returned {}: {}", written.status, written.text());
     cluster.cut_power(&[0, 1, 2])?;
     cluster.wait_serving().await?;
     let read = send(cluster.http().get(&url)).await?;
     ensure!(
         read.status.is_success() || read.status == StatusCode::NOT_FOUND,
-        "a read was answered {}: {}",
+        "a read returned {}: {}",
         read.status,
         read.text()
     );

@@ -47,7 +47,7 @@ async fn fail_disk(cluster: &mut Cluster, leads: bool) -> Result<()> {
     let ended = cluster.node_mut(failing).wait_exit(END_TIMEOUT).await?;
     ensure!(ended.code() == Some(STORAGE_FAILED), "the node ended with {ended}");
     let exit_line = "\"ending\":\"storage-failed\"";
-    ensure!(cluster.nodes()[failing].log_tail().contains(exit_line), "the node does not say why it ended");
+    ensure!(cluster.nodes()[failing].log_tail().contains(exit_line), "the node did not log its exit reason");
 
     cluster.nodes()[failing].disk()?.restore_power()?;
     cluster.node_mut(failing).start()?;

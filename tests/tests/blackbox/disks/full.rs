@@ -66,7 +66,7 @@ async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {
     let values = write_until_full(&client).await?;
     for node in cluster.nodes() {
         let reserved =
-            std::fs::metadata(node.data_dir().join("reserve")).context("look at the reserve")?.len();
+            std::fs::metadata(node.data_dir().join("reserve")).context("stat the reserve file")?.len();
         node.disk()?.fill("filler", OWN_BYTES_MIN.saturating_sub(reserved))?;
     }
     check_allowed_operations(&client, values[0]).await?;
@@ -82,7 +82,7 @@ async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {
         node.disk()?.remove_file("filler")?;
     }
     let begun = Instant::now();
-    poll("data to be taken again", TIMEOUT, async || match is_write_rejected(&client).await {
+    poll("writes to be accepted again", TIMEOUT, async || match is_write_rejected(&client).await {
         Ok(false) => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     })
@@ -90,7 +90,7 @@ async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
-        "full disks: {} values of {VALUE_BYTES} bytes acknowledged, 0 lost; data taken again {} ms after there was room",
+        "full disks: {} values of {VALUE_BYTES} bytes acknowledged, 0 lost; writes accepted again {} ms after space was freed",
         values.len(),
         begun.elapsed().as_millis(),
     )?;
@@ -99,10 +99,10 @@ async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {
 
 async fn acquire(client: &Client, lock: &str) -> Result<u64> {
     let request = ClaimRequest { session: Some(SESSION.to_owned()), ..ClaimRequest::default() };
-    match client.put_claim(NAMESPACE, lock, "mine", &request).await.context("take a lock")?.value {
+    match client.put_claim(NAMESPACE, lock, "mine", &request).await.context("acquire a lock")?.value {
         ClaimView::Held(held) => Ok(held.fencing_token),
         other @ (ClaimView::Queued(_) | ClaimView::Released(_) | ClaimView::Lost(_)) => {
-            bail!("a free lock was answered {other:?}")
+            bail!("a claim of a free lock returned {other:?}")
         }
     }
 }
@@ -175,7 +175,7 @@ async fn check_allowed_operations(client: &Client, number: u64) -> Result<()> {
         }
     });
     compacted.await?;
-    ensure!(is_write_rejected(client).await?, "data is taken on full disks");
+    ensure!(is_write_rejected(client).await?, "writes are accepted on full disks");
     Ok(())
 }
 

@@ -77,7 +77,7 @@ impl AckLog {
     pub(super) fn came_through_all_nodes(&self, nodes: usize) -> Result<()> {
         let share = self.writes.len() / nodes / 3;
         let fair = self.received_by.values().filter(|taken| share <= **taken).count();
-        ensure!(fair == nodes, "requests were taken by {:?}", self.received_by);
+        ensure!(fair == nodes, "requests were received by {:?}", self.received_by);
         Ok(())
     }
 

@@ -40,7 +40,7 @@ async fn stop_leaders(cluster: &mut Cluster) -> Result<()> {
         ensure!(status.code() == Some(0), "run {run}: the leader ended with {status}");
         ensure!(took < STOP_MAX, "run {run}: the leader took {took:?} to end");
         longest = longest.max(took);
-        ensure!(before.writes < load.done().writes, "run {run}: nobody wrote while the leader stopped");
+        ensure!(before.writes < load.done().writes, "run {run}: no write succeeded while the leader stopped");
         let successor = cluster.wait_leader().await?;
         ensure!(successor != leader, "run {run}: node {leader} still leads");
         wait_all_writers(&load).await?;
@@ -51,7 +51,7 @@ async fn stop_leaders(cluster: &mut Cluster) -> Result<()> {
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
-        "hand-over: {runs} leaders stopped under {} writers, {} writes acknowledged, {} errors, {} ms to stop at worst",
+        "leader transfer: {runs} leaders stopped under {} writers, {} writes acknowledged, {} errors, {} ms to stop at worst",
         LOAD.writers,
         acks.writes.len(),
         acks.errors.len(),

@@ -259,7 +259,7 @@ impl LoadWorker {
         match response {
             Ok(response) => {
                 let ClaimView::Held(view) = response.value else {
-                    bail!("claim {claim} on {lock} was answered {:?}", response.value)
+                    bail!("claim {claim} on {lock} returned {:?}", response.value)
                 };
                 held = Some(view.fencing_token);
             }

@@ -31,7 +31,7 @@ async fn log_lines_that_cannot_be_written_are_counted() -> Result<()> {
         }
     })
     .await?;
-    ensure!(cluster.node_mut(0).stop().await?.success(), "the node did not stop in order");
+    ensure!(cluster.node_mut(0).stop().await?.success(), "the node did not shut down cleanly");
     Ok(())
 }
 
@@ -46,7 +46,7 @@ async fn a_node_serves_and_exits_although_its_output_is_never_read() -> Result<(
     ensure!(full.is_some_and(|error| error.kind() == ErrorKind::WouldBlock), "the pipe is not full");
 
     let mut cluster = serve_into(&scratch, &format!("'{}'", path.display())).await?;
-    ensure!(cluster.node_mut(0).stop().await?.success(), "the node did not stop in order");
+    ensure!(cluster.node_mut(0).stop().await?.success(), "the node did not shut down cleanly");
     std::fs::remove_file(cluster.nodes()[0].data_dir().join("identity"))?;
     cluster.node_mut(0).start()?;
     let status = cluster.node_mut(0).wait_exit(TIMEOUT).await?;
@@ -60,7 +60,7 @@ async fn a_panic_in_a_background_task_ends_the_node_with_its_reason() -> Result<
     let options = NodeOptions { args, env: Vec::new() };
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 1, &options).await?;
     let node = cluster.node_mut(0);
-    ensure!(node.stop().await?.success(), "the node did not stop in order");
+    ensure!(node.stop().await?.success(), "the node did not shut down cleanly");
     ensure!(node.log_tail().contains("stopped"), "the last line is missing: {}", node.describe());
 
     node.set_env("HOLDFAST_SEEDED_BUG", "task-panics");

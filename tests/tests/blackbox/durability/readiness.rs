@@ -34,7 +34,7 @@ async fn probe(cluster: &Cluster, index: usize) -> Result<ProbeResults> {
 
 /// Waits until `/readyz` answers `wanted`; `/livez` must answer 200 at every look. What readiness said.
 async fn wait_ready(cluster: &Cluster, index: usize, wanted: StatusCode) -> Result<String> {
-    let what = format!("/readyz of node {index} to answer {wanted}");
+    let what = format!("/readyz of node {index} to return {wanted}");
     poll(&what, PROBE_TIMEOUT, async || match probe(cluster, index).await {
         Ok(probes) if probes.live != StatusCode::OK => Polled::Ready(Err(probes)),
         Ok(probes) if probes.ready == wanted => Polled::Ready(Ok(probes.reasons)),
@@ -144,7 +144,7 @@ async fn pause_leader(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(leader).pause()?;
     let other = (leader + 1) % 3;
     serves(cluster, other, "while the leader is paused").await?;
-    ensure!(term < cluster.status(other).await?.term, "nobody took over");
+    ensure!(term < cluster.status(other).await?.term, "no new leader was elected");
     cluster.node_mut(leader).resume()?;
     // The first answer after the pause must not be from before it.
     let client = Client::builder([cluster.nodes()[leader].api_url()]).deadline(WRITE_TIMEOUT).build()?;

@@ -312,7 +312,7 @@ async fn wait_stage(cluster: &Cluster, joining: usize, wanted: JoinStage) -> Res
 /// Waits until the transfer goes on where the killed node had it, unless somebody else leads and sends another snapshot.
 async fn wait_resumed(cluster: &Cluster, joining: usize) -> Result<()> {
     let term = cluster.status(cluster.wait_leader().await?).await?.term;
-    poll("the transfer to go on", STEP_TIMEOUT, async || {
+    poll("the transfer to resume", STEP_TIMEOUT, async || {
         let resumed = cluster.metric(joining, "holdfast_raft_snapshots_resumed").await;
         if resumed.as_ref().is_ok_and(|resumed| 0.5 < *resumed) {
             return Polled::Ready(());

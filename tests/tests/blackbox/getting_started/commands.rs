@@ -86,7 +86,7 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
     let output = shell.0.run(&["cluster", "add", "--wait", bare])?;
     let (text, progress) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
     ensure!(output.status.success() && text == format!("n2 ({n2}) is a voter\n"), "{text}{progress}");
-    ensure!(progress.contains("n2: "), "the progress is told: {progress}");
+    ensure!(progress.contains("n2: "), "no progress was printed: {progress}");
     // On a terminal the same words change in one line, which is gone at the end.
     let screen = shell.0.screen(&["cluster", "add", "--wait", &endpoints[3]])?;
     ensure!(screen.contains("n3: ") && screen.ends_with(&format!("n3 ({n3}) is a voter\n")), "{screen:?}");

@@ -163,7 +163,7 @@ pub(super) fn run_tour(lines: &[String], stored_before: bool) -> Result<u64> {
     ensure!(status == 409, "{take_again}: {status} {body}");
     let problem: Value = serde_json::from_str(&body)?;
     ensure!(problem["code"] == "lock-held", "{body}");
-    ensure!(problem["holders"][0]["fencing_token"] == token, "the refusal names another holder: {body}");
+    ensure!(problem["holders"][0]["fencing_token"] == token, "the error names another holder: {body}");
 
     let (body, status) = paste(write)?;
     ensure!(status == if stored_before { 200 } else { 201 }, "{write}: {status} {body}");

@@ -65,7 +65,6 @@ async fn a_node_without_a_key_on_a_public_address_warns_once_and_disables_gossip
     // On loopback, before it moved, it had nothing to say.
     let warnings = std::fs::read_to_string(node.log())?.matches("gossip is disabled").count();
     ensure!(warnings == 1, "{warnings} warnings of {}", node.describe());
-    UdpSocket::bind(node.addresses().gossip)
-        .context("take the port of gossip, which the node leaves alone")?;
+    UdpSocket::bind(node.addresses().gossip).context("bind the gossip port, which the node must not use")?;
     Ok(())
 }

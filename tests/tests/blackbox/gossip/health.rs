@@ -34,7 +34,7 @@ async fn lose_one(cluster: &mut Cluster) -> Result<()> {
         wait_gossip_status(cluster, index, &all).await?;
     }
     let leader = cluster.wait_leader().await?;
-    let led = poll("all to hear who leads", TIMEOUT, async || {
+    let led = poll("all gossip views to show the leader", TIMEOUT, async || {
         for index in 0..3 {
             let view = gossip_view(cluster, index).await;
             let leads = view.as_ref().is_ok_and(|view| {

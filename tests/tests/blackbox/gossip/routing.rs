@@ -29,7 +29,7 @@ async fn cut_off(cluster: &Cluster, far: usize) -> Result<()> {
     wait_gossip_status(cluster, far, &[("n0", Alive), ("n1", Alive)]).await?;
 
     drop(relay);
-    let alone = poll("the node to hear no leader", TIMEOUT, async || match cluster.status(far).await {
+    let alone = poll("the node to lose its leader", TIMEOUT, async || match cluster.status(far).await {
         Ok(status) if status.leader.is_none() => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     });

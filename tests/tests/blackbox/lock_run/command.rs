@@ -70,7 +70,7 @@ async fn the_environment_has_the_lock_and_its_fencing_token() -> Result<()> {
         match client.get_lock("default", "jobs/nightly", &ReadQuery::default()).await {
             Ok(view) => match view.value.holders.into_iter().next() {
                 Some(holder) => Polled::Ready(holder),
-                None => Polled::NotYet("nobody holds it".to_owned()),
+                None => Polled::NotYet("no holder".to_owned()),
             },
             Err(error) => Polled::NotYet(error.to_string()),
         }

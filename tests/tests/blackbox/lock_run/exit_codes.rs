@@ -96,10 +96,10 @@ async fn a_force_released_lock_is_121_and_the_command_is_dead() -> Result<()> {
 
 #[tokio::test]
 async fn an_unavailable_cluster_is_122() -> Result<()> {
-    let nobody = PortReservation::take(1)?.release()?;
+    let closed = PortReservation::take(1)?.release()?;
     let waiting = Cluster::launch(1, &NodeOptions::default()).await?;
     let unreachable =
-        LockRunCli::with_endpoints(&nobody.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+        LockRunCli::with_endpoints(&closed.iter().map(ToString::to_string).collect::<Vec<_>>())?;
     let leaderless = LockRunCli::with_endpoints(&waiting.endpoints())?;
     let (unreachable, leaderless) = tokio::join!(
         unreachable.output(["any", "--", "echo", "ran"]),

@@ -215,7 +215,7 @@ async fn the_command_is_dead_before_the_next_grant_when_the_network_is_partition
         let violations = find_violations(&cluster, &mut cases).await?;
         ensure!(violations.is_empty(), "round {round}: alive after the next grant: {violations:?}");
         for case in &mut cases {
-            ensure!(case.run.exit_code().await? == 121, "the run does not say that it lost the lock");
+            ensure!(case.run.exit_code().await? == 121, "lock run did not report the lost lock");
         }
     }
     Ok(())

@@ -43,7 +43,7 @@ impl MembershipAdmin {
         let url = format!("{}/v1/cluster", self.endpoints[index]);
         let get_view = self.http.get(&url).timeout(STATUS_TIMEOUT);
         let response = send(get_view).await.with_context(|| format!("get {url}"))?;
-        serde_json::from_slice(&response.body).with_context(|| format!("{url} answered {}", response.text()))
+        serde_json::from_slice(&response.body).with_context(|| format!("{url} returned {}", response.text()))
     }
 
     /// The leader's index and view: that of the highest term, if several say that they lead.
@@ -58,7 +58,7 @@ impl MembershipAdmin {
                 leader = Some((index, view));
             }
         }
-        leader.context("nobody leads")
+        leader.context("no leader")
     }
 
     /// Sends a request that changes the cluster to the node with this index.
@@ -74,7 +74,7 @@ impl MembershipAdmin {
     /// Makes the node with this index what it is to be, whatever gets lost on the way.
     pub(super) async fn make(&self, index: usize, goal: TargetRole) -> Result<()> {
         // Its id is read once: a node that is wiped meanwhile is another one.
-        let own = poll("the node to say who it is", STEP_TIMEOUT, async || match self.view(index).await {
+        let own = poll("the node to report its id", STEP_TIMEOUT, async || match self.view(index).await {
             Ok(view) => Polled::Ready(view),
             Err(error) => Polled::NotYet(format!("{error:#}")),
         });
@@ -124,7 +124,7 @@ impl MembershipAdmin {
             }
         };
         // 409 and 412: another look tells what is to be done. 503 and 504: it may have happened.
-        if response.status.is_success() { Ok(false) } else { Err(anyhow!("answered {}", response.text())) }
+        if response.status.is_success() { Ok(false) } else { Err(anyhow!("returned {}", response.text())) }
     }
 
     /// Sends a member's addresses to the node with this index.

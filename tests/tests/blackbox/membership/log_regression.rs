@@ -97,6 +97,6 @@ fn url(cluster: &Cluster, node: usize, key: &str) -> String {
 async fn write(cluster: &Cluster, node: usize, key: &str) -> Result<()> {
     let put = cluster.http().put(url(cluster, node, key)).header("Content-Type", "text/plain");
     let response = send(put.body("x")).await?;
-    ensure!(response.status.is_success(), "{key} was answered {}: {}", response.status, response.text());
+    ensure!(response.status.is_success(), "{key} returned {}: {}", response.status, response.text());
     Ok(())
 }

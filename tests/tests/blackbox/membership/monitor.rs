@@ -47,7 +47,7 @@ impl MembershipMonitor {
         self.stop.cancel();
         let mut seen = BTreeMap::new();
         while let Some(polled) = self.polling.join_next().await {
-            seen.extend(polled.context("the looks ended badly")?);
+            seen.extend(polled.context("the membership monitor panicked")?);
         }
         check_changes(&seen)?;
         Ok(seen.len())

@@ -126,12 +126,12 @@ mod tests {
         let start = Instant::now();
         let passes = |gap_ms, step| check_gaps(&writes(start, gap_ms), &[step]).is_ok();
         assert!(passes(900, step(start, false, None)));
-        assert!(!passes(1_100, step(start, false, None)), "nobody died");
+        assert!(!passes(1_100, step(start, false, None)), "no node was killed");
         assert!(passes(2_400, step(start, true, None)));
         assert!(!passes(2_600, step(start, true, None)), "the others took too long");
         assert!(
             passes(4_000, step(start, true, Some((10_020, 12_000)))),
-            "there was no majority for most of it"
+            "there was no quorum for most of it"
         );
         assert!(!passes(4_600, step(start, true, Some((10_020, 12_000)))));
 

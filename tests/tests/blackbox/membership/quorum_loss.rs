@@ -56,7 +56,7 @@ async fn lose_quorum(cluster: &mut Cluster) -> Result<()> {
     for follower in (0..3).filter(|index| *index != leader) {
         cluster.node_mut(follower).resume()?;
     }
-    let back = poll("writes to go on", NOTICE_TIMEOUT, async || match send(put("after")).await {
+    let back = poll("writes to succeed again", NOTICE_TIMEOUT, async || match send(put("after")).await {
         Ok(response) if response.status.is_success() => Polled::Ready(()),
         Ok(response) => Polled::NotYet(response.text()),
         Err(error) => Polled::NotYet(error.to_string()),

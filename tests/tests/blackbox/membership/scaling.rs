@@ -69,7 +69,7 @@ impl ScalingScenario {
     async fn with_a_kill(&mut self, index: usize, goal: TargetRole) -> Result<()> {
         let mut concerned = self.voters.clone();
         concerned.extend((!concerned.contains(&index)).then_some(index));
-        let victim = *concerned.choose(&mut self.rng).context("somebody is concerned")?;
+        let victim = *concerned.choose(&mut self.rng).context("the change involves a node")?;
         let after = Duration::from_millis(self.rng.random_range(0..=KILL_AFTER_MS_MAX));
         let down = Duration::from_millis(self.rng.random_range(0..=DOWN_MS_MAX));
         let own = self.admin.view(index).await?;
@@ -141,7 +141,7 @@ fn needs(voters: &[usize], node: usize) -> bool {
 
 /// Waits until a node answers: its id.
 pub(super) async fn wait_responding(cluster: &Cluster, index: usize) -> Result<String> {
-    poll("the node to answer", START_TIMEOUT, async || match cluster.status(index).await {
+    poll("the node to respond", START_TIMEOUT, async || match cluster.status(index).await {
         Ok(status) => Polled::Ready(status.this.id),
         Err(error) => Polled::NotYet(format!("{error:#}")),
     })
@@ -209,7 +209,7 @@ async fn run_scenario(scenario: &mut ScalingScenario, seed: u64) -> Result<()> {
     let seen = memberships.finish().await?;
 
     let recording = Recording {
-        header: Header { about: "a cluster's life".to_owned(), breaks: Vec::new(), seed: Some(seed) },
+        header: Header { about: "scaling up and down".to_owned(), breaks: Vec::new(), seed: Some(seed) },
         history: history?,
         ledger: Ledger::default(),
     };
@@ -222,8 +222,8 @@ async fn run_scenario(scenario: &mut ScalingScenario, seed: u64) -> Result<()> {
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
-        "life: seed {seed}, {} steps, {} kills, {seen} memberships seen, {} probes acknowledged, {} ms between two at worst, \
-         {} ms with the time in which no majority ran; {:?}",
+        "scaling: seed {seed}, {} steps, {} kills, {seen} memberships seen, {} probes acknowledged, {} ms between two at worst, \
+         {} ms with the time in which no quorum ran; {:?}",
         scenario.steps.len(),
         scenario.kills,
         acknowledged.len(),

@@ -43,7 +43,7 @@ async fn wipe_one(cluster: &mut Cluster) -> Result<()> {
     // Two of three voters are gone. If the new node confirmed or elected anybody in the place of the old one, there would be a
     // majority.
     cluster.node_mut(third).kill()?;
-    let alone = poll("the leader to miss its majority", TIMEOUT, async || match admin.view(leader).await {
+    let alone = poll("the leader to lose its quorum", TIMEOUT, async || match admin.view(leader).await {
         Ok(view) if view.phase != Phase::Serving => Polled::Ready(()),
         view => Polled::NotYet(format!("{view:?}")),
     });
@@ -67,7 +67,7 @@ async fn wipe_one(cluster: &mut Cluster) -> Result<()> {
 
 /// Waits until a node answers, which must belong to no cluster.
 async fn waiting(admin: &MembershipAdmin, index: usize) -> Result<ClusterView> {
-    let view = poll("the node to answer", TIMEOUT, async || match admin.view(index).await {
+    let view = poll("the node to respond", TIMEOUT, async || match admin.view(index).await {
         Ok(view) => Polled::Ready(view),
         Err(error) => Polled::NotYet(format!("{error:#}")),
     });

@@ -56,7 +56,7 @@ async fn every_route_rejects_a_compacted_revision() {
             }
         }
         // Compaction is due at once; a loaded machine needs a while for it.
-        let gone = poll("the past to be dropped", Duration::from_secs(30), async || {
+        let gone = poll("the history to be compacted", Duration::from_secs(30), async || {
             let problem = if operation.path.ends_with("/events") || operation.path.ends_with("/watch") {
                 let url = format!("http://{api}{}", sample.target());
                 let opened = EventStream::open(cluster.http(), &url, None).await;

@@ -213,7 +213,7 @@ async fn a_request_with_one_defect_gets_the_matching_error() {
                 set_path(&mut sample, "namespace", NAMESPACE);
                 corrupt(&mut sample);
                 let response = node.send(request(&sample)).await;
-                let shown = format!("{} spoilt for {code}: {}", operation.name(), response.shown());
+                let shown = format!("{} corrupted for {code}: {}", operation.name(), response.shown());
                 assert_eq!(response.status, *status, "{shown}");
                 assert_eq!(response.value()["code"], *code, "{shown}");
             }

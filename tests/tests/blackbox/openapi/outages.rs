@@ -39,7 +39,7 @@ async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
 
 /// Connections to an address, and the bytes on them that their server has not read, as proc_net_tcp(5) tells them.
 fn unread(address: SocketAddr) -> (usize, u64) {
-    let table = std::fs::read_to_string("/proc/net/tcp").expect("the kernel tells its connections");
+    let table = std::fs::read_to_string("/proc/net/tcp").expect("read /proc/net/tcp");
     let port = format!(":{:04X}", address.port());
     let of_server = table.lines().skip(1).map(|line| line.split_whitespace().collect::<Vec<_>>());
     let established = of_server.filter(|fields| fields[1].ends_with(&port) && fields[3] == "01");
@@ -110,7 +110,7 @@ async fn a_stream_does_not_start_on_a_node_that_cannot_catch_up() {
     let seen_at = SocketAddr::new(OTHER_HOST.parse().expect("an address"), near.peer.port());
     let relay = Relay::start(seen_at, near.peer).await.unwrap_or_else(|error| panic!("{error:#}"));
 
-    let up = poll("the node to answer", Duration::from_secs(20), async || {
+    let up = poll("the node to respond", Duration::from_secs(20), async || {
         match exchange(near.api, &raw_request("GET", "/v1/cluster").bytes()).await {
             Ok(response) => Polled::Ready(response.value()["self"].clone()),
             Err(error) => Polled::NotYet(error.to_string()),

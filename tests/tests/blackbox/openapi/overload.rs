@@ -79,7 +79,7 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
     }
     let (http, ops) = (cluster.http().clone(), cluster.nodes()[leader].ops_url());
     let permits = f64::from(u32::try_from(WORK_PERMITS + URGENT_PERMITS).expect("they are few"));
-    let full = poll("all places to be taken", Duration::from_secs(30), async || {
+    let full = poll("all permits to be in use", Duration::from_secs(30), async || {
         match Metrics::scrape(&http, &ops).await {
             Ok(metrics) => match metrics.value("holdfast_raft_proposals_pending", &[]) {
                 Some(pending) if pending == permits => Polled::Ready(()),

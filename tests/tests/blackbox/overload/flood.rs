@@ -62,7 +62,7 @@ pub(super) async fn put(http: &Client, endpoint: &str, key: &str, value: Vec<u8>
     }
     ensure!(
         matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE),
-        "{key} was answered {status}: {}",
+        "{key} returned {status}: {}",
         response.text()
     );
     let problem: Value = serde_json::from_slice(&response.body)?;

@@ -73,7 +73,7 @@ async fn open_and_acquire(http: &Client, endpoint: &str, session: usize) -> Resu
     ensure!(send(opened).await?.status == StatusCode::CREATED, "session {session} was not opened");
     let claim = http.put(format!("{endpoint}/v1/namespaces/default/locks/kept-{session}/claims/a"));
     let taken = send(claim.json(&json!({ "session": format!("kept-{session}") }))).await?;
-    ensure!(taken.status == StatusCode::CREATED, "lock {session} was not taken");
+    ensure!(taken.status == StatusCode::CREATED, "lock {session} was not acquired");
     Ok(())
 }
 
@@ -89,7 +89,7 @@ async fn renew(http: Client, endpoint: String, session: usize) -> Result<()> {
         let status = response.status;
         ensure!(
             status == StatusCode::OK || status.is_server_error(),
-            "the keepalive of session {session} was answered {status}: {}",
+            "the keepalive of session {session} returned {status}: {}",
             response.text()
         );
     }

@@ -55,7 +55,7 @@ async fn overload(cluster: &Cluster) -> Result<()> {
         let written = flood::put(&http, endpoint, &format!("after/{number}"), vec![b'x'; 100]).await?;
         ensure!(written, "node {number} refuses a write after the overload");
     }
-    let large = poll("room for a large value", SERVED_WITHIN, async || {
+    let large = poll("capacity for a large value", SERVED_WITHIN, async || {
         match flood::put(&http, &endpoints[leader], "after/large", vec![b'x'; LARGE_BYTES]).await {
             Ok(true) => Polled::Ready(()),
             other => Polled::NotYet(format!("{other:?}")),
@@ -82,7 +82,7 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     ensure!(applied.is_none(), "{applied:?} was refused and is there");
     ensure!(WRITERS < outcomes.written.len(), "only {} writes were served", outcomes.written.len());
     let metrics = Metrics::scrape(&http, &cluster.nodes()[leader].ops_url()).await?;
-    let rejected = metrics.sum("holdfast_http_requests_refused", &[]).context("refusals are counted")?;
+    let rejected = metrics.sum("holdfast_http_requests_refused", &[]).context("rejections are counted")?;
     ensure!(1.0 <= rejected, "nothing was refused");
     Ok(())
 }

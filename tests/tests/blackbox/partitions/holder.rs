@@ -105,7 +105,7 @@ async fn retry_until(
     mut call: impl FnMut() -> Call,
     is_enough: fn(&Outcome) -> bool,
 ) -> Result<()> {
-    poll("an answer that is enough", CHANGE_TIMEOUT, async || match client.send(api, call()).await {
+    poll("a sufficient outcome", CHANGE_TIMEOUT, async || match client.send(api, call()).await {
         Ok(outcome) if is_enough(&outcome) => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     })
@@ -149,7 +149,7 @@ impl IsolatedLeader {
 
         fixture.heal().await?;
         let ended = tokio::time::timeout(CHANGE_TIMEOUT, self.holder.join_next()).await;
-        ended.context("the holder is not told that its session is over")?.context("it is one task")??
+        ended.context("the holder does not learn that its session expired")?.context("it is one task")??
     }
 }
 

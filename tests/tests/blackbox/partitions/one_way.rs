@@ -42,7 +42,7 @@ fn a_leader_that_cannot_send_or_cannot_receive_is_replaced() -> Result<()> {
 
 #[test]
 fn a_partition_that_leaves_the_leader_a_quorum_causes_no_disruption() -> Result<()> {
-    run_scenario("the leader keeps its majority", 3, async |fixture: &PartitionedCluster| -> Result<()> {
+    run_scenario("the leader keeps its quorum", 3, async |fixture: &PartitionedCluster| -> Result<()> {
         let leader = fixture.cluster.wait_leader().await?;
         let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
         let term = fixture.term().await?;

@@ -80,7 +80,7 @@ async fn restrict(fixture: &PartitionedCluster, topology: &Topology) -> Result<(
     ensure!(gap <= *outage_max, "no write was acknowledged for {gap:?}");
     if leaderless.is_empty() {
         let successor = fixture.cluster.wait_leader().await?;
-        ensure!(position(successor) == MIDDLE, "n{successor} leads after n{leader}, and sees no majority");
+        ensure!(position(successor) == MIDDLE, "n{successor} leads after n{leader}, and reaches no quorum");
     }
     fixture.heal().await
 }

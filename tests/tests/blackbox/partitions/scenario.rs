@@ -197,7 +197,7 @@ fn check_recording(recording: &Recording) -> Result<()> {
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
-        "partition: {}, seed {:?}, {informative} telling operations, {:?}",
+        "partition: {}, seed {:?}, {informative} informative operations, {:?}",
         header.about,
         header.seed,
         OperationCounts::of(history),

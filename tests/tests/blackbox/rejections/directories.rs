@@ -28,12 +28,12 @@ impl UsedDirectory {
         let mut cluster = Cluster::start_with(1, &options).await.unwrap_or_else(|error| panic!("{error:#}"));
         let url = cluster.nodes()[0].api_url();
         let http = cluster.http().clone();
-        let view = send(http.get(format!("{url}/v1/cluster"))).await.expect("an answer");
+        let view = send(http.get(format!("{url}/v1/cluster"))).await.expect("a response");
         let view: serde_json::Value = serde_json::from_slice(&view.body).expect("JSON");
         let cluster_id = view["cluster_id"].as_str().expect("an id").to_owned();
         for index in 0..VALUES {
             let put = http.put(format!("{url}/v1/namespaces/default/config/key-{index}")).body(value(index));
-            assert!(send(put).await.expect("an answer").status.is_success());
+            assert!(send(put).await.expect("a response").status.is_success());
         }
         let status = cluster.node_mut(0).stop().await.unwrap_or_else(|error| panic!("{error:#}"));
         assert_eq!(status.code(), Some(0), "{status} on SIGTERM: {}", cluster.nodes()[0].describe());
@@ -263,7 +263,7 @@ fn newest_snapshot(snapshots: &Path) -> Option<PathBuf> {
 impl UsedDirectory {
     /// Runs the node until it has made a snapshot after `before`, and kills it.
     async fn make_snapshot(&mut self, before: Option<&Path>) -> PathBuf {
-        if !self.cluster.node_mut(0).is_running().expect("the process is looked after") {
+        if !self.cluster.node_mut(0).is_running().expect("check whether the process runs") {
             self.cluster.node_mut(0).start().unwrap_or_else(|error| panic!("{error:#}"));
         }
         self.cluster.wait_node_serving(0).await.unwrap_or_else(|error| panic!("{error:#}"));
@@ -271,7 +271,7 @@ impl UsedDirectory {
         let snapshots = self.dir().join("snapshots");
         let made = poll("a snapshot", Duration::from_secs(20), async || {
             let put = self.cluster.http().put(format!("{url}/v1/namespaces/default/config/more")).body("x");
-            assert!(send(put).await.expect("an answer").status.is_success());
+            assert!(send(put).await.expect("a response").status.is_success());
             match newest_snapshot(&snapshots) {
                 Some(path) if before.is_none_or(|before| before < path.as_path()) => Polled::Ready(path),
                 found => Polled::NotYet(format!("{found:?}")),
@@ -329,7 +329,7 @@ async fn a_flipped_bit_in_the_state_is_never_read_as_a_value() {
         flip(&table, good.len() / 3);
         used.cluster.node_mut(0).start().unwrap_or_else(|error| panic!("{error:#}"));
         let ended_or_serves = poll("the node to serve or to end", Duration::from_secs(20), async || {
-            if !used.cluster.node_mut(0).is_running().expect("the process is looked after") {
+            if !used.cluster.node_mut(0).is_running().expect("check whether the process runs") {
                 return Polled::Ready(false);
             }
             match used.cluster.status(0).await {
@@ -340,7 +340,7 @@ async fn a_flipped_bit_in_the_state_is_never_read_as_a_value() {
         // Each value is right or not answered; a wrong one fails in here.
         let serves = ended_or_serves.await.unwrap_or_else(|error| panic!("{error:#}"));
         unreadable += if serves { VALUES - used.right_values().await } else { VALUES };
-        if used.cluster.node_mut(0).is_running().expect("the process is looked after") {
+        if used.cluster.node_mut(0).is_running().expect("check whether the process runs") {
             used.cluster.node_mut(0).kill().unwrap_or_else(|error| panic!("{error:#}"));
         }
         std::fs::write(&table, &good).expect("the table is written");
@@ -356,7 +356,7 @@ async fn a_node_restarts_after_a_clean_shutdown() {
     let url = used.cluster.nodes()[0].api_url();
     assert_eq!(used.right_values().await, VALUES);
     let again = poll("the cluster to be the same", Duration::from_secs(10), async || {
-        let response = send(used.cluster.http().get(format!("{url}/v1/cluster"))).await.expect("an answer");
+        let response = send(used.cluster.http().get(format!("{url}/v1/cluster"))).await.expect("a response");
         let view: serde_json::Value = serde_json::from_slice(&response.body).expect("JSON");
         if view["cluster_id"] == json!(used.cluster_id) {
             Polled::Ready(())

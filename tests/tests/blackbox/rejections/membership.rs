@@ -123,14 +123,14 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     nodes.cluster.wait_node_serving(0).await.unwrap_or_else(|error| panic!("{error:#}"));
     let first = nodes.membership(0).await;
     let ids = [nodes.id(0).await, nodes.id(1).await, nodes.id(2).await];
-    let nobody = "00000000000000ab";
+    let absent_id = "00000000000000ab";
 
     nodes.send(0, remove(&ids[0], &first)).await.rejected(409, "last-voter");
-    nodes.send(0, promote(nobody, &first)).await.rejected(404, "member-not-found");
-    nodes.send(0, remove(nobody, &first)).await.rejected(404, "member-not-found");
+    nodes.send(0, promote(absent_id, &first)).await.rejected(404, "member-not-found");
+    nodes.send(0, remove(absent_id, &first)).await.rejected(404, "member-not-found");
     nodes.send(0, promote("nobody", &first)).await.rejected(400, "invalid-name");
     nodes
-        .send(0, raw_request("DELETE", format!("/v1/cluster/members/{nobody}")))
+        .send(0, raw_request("DELETE", format!("/v1/cluster/members/{absent_id}")))
         .await
         .rejected(400, "invalid-field");
     for stale in ["", "1", "1-00000000000000ab-1", "99-00000000000000ab-99"] {
@@ -150,7 +150,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
 
     // A member that does not answer: it is added, and never promoted.
     let absent = json!({
-        "id": nobody, "name": "absent", "api": "127.0.0.1:1", "peer": "127.0.0.1:1", "gossip": "127.0.0.1:1",
+        "id": absent_id, "name": "absent", "api": "127.0.0.1:1", "peer": "127.0.0.1:1", "gossip": "127.0.0.1:1",
         "role": "voter", "expected_membership_log_id": first,
     });
     for (member, bad) in
@@ -164,10 +164,10 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     nodes.send(0, raw_request("POST", "/v1/cluster/members").json(&absent)).await.expect(200);
     let second = nodes.membership(0).await;
     assert_ne!(first, second);
-    nodes.send(0, promote(nobody, &first)).await.rejected(412, "membership-changed");
+    nodes.send(0, promote(absent_id, &first)).await.rejected(412, "membership-changed");
     // The membership counts as changed once its entry is known to be committed, a moment after the answer.
     let rejected = poll("the change to be finished", Duration::from_secs(5), async || {
-        let response = nodes.send(0, promote(nobody, &second)).await;
+        let response = nodes.send(0, promote(absent_id, &second)).await;
         match response.value()["code"].as_str() {
             Some("change-in-flight") => Polled::NotYet(response.shown()),
             _ => Polled::Ready(response),
@@ -181,7 +181,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
         .send(0, raw_request("POST", "/v1/cluster/members").json(&moved))
         .await
         .rejected(412, "membership-changed");
-    nodes.send(0, remove(nobody, &second)).await.expect(200);
+    nodes.send(0, remove(absent_id, &second)).await.expect(200);
 
     // A removed id is refused for ever.
     let mut back = absent.clone();
@@ -190,7 +190,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
         .send(0, raw_request("POST", "/v1/cluster/members").json(&back))
         .await
         .rejected(412, "membership-changed");
-    assert_eq!(nodes.view(0).await["removed"], json!([nobody]));
+    assert_eq!(nodes.view(0).await["removed"], json!([absent_id]));
 
     for index in [1, 2] {
         nodes.cluster.add_voter(index).await.unwrap_or_else(|error| panic!("{error:#}"));
@@ -217,12 +217,12 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     nodes.send(leader, remove(&ids[*up], &before)).await.rejected(409, "would-lose-quorum");
     let transfer = |to: &str| raw_request("POST", "/v1/cluster/transfer-leader").json(&json!({ "to": to }));
     nodes.send(leader, transfer(&ids[*down])).await.rejected(409, "not-caught-up");
-    nodes.send(leader, transfer(nobody)).await.rejected(404, "member-not-found");
+    nodes.send(leader, transfer(absent_id)).await.rejected(404, "member-not-found");
     assert_eq!(nodes.membership(leader).await, before);
     // The one that is down may go: the two that are left are enough.
     nodes.send(*up, remove(&ids[*down], &before)).await.expect(200);
     let view = nodes.view(leader).await;
-    assert_eq!(view["removed"], json!(sorted(&[nobody, ids[*down].as_str()])), "{view}");
+    assert_eq!(view["removed"], json!(sorted(&[absent_id, ids[*down].as_str()])), "{view}");
     assert_eq!(view["members"].as_array().map(Vec::len), Some(2), "{view}");
 }
 
@@ -292,7 +292,7 @@ async fn a_leader_without_a_quorum_completes_no_membership_change() {
         assert_eq!(response.value()["code"], "change-in-flight", "{shown}: {}", response.shown());
     }
     // Nobody knows whether it will be done: another leader may finish it.
-    let open = begun.await.expect("it is answered").unwrap_or_else(|error| panic!("{error}"));
+    let open = begun.await.expect("the request task completes").unwrap_or_else(|error| panic!("{error}"));
     assert_eq!((open.status, &open.value()["code"]), (504, &json!("outcome-unknown")), "{}", open.shown());
 }
 

@@ -30,7 +30,7 @@ impl ProcessExit {
             .filter(|line: &Value| line["ending"].is_string())
             .collect();
         let [reason] = reasons.as_slice() else {
-            panic!("one line with an ending expected: {}", self.stderr)
+            panic!("one line with an exit reason expected: {}", self.stderr)
         };
         assert_eq!(
             (&reason["ending"], &reason["exit_code"]),
@@ -112,5 +112,5 @@ pub(crate) fn assert_unchanged(before: &BTreeMap<PathBuf, Option<Vec<u8>>>, root
     let after = tree(root);
     let names = before.keys().chain(after.keys());
     let differ: Vec<_> = names.filter(|name| before.get(*name) != after.get(*name)).collect();
-    assert!(differ.is_empty(), "{what}: the refusal changed {differ:?}");
+    assert!(differ.is_empty(), "{what}: the failed start changed {differ:?}");
 }

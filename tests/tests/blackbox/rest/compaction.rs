@@ -122,7 +122,7 @@ async fn compacted_reads_report_the_oldest_revision_and_retained_versions_stay_r
         assert!(1.0 <= gauge("holdfast_config_superseded_versions"));
         assert!(1.0 <= gauge("holdfast_config_history_bytes"));
     }
-    assert!(1.0 <= slices, "nobody proposed a compaction");
+    assert!(1.0 <= slices, "no node proposed a compaction");
 }
 
 #[tokio::test]

@@ -107,7 +107,7 @@ impl RestFixture {
         for node in &self.shared.nodes {
             let ready = exchange(node.addresses.ops, &raw_request("GET", "/readyz").bytes())
                 .await
-                .expect("an answer");
+                .expect("a response");
             assert_eq!((ready.status, ready.text().as_str()), (200, "ok\n"));
             node.send(raw_request("GET", "/v1/namespaces/default")).await.expect(200);
         }
@@ -131,7 +131,7 @@ async fn start() -> Arc<SharedCluster> {
     for node in cluster.nodes() {
         let response = exchange(node.addresses().api, &raw_request("GET", "/v1/cluster").bytes())
             .await
-            .expect("an answer");
+            .expect("a response");
         seen.push((node.addresses(), response.value()));
     }
     let text = |view: &Value, member: &str| view[member].as_str().expect("a text").to_owned();

@@ -147,16 +147,16 @@ async fn every_node_serves_its_probes_and_metrics() {
     for node in fixture.nodes().await {
         for (path, body) in [("/livez", "ok\n"), ("/readyz", "ok\n")] {
             let response =
-                exchange(node.addresses.ops, &raw_request("GET", path).bytes()).await.expect("an answer");
+                exchange(node.addresses.ops, &raw_request("GET", path).bytes()).await.expect("a response");
             assert_eq!((response.status, response.text().as_str()), (200, body), "{path}");
         }
         let metrics =
-            exchange(node.addresses.ops, &raw_request("GET", "/metrics").bytes()).await.expect("an answer");
+            exchange(node.addresses.ops, &raw_request("GET", "/metrics").bytes()).await.expect("a response");
         assert_eq!(metrics.status, 200);
         assert!(metrics.text().ends_with("# EOF\n"), "{}", metrics.shown());
         let missing = exchange(node.addresses.ops, &raw_request("GET", "/v1/cluster").bytes())
             .await
-            .expect("an answer");
+            .expect("a response");
         assert_eq!(missing.status, 404, "the API is not on the ops port");
     }
 }

@@ -51,8 +51,8 @@ async fn a_lock_shows_its_holders_and_its_queue() {
         );
         assert_eq!(holder["fencing_token"], held["fencing_token"]);
         let queue = seen["queue"].as_array().expect("a queue");
-        let places: Vec<_> = queue.iter().map(|waiter| (&waiter["claim"], &waiter["position"])).collect();
-        assert_eq!(places, [(&json!("b"), &json!(1)), (&json!("c"), &json!(2))], "{seen}");
+        let positions: Vec<_> = queue.iter().map(|waiter| (&waiter["claim"], &waiter["position"])).collect();
+        assert_eq!(positions, [(&json!("b"), &json!(1)), (&json!("c"), &json!(2))], "{seen}");
         assert!(
             queue.iter().all(|waiter| waiter["waiting_ms"].is_u64() && waiter["label"] == "next"),
             "{seen}"
@@ -64,7 +64,7 @@ async fn a_lock_shows_its_holders_and_its_queue() {
         node.send(raw_request("DELETE", format!("/v1/sessions/{session}"))).await.expect(204);
         let free = other_node.send(raw_request("GET", &lock)).await.expect(200).value();
         assert_eq!((&free["holders"], &free["queue"]), (&json!([]), &json!([])));
-        assert_eq!(free["last_token"], held["fencing_token"], "nobody was let in at the session's end");
+        assert_eq!(free["last_token"], held["fencing_token"], "no claim was granted at the session's end");
     }
 }
 

@@ -12,7 +12,7 @@ fn run(hint: &str) -> String {
     let output = Command::new("sh").args(["-c", hint]).output().expect("sh runs");
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success(), "{hint}\n{errors}");
-    String::from_utf8(output.stdout).expect("the answers are text")
+    String::from_utf8(output.stdout).expect("the responses are text")
 }
 
 async fn hint(node: &NodeClient, request: RawRequest) -> String {
@@ -75,7 +75,7 @@ async fn the_hint_allows_no_shell_injection() {
             if let Some(hint) = response.value()["hint"].as_str() {
                 // Whatever it does, it is one command.
                 let _ = Command::new("sh").args(["-c", hint]).output().expect("sh runs");
-                assert!(!mark.exists(), "the hint ran a stranger's command: {hint}");
+                assert!(!mark.exists(), "the hint ran an injected command: {hint}");
             }
         }
         node.send(raw_request("DELETE", "/v1/sessions/quoted")).await.expect(204);

@@ -22,7 +22,7 @@ async fn every_version_of_a_key_is_read_at_its_revision() {
         for (revision, value) in &versions {
             let read = node.send(at(*revision)).await.expect(200);
             assert_eq!((read.text().as_str(), read.etag()), (*value, *revision));
-            assert!(reborn <= read.revision(), "the header tells the store's revision");
+            assert!(reborn <= read.revision(), "the header has the store's revision");
         }
         let between = node.send(at(deleted - 1)).await.expect(200);
         assert_eq!(between.text(), "three");

@@ -129,10 +129,10 @@ async fn response_to_chunks(api: SocketAddr, request: &RawRequest, bytes_max: us
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), wait).await.expect("an answer before the body's end");
+    tokio::time::timeout(Duration::from_secs(20), wait).await.expect("a response before the body's end");
     let (_, sent) = sender.await.expect("the sender ends");
     let text = String::from_utf8(bytes).expect("text");
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {text:?}"));
+    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     let headers = head.split("\r\n").skip(1).filter_map(|line| line.split_once(": "));
     let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -173,7 +173,7 @@ async fn a_body_without_a_length_is_cut_off_at_its_limit(fixture: &RestFixture) 
             let (response, sent) = response_to_chunks(node.api(), &request, 4 * LINGER_BYTES_MAX).await;
             response.rejected(413, "too-large");
             // Socket buffers hold some megabytes; beyond its limit the node only lingered.
-            assert!(sent < bytes_max + LINGER_BYTES_MAX + (16 << 20), "{sent} bytes were taken");
+            assert!(sent < bytes_max + LINGER_BYTES_MAX + (16 << 20), "{sent} bytes were accepted");
         }
     }
 }

@@ -59,12 +59,12 @@ async fn all_writes_of_a_transaction_share_one_revision() {
         let body = json!({ "success": [
             { "get": { "key": a } }, { "get": { "key": b } }, { "delete": { "key": c } },
         ] });
-        let looked = other_node.send(txn(&body)).await.expect(200).value();
+        let fetched = other_node.send(txn(&body)).await.expect(200).value();
         let item = json!({ "key": a, "value": "ä", "content_type": "text/x", "create_revision": revision,
             "mod_revision": revision, "version": 1, "managed_by": "mé" });
-        assert_eq!(looked["results"][0], json!({ "get": { "key": a, "item": item } }));
-        assert_eq!(looked["results"][1]["get"]["item"]["value_base64"], "/wA=");
-        assert_eq!(looked["results"][2], json!({ "delete": { "key": c, "deleted": false } }));
+        assert_eq!(fetched["results"][0], json!({ "get": { "key": a, "item": item } }));
+        assert_eq!(fetched["results"][1]["get"]["item"]["value_base64"], "/wA=");
+        assert_eq!(fetched["results"][2], json!({ "delete": { "key": c, "deleted": false } }));
     }
 }
 

@@ -163,7 +163,7 @@ pub(crate) enum NoResponse {
     #[error("closed after {0:?}")]
     Closed(String),
     /// Nothing came in time.
-    #[error("no answer within {HANG_TIMEOUT:?}")]
+    #[error("no response within {HANG_TIMEOUT:?}")]
     Hangs,
     /// The socket failed.
     #[error(transparent)]
@@ -253,7 +253,7 @@ fn parse_head(bytes: &[u8]) -> Option<(RawResponse, usize, usize)> {
         .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
         .collect();
     let reply = RawResponse { status, headers, body: Vec::new() };
-    assert_eq!(reply.header("Transfer-Encoding"), None, "answers have a length");
+    assert_eq!(reply.header("Transfer-Encoding"), None, "responses have a length");
     let bodiless = status < 200 || status == 204 || status == 304;
     let length = reply.header("Content-Length").map_or(0, |text| text.parse().expect("a length"));
     Some((reply, if bodiless { 0 } else { length }, end + 4))

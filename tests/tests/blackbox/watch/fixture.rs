@@ -71,7 +71,7 @@ impl WatchFixture {
     /// Sends what must succeed: the revision after it.
     pub(super) async fn done(&self, method: Method, path: &str, body: impl Into<RequestBody>) -> Result<u64> {
         let response = self.send(method, path, body).await?;
-        ensure!(response.status < 300, "{path} answered {response:?}");
+        ensure!(response.status < 300, "{path} returned {response:?}");
         Ok(response.revision)
     }
 

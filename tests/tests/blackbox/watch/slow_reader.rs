@@ -46,7 +46,12 @@ async fn a_slow_reader_is_disconnected_with_a_resume_position_and_does_not_slow_
     for event in changes.iter().filter(|event| event.kind == "change") {
         seen.push(id_of(event)?.revision);
     }
-    ensure!(!seen.is_empty() && seen.len() < written.len(), "{} of {} were told", seen.len(), written.len());
+    ensure!(
+        !seen.is_empty() && seen.len() < written.len(),
+        "{} of {} were received",
+        seen.len(),
+        written.len()
+    );
     ensure!(seen == written[..seen.len()], "a gap: {seen:?} of {written:?}");
     let resume = problem["resume"].as_str().context("it cannot resume")?;
     ensure!(
@@ -61,12 +66,12 @@ async fn a_slow_reader_is_disconnected_with_a_resume_position_and_does_not_slow_
         );
     }
 
-    ensure!((cut - 1.0).abs() < 0.5, "{cut} slow readers were let go");
+    ensure!((cut - 1.0).abs() < 0.5, "{cut} slow readers were disconnected");
     // Not through `println!`, which the test runner keeps to itself.
     writeln!(
         std::io::stdout(),
         "slow reader: {WRITES} writes of {VALUE_BYTES} bytes took {} µs in the median without it and {} µs with it, {} µs and \
-         {} µs at worst; it was told {} of them before it was let go, and the rest when it resumed",
+         {} µs at worst; it received {} of them before it was disconnected, and the rest when it resumed",
         without.median.as_micros(),
         with.median.as_micros(),
         without.worst.as_micros(),
@@ -166,7 +171,7 @@ fn events(sent: &[u8]) -> Result<Vec<SentEvent>> {
 fn events_are_parsed_across_chunks() -> Result<()> {
     let sent = b"HTTP/1.1 200 OK\r\n\r\n7\r\nretry: \r\n3\r\n1\n\n\r\n1b\r\nevent: progress\ndata: {\"a\"\r\n6\r\n:1}\n\n\n\r\n0\r\n\r\n";
     let found = events(sent).err();
-    ensure!(found.is_some(), "a chunk of the wrong length is taken");
+    ensure!(found.is_some(), "a chunk of the wrong length is accepted");
     let sent = b"HTTP/1.1 200 OK\r\n\r\n7\r\nretry: \r\n3\r\n1\n\n\r\n1a\r\nevent: progress\ndata: {\"a\"\r\n5\r\n:1}\n\n\r\n0\r\n\r\n";
     let found = events(sent)?;
     ensure!(found.len() == 1 && found[0].parse::<Value>()?["a"] == 1, "{found:?}");

@@ -61,7 +61,7 @@ async fn a_watch_from_a_compacted_revision_fails_with_the_oldest_revision() -> R
         newest = nodes.put("a", "1").await?;
     }
     let ops = nodes.cluster.nodes()[0].ops_url();
-    poll("the past to be compacted", EVENT_TIMEOUT, async || {
+    poll("the history to be compacted", EVENT_TIMEOUT, async || {
         let metrics = Metrics::scrape(nodes.cluster.http(), &ops).await;
         let compacted =
             metrics.ok().and_then(|metrics| metrics.value("holdfast_config_compacted_revision", &[]));
@@ -89,7 +89,7 @@ async fn a_watch_on_any_node_starts_after_all_acknowledged_writes() -> Result<()
         for node in 0..3 {
             let mut stream = nodes.open_after(node, WATCH, None).await?;
             let began = start_position(&mut stream).await?.revision;
-            ensure!(written == began, "through {node}: begins at {began}, {written} was answered");
+            ensure!(written == began, "through {node}: starts at {began}, but {written} was acknowledged");
         }
     }
     // A follower that is behind: what its reader has seen elsewhere is waited for, and so is what comes after it.

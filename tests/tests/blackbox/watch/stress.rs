@@ -124,7 +124,7 @@ async fn caught(bug: &str) -> Result<()> {
     let (_, record) = run(&mut cluster, PART).await.map_err(|error| cluster.explain(error))?;
     match record.check() {
         Err(error) if error.is::<DeliveryViolation>() => Ok(()),
-        Err(error) => Err(error.context(format!("{bug} was not judged"))),
+        Err(error) => Err(error.context(format!("the run with {bug} was inconclusive"))),
         Ok(summary) => bail!("{bug} was not noticed: {summary}"),
     }
 }

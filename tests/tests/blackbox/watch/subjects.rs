@@ -37,8 +37,8 @@ async fn lock_and_election_streams_report_queueing_grants_and_releases() -> Resu
         let mut stream = nodes.open(&format!("{place}/events?initial=state")).await?;
         let event = stream.next_within(EVENT_TIMEOUT).await?;
         let state = data(&event, "state")?;
-        let nobody = json!([]);
-        ensure!(state["lock"]["name"] == "jobs/a" && state["lock"]["holders"] == nobody, "{event:?}");
+        let empty = json!([]);
+        ensure!(state["lock"]["name"] == "jobs/a" && state["lock"]["holders"] == empty, "{event:?}");
         ensure!(id_of(&event)?.revision == state["revision"], "{event:?}");
 
         let token = claim(&nodes, &claims, "c1", "s1").await?;

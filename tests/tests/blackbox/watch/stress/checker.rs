@@ -42,7 +42,7 @@ impl fmt::Display for CheckSummary {
         let Self { watchers, writes, unknown, grants, changes, resumptions } = self;
         write!(
             f,
-            "{watchers} watchers were told {changes} changes and resumed {resumptions} times; {writes} writes and {grants} grants \
+            "{watchers} watchers received {changes} changes and resumed {resumptions} times; {writes} writes and {grants} grants \
              acknowledged, {unknown} writes without an outcome"
         )
     }
@@ -145,7 +145,7 @@ impl RunRecord {
                     };
                     if !was_tried {
                         let why = format!(
-                            "{} was told of {change} at {revision}, which nobody wrote",
+                            "{} received {change} at {revision}, which no client wrote",
                             received.name
                         );
                         return Err(DeliveryViolation(why).into());
@@ -175,7 +175,7 @@ impl RunRecord {
             };
             let (received, there) = (of(&state, &self.state), of(&self.state, &state));
             return Err(DeliveryViolation(format!(
-                "the watchers were told {received:?}, the store has {there:?}"
+                "the watchers received {received:?}, the store has {there:?}"
             ))
             .into());
         }
@@ -206,7 +206,7 @@ impl RunRecord {
                 granted.filter(|change| change["claim"] == **claim && change["session"] == **session);
             if received.count() != 1 {
                 return Err(
-                    DeliveryViolation(format!("nobody was told that {claim} was granted {token}")).into()
+                    DeliveryViolation(format!("no watcher saw that {claim} was granted {token}")).into()
                 );
             }
         }
@@ -217,7 +217,7 @@ impl RunRecord {
     fn check_sessions(&self, by_lock: &BTreeMap<usize, BTreeMap<u64, Vec<Value>>>) -> Result<()> {
         for received in &self.received {
             let WatchTarget::Session(number) = received.target else { continue };
-            ensure!(received.is_over, "{} was not told the end", received.name);
+            ensure!(received.is_over, "{} did not receive the session's end", received.name);
             let session = lockers::session(number);
             let mut expected: BTreeMap<u64, BTreeSet<(String, String, String)>> = BTreeMap::new();
             for (lock, all) in by_lock {
@@ -247,7 +247,7 @@ fn in_order(received: &Received) -> Result<(), DeliveryViolation> {
     let mut last = received.since;
     for (revision, _) in &received.revisions {
         if *revision <= last {
-            return Err(DeliveryViolation(format!("{} was told {revision} after {last}", received.name)));
+            return Err(DeliveryViolation(format!("{} received {revision} after {last}", received.name)));
         }
         last = *revision;
     }
@@ -265,7 +265,7 @@ fn same<T: PartialEq + fmt::Debug>(
     match first {
         None => Ok(()),
         Some(at) => Err(DeliveryViolation(format!(
-            "{} since {}: change {at} is {:?} and not {:?}, the one before {:?}; {} told, {} expected",
+            "{} since {}: change {at} is {:?} and not {:?}, the one before {:?}; {} received, {} expected",
             received.name,
             received.since,
             actual.get(at),

@@ -140,7 +140,7 @@ impl LockerClient {
                 Ok((status, _, text))
                     if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS =>
                 {
-                    bail!("{path} was answered {status}: {text}")
+                    bail!("{path} returned {status}: {text}")
                 }
                 other if deadline < tokio::time::Instant::now() => bail!("{path}: last {other:?}"),
                 _ => tokio::time::sleep(PAUSE).await,

@@ -285,7 +285,7 @@ impl StressWatcher {
                     None => Ok(Some(Disconnect::Broken(format!("ended: {problem}")))),
                 }
             }
-            _ => bail!("{} was told {event:?}", self.received.name),
+            _ => bail!("{} received {event:?}", self.received.name),
         }
     }
 }

@@ -254,7 +254,7 @@ impl KeyWriter {
             }
             (503 | 429, _) => Ok(None),
             (500.., _) => Ok(Some(WriteOutcome::Unknown)),
-            (_, _) => bail!("{path} was answered {status}: {}", response.text()),
+            (_, _) => bail!("{path} returned {status}: {}", response.text()),
         }
     }
 }
