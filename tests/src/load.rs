@@ -1,14 +1,14 @@
-//! A steady load from inside a Kubernetes cluster, and its recorded history; it is the program `holdfast-load`.
+//! The program `holdfast-load`: runs a steady workload from a Kubernetes pod and records its history.
 //!
 //! ```text
-//!   run      works until there is a file `stop` in the folder, leaves the history there, and stays for questions
-//!   finish   makes that file, waits for the history, and prints it
+//!   run      works until the file `stop` appears in the folder, writes the history there, and keeps running
+//!   finish   creates that file, waits for the history, and prints it
 //! ```
 //!
-//! Both run in the same pod: whoever wants the history runs the second command there. The history is judged elsewhere.
+//! Both commands run in the same pod. The test executes `finish` there and checks the history itself.
 //!
-//! Every member starts with a writer that keeps one connection to it, so a member that stops serving always shows as a gap
-//! between that writer's acknowledged writes.
+//! Every member starts with a writer that keeps one connection to it, so a member that stops serving always shows as a
+//! gap between that writer's acknowledged writes.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,43 +25,43 @@ use crate::harness::openapi::document;
 use crate::harness::{Polled, Workload, WorkloadOptions, poll, poll_every};
 use crate::history::{Header, Ledger, Recording};
 
-/// What `run` says when the load is under way.
+/// The line that `run` prints when the load has started.
 pub const WORKING: &str = "the load is under way";
 /// The default timeout of a call. A client that gives up early and reconnects would hide how long a member lets it hang.
 pub const TIMEOUT_SECONDS: u64 = 30;
 /// One for each member of the largest cluster under test.
 const WRITERS: u32 = 5;
-/// So many operations are a load.
+/// The number of operations after which the load counts as started.
 const WORKING_MIN: usize = 50;
-/// Bound on the time until then.
+/// Timeout for the load to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bound on the whole load, should nobody stop it.
+/// Timeout of the whole run, in case it is never stopped.
 const RUN_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// Bound on the time in which the clients end, and read back what they wrote.
+/// Timeout for the clients to finish and read back their writes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
-/// Pause between two looks for a file.
+/// Pause between two checks for a file.
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const STOP: &str = "stop";
 const HISTORY: &str = "history.jsonl";
 const UNFINISHED: &str = "history.partial";
 
-/// Works on a Holdfast cluster all the time, and records what came of it.
+/// Runs a continuous workload against a Holdfast cluster and records its history.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "holdfast-load")]
 pub struct Options {
     #[command(subcommand)]
     command: Command,
-    /// Where both commands find each other
+    /// The directory that both commands share
     #[arg(long, value_name = "PATH", default_value = "/load", global = true)]
     folder: PathBuf,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
-    /// Work until told to finish
+    /// Run the workload until it is stopped
     Run(RunArgs),
-    /// End the work, and print its history as JSON lines
+    /// Stop the workload and print its history as JSON lines
     Finish,
 }
 
@@ -70,7 +70,7 @@ struct RunArgs {
     /// The address that spreads connections over the members
     #[arg(long, value_name = "URL")]
     endpoint: String,
-    /// What the names of all keys and locks begin with; a cluster must not have seen it before
+    /// The prefix of all key and lock names; must be new to the cluster
     #[arg(long, value_name = "NAME")]
     scope: String,
     /// The seed of all choices
@@ -81,7 +81,7 @@ struct RunArgs {
     timeout: u64,
 }
 
-/// The load, which two cores can bear beside a Kubernetes.
+/// A workload that two cores can sustain alongside Kubernetes.
 pub fn workload(seed: u64, scope: &str) -> WorkloadOptions {
     WorkloadOptions {
         seed,
@@ -127,11 +127,11 @@ async fn run(args: RunArgs, folder: &Path) -> Result<()> {
     let file = File::create(&unfinished).with_context(|| format!("create {}", unfinished.display()))?;
     recording.write(BufWriter::new(file)).context("write the history")?;
     std::fs::rename(&unfinished, folder.join(HISTORY)).context("name the history")?;
-    // The pod ends when this process does, and with it the folder.
+    // Keep running: the pod and its folder disappear when this process exits.
     std::future::pending().await
 }
 
-/// A pool for each writer, with one open connection. Connects until every member has one of them.
+/// Returns a pool with one open connection for each writer. Connects until every member has one of them.
 async fn writer_pools(endpoint: &str, timeout: Duration) -> Result<Vec<reqwest::Client>> {
     let pool = || reqwest::Client::builder().no_proxy().timeout(timeout).build();
     let mut by_member = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! `holdfast-ledger DIRECTORY`: whether a run of all tests has seen everything that the description of the API has. See
-//! [`holdfast_tests::harness::description`].
+//! `holdfast-ledger DIRECTORY`: checks that a full test run saw every response in the OpenAPI document, and no other.
+//! See [`holdfast_tests::harness::openapi`].
 
 use std::io::Write as _;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `holdfast-load`: works on a cluster all the time, and records what came of it. See [`holdfast_tests::load`].
+//! `holdfast-load`: runs a continuous workload against a cluster and records its history. See [`holdfast_tests::load`].
 
 use anyhow::Result;
 use clap::Parser as _;

@@ -1,11 +1,11 @@
-//! Where the `holdfast` binary under test is.
+//! Locates the `holdfast` binary under test.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-/// Names the binary to test; otherwise the one beside the test's own build is taken.
+/// Overrides the binary under test. The default is the one from the same build as the test.
 const BINARY_ENV: &str = "HOLDFAST_BIN";
 
 /// The `holdfast` binary under test.
@@ -15,7 +15,7 @@ pub struct Binary {
 }
 
 impl Binary {
-    /// Takes `HOLDFAST_BIN`, or `holdfast` in the profile's directory of the running test.
+    /// Returns `HOLDFAST_BIN`, or `holdfast` in the profile directory of the running test.
     pub fn locate() -> Result<Self> {
         if let Some(path) = std::env::var_os(BINARY_ENV) {
             return Self::at(PathBuf::from(path))
@@ -25,13 +25,13 @@ impl Binary {
         Self::beside(&test)
     }
 
-    /// Takes `holdfast-seeded` of the same build, in which `HOLDFAST_SEEDED_BUG` enables a known bug.
+    /// Returns `holdfast-seeded` of the same build, in which `HOLDFAST_SEEDED_BUG` enables a known bug.
     pub fn locate_seeded() -> Result<Self> {
         Self::at(Self::locate()?.path.with_file_name("examples/holdfast-seeded"))
             .context("build it with `cargo build --workspace --example holdfast-seeded`")
     }
 
-    /// The binary of the build that made `test`, a file in `<profile>/deps`.
+    /// Returns the binary of the build that produced `test`, a file in `<profile>/deps`.
     fn beside(test: &Path) -> Result<Self> {
         let profile = test.parent().and_then(Path::parent).context("find the profile's directory")?;
         Self::at(profile.join("holdfast"))
@@ -46,7 +46,7 @@ impl Binary {
         Ok(Self { path })
     }
 
-    /// The same binary in a process that a shell prepares by these commands. The script that does so is kept in `dir`.
+    /// Wraps the binary in a script, stored in `dir`, that first runs the shell `commands`.
     pub fn prepared(&self, dir: &Path, commands: &str) -> Result<Self> {
         let script = dir.join("holdfast");
         // The commands may change the working directory.
@@ -55,14 +55,16 @@ impl Binary {
         Self::at(script)
     }
 
-    /// Its path.
+    /// The path of the binary.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// Writes a program of the shell. Another process does so: a program that somebody has open for writing cannot be started, and
-/// every process that another test starts has for a moment what this one has open.
+/// Writes an executable shell script.
+///
+/// A child process does the writing. A file that is open for writing cannot be executed, and a child that another test
+/// forks briefly inherits every descriptor of this process.
 pub fn write_program(path: &Path, text: &str) -> Result<()> {
     let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" >\"$0\" && chmod +x \"$0\"";
     let written = Command::new("sh").args(["-c", write]).arg(path).arg(text).status();

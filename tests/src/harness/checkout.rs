@@ -1,4 +1,4 @@
-//! Files of the checkout that the tests run in.
+//! Paths in the checkout that the tests run in.
 
 use std::path::{Path, PathBuf};
 

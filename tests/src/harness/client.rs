@@ -1,7 +1,7 @@
-//! One recorded call over plain HTTP, and what its answer proves.
+//! Sends one call over plain HTTP, classifies the response and records the operation.
 //!
-//! The status law decides: 2xx applied, 4xx and 503 certainly not applied, anything else unknown. A connection
-//! that could not be established carried nothing; one that broke later may have carried everything.
+//! The status code determines the outcome: 2xx is applied, 4xx and 503 are definitely not applied, and anything else is
+//! unknown. A failure to connect is not applied; a connection that breaks later has an unknown outcome.
 
 use anyhow::Result;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, header};
@@ -17,10 +17,10 @@ use crate::history::{
 /// The namespace of all workloads.
 const NAMESPACE_URL: &str = "/v1/namespaces/default";
 
-/// An answer that the API does not allow.
+/// A response that violates the API.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// A 2xx without what the call must be answered with.
+    /// A response that lacks the content that the call requires.
     #[error("{call:?} returned an invalid {status} response: {body}")]
     InvalidResponse {
         /// The call.
@@ -30,7 +30,7 @@ pub enum CallError {
         /// The body.
         body: String,
     },
-    /// A 4xx or 503 that says it was applied, or may have been.
+    /// A 4xx or 503 whose body says that the call was applied, or may have been.
     #[error("{call:?} was refused with {status}, but not as unapplied: {body}")]
     RejectionMayBeApplied {
         /// The call.
@@ -85,7 +85,7 @@ struct HolderBody {
 }
 
 impl CallClient {
-    /// A client called `id`; `http` bounds how long a call may take.
+    /// Creates the client `id`. The timeout of `http` limits each call.
     pub fn new(http: Client, recorder: Recorder, id: ClientId) -> Self {
         Self { http, recorder, id }
     }
@@ -97,7 +97,7 @@ impl CallClient {
         let sent = transmit(request).await;
         let at_ns = self.recorder.now_ns();
         let outcome = outcome(&call, sent, at_ns);
-        // An answer that breaks the API proves nothing about the effect.
+        // A response that violates the API proves nothing about the effect.
         let recorded = outcome.as_ref().map_or(Outcome::Unknown, Clone::clone);
         self.recorder.record(self.id, invoked_ns, call, recorded);
         outcome
@@ -217,7 +217,7 @@ fn call_result(call: &Call, parsed: &ParsedResponse) -> Option<CallResult> {
         Call::KeepAlive { .. } => Some(CallResult::Renewed),
         Call::EndSession { .. } => Some(CallResult::SessionEnded),
         Call::Acquire { .. } => {
-            // 202 would be a claim that still queues, which no call here asks for.
+            // 202 means that the claim is still queued, which no call here requests.
             let held = matches!(parsed.status, StatusCode::CREATED | StatusCode::OK);
             let body: HeldBody = serde_json::from_str(&parsed.body).ok().filter(|_| held)?;
             Some(CallResult::Held { token: body.fencing_token })

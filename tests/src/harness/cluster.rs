@@ -1,5 +1,5 @@
-//! A cluster of real nodes, formed as an operator would form it: one node is told to bootstrap, every other
-//! joins as a learner and is promoted when it has caught up.
+//! A cluster of real nodes, formed as an administrator would: one node bootstraps it, and each other node joins as a
+//! learner and is promoted when it has caught up.
 
 use std::time::Duration;
 
@@ -18,21 +18,21 @@ use crate::harness::openapi::send;
 use crate::harness::poll::{Polled, poll};
 use crate::harness::scratch::Scratch;
 
-/// Bound on one request of the harness itself.
+/// Timeout of the harness's own requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bound on forming, joining and recovering; far above what they take on a loaded machine.
+/// Timeout for bootstrap, joins and recovery; generous enough for a loaded machine.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Fresh addresses tried when a first start finds one taken.
+/// Attempts at a first start, each with new addresses, in case one is in use.
 const START_ATTEMPTS: usize = 5;
 
-/// A node as it presents itself.
+/// The identity and addresses that a node reports for itself.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct SelfRecord {
     /// Its id, 16 hex digits.
     pub id: String,
-    /// Its label.
+    /// Its name.
     pub name: String,
-    /// Its REST address, as others should use it.
+    /// Its advertised REST address.
     pub api: String,
     /// Its Raft address.
     pub peer: String,
@@ -47,7 +47,7 @@ pub struct Member {
     pub id: String,
     /// `voter`, `learner` or `observer`.
     pub role: String,
-    /// How far it is behind the leader's log, if the leader said.
+    /// Its lag behind the leader's log, if the leader reported it.
     #[serde(default)]
     pub lag: Option<u64>,
 }
@@ -55,7 +55,7 @@ pub struct Member {
 /// The part of `GET /v1/cluster` that the harness reads.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct ClusterStatus {
-    /// The node that answered.
+    /// The node that responded.
     #[serde(rename = "self")]
     pub this: SelfRecord,
     /// The leader's id, if the node knows one.
@@ -72,7 +72,7 @@ pub struct ClusterStatus {
     /// The last applied log index.
     #[serde(default)]
     pub applied_index: Option<u64>,
-    /// What a membership change must name as the membership it changes.
+    /// The log id of the current membership, which a membership change passes as its precondition.
     #[serde(default)]
     pub membership_log_id: Option<String>,
     /// The members.
@@ -86,10 +86,10 @@ impl ClusterStatus {
     }
 }
 
-/// Nodes and what drives them. Dropping it ends all processes and removes their data.
+/// A running cluster. Dropping it ends all processes and removes their data.
 #[derive(Debug)]
 pub struct Cluster {
-    // Before `scratch`, so that the processes are gone when their data is removed.
+    // Declared before `scratch`, so that the processes exit before their data is removed.
     nodes: Vec<Node>,
     http: reqwest::Client,
     scratch: Scratch,
@@ -97,22 +97,22 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `count` nodes on a disk and waits until all are voters that serve.
+    /// Starts `count` nodes with their data on disk, and waits until all are serving voters.
     pub async fn start(count: usize) -> Result<Self> {
         Self::start_with(count, &NodeOptions::default()).await
     }
 
-    /// The same with further arguments and environment for every node.
+    /// Like [`Self::start`], with extra arguments and environment for every node.
     pub async fn start_with(count: usize, options: &NodeOptions) -> Result<Self> {
         Self::start_binary(&Binary::locate()?, count, options).await
     }
 
-    /// The same of a given binary.
+    /// Like [`Self::start_with`], with a given binary.
     pub async fn start_binary(binary: &Binary, count: usize, options: &NodeOptions) -> Result<Self> {
         Self::launch_binary(binary, count, options, None).await?.formed().await
     }
 
-    /// The same with a disk of its own for every node, of so many bytes, where [`LoopDisk`] is possible.
+    /// Like [`Self::start_binary`], with a [`LoopDisk`] of `disk_bytes` for every node.
     pub async fn start_on_disks(
         binary: &Binary,
         count: usize,
@@ -143,7 +143,8 @@ impl Cluster {
         }
     }
 
-    /// Starts one node on every host of a network, and waits until all are voters that serve. From that network alone.
+    /// Starts one node on each host of `network`, and waits until all are serving voters. Must be called inside
+    /// [`Network::run`].
     pub async fn start_in(network: &Network, binary: &Binary, options: &NodeOptions) -> Result<Self> {
         let mut cluster = Self::empty(Scratch::durable()?).await?;
         for (index, host) in network.hosts().iter().enumerate() {
@@ -154,7 +155,7 @@ impl Cluster {
         cluster.formed().await
     }
 
-    /// Starts `count` nodes that wait: nobody bootstraps and nobody joins.
+    /// Starts `count` nodes in the `waiting` phase, without bootstrapping or joining them.
     pub async fn launch(count: usize, options: &NodeOptions) -> Result<Self> {
         Self::launch_binary(&Binary::locate()?, count, options, None).await
     }
@@ -178,7 +179,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a node that nobody knows yet; if it ends at once, an address may have been taken meanwhile.
+    /// Starts a node for the first time. If it exits at once, an address may be in use, so this retries with new ones.
     async fn first_start(&mut self, index: usize) -> Result<()> {
         for _ in 0..START_ATTEMPTS {
             self.nodes[index].start()?;
@@ -190,7 +191,7 @@ impl Cluster {
         bail!("start failed {START_ATTEMPTS} times: {}", self.nodes[index].describe())
     }
 
-    /// Starts one more node of the same binary, which waits until somebody adds it. Its index.
+    /// Starts one more node of the same binary, which waits to be added. Returns its index.
     pub async fn start_another(&mut self, options: &NodeOptions) -> Result<usize> {
         let binary = self.nodes.first().context("there is a first node")?.binary().clone();
         let index = self.nodes.len();
@@ -200,7 +201,7 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Waits until the node answers (true) or its process has ended (false).
+    /// Waits until the node responds (true) or its process has exited (false).
     async fn wait_responding(&mut self, index: usize) -> Result<bool> {
         let (node, http) = (&mut self.nodes[index], &self.http);
         let url = node.api_url();
@@ -216,7 +217,7 @@ impl Cluster {
         responding.await.with_context(|| self.nodes[index].describe())
     }
 
-    /// Makes the first node begin a cluster, and waits until it serves.
+    /// Bootstraps a cluster on the first node, and waits until it serves.
     pub async fn bootstrap(&self) -> Result<()> {
         let first = self.status(0).await?;
         let bootstrap = json!({ "node_id": first.this.id });
@@ -260,7 +261,7 @@ impl Cluster {
                     }
                 };
                 let (response, body) = self.post(leader, &path, &body).await?;
-                // 409 not-caught-up and change-in-flight, 412 and 5xx: look again and decide anew.
+                // On 409 (not-caught-up, change-in-flight), 412 and 5xx, the next poll reads the membership again.
                 if response.is_success() {
                     Ok(false)
                 } else {
@@ -276,18 +277,18 @@ impl Cluster {
         .await
     }
 
-    /// What the node says of itself and the cluster.
+    /// Reads `GET /v1/cluster` from a node.
     pub async fn status(&self, index: usize) -> Result<ClusterStatus> {
         status_at(&self.http, &self.nodes[index].api_url()).await
     }
 
-    /// The value of a node's metric that has no labels.
+    /// Reads a node's metric that has no labels.
     pub async fn metric(&self, index: usize, name: &str) -> Result<f64> {
         let metrics = Metrics::scrape(&self.http, &self.nodes[index].ops_url()).await?;
         metrics.value(name, &[]).with_context(|| format!("no metric {name}"))
     }
 
-    /// Waits at most `limit` until [`Self::metric`] is above `bound`, and gives its value.
+    /// Waits at most `limit` until [`Self::metric`] is above `bound`, and returns its value.
     pub async fn wait_metric_above(
         &self,
         index: usize,
@@ -302,11 +303,11 @@ impl Cluster {
         .await
     }
 
-    /// The node that says it leads and serves, in the highest term if several say so.
+    /// Returns the serving leader. If several nodes claim to be one, the highest term wins.
     pub async fn leader(&self) -> Result<Option<usize>> {
         let mut leader = None;
         for index in 0..self.nodes.len() {
-            // A node that is down or paused does not answer; the others may still have a leader.
+            // A node that is down or paused does not respond; the others may still have a leader.
             let Ok(status) = self.status(index).await else { continue };
             if status.leads() && status.phase == "serving" {
                 leader = leader.max(Some((status.term, index)));
@@ -315,7 +316,7 @@ impl Cluster {
         Ok(leader.map(|(_, index)| index))
     }
 
-    /// Waits for a leader that serves.
+    /// Waits for a serving leader, and returns its index.
     pub async fn wait_leader(&self) -> Result<usize> {
         let leader = poll("a serving leader", SETTLE_TIMEOUT, async || match self.leader().await {
             Ok(Some(index)) => Polled::Ready(index),
@@ -387,12 +388,12 @@ impl Cluster {
         &self.nodes
     }
 
-    /// One node, to be hurt.
+    /// One node, for fault injection.
     pub fn node_mut(&mut self, index: usize) -> &mut Node {
         &mut self.nodes[index]
     }
 
-    /// Kills all nodes (SIGKILL), so close together that none sees another one gone.
+    /// Sends SIGKILL to all nodes before it waits for any, so that none observes the failure of another.
     pub fn kill_all(&mut self) -> Result<()> {
         for node in &mut self.nodes {
             node.send_kill()?;
@@ -400,12 +401,12 @@ impl Cluster {
         self.nodes.iter_mut().try_for_each(Node::kill)
     }
 
-    /// Cuts the power of these nodes and their disks at once, and starts them on what that left.
+    /// Cuts the power of these nodes and their disks at once, then restarts them on the data that survived.
     pub fn cut_power(&mut self, nodes: &[usize]) -> Result<()> {
-        // The processes go first, in the middle of whatever they do: ext4 may tell them that a sync succeeded which its end cut
-        // short, and nobody may hear of that. A program that only appends and syncs sees it in one of twenty cuts.
+        // Kill the processes first. ext4 can report success for a sync that its shutdown interrupted, and a node must
+        // not acknowledge a write on that basis. A program that only appends and syncs sees this in one of twenty cuts.
         for index in nodes {
-            // Its consensus may have ended it.
+            // The node may already have exited on a Raft error.
             if self.nodes[*index].is_running()? {
                 self.nodes[*index].send_kill()?;
             }
@@ -428,7 +429,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts all nodes on their data.
+    /// Starts all nodes on their existing data.
     pub fn start_all(&mut self) -> Result<()> {
         self.nodes.iter_mut().try_for_each(Node::start)
     }
@@ -438,12 +439,12 @@ impl Cluster {
         self.nodes.iter().map(Node::api_url).collect()
     }
 
-    /// The client that the harness itself uses, bounded by a short time limit.
+    /// The harness's own HTTP client, which has a short timeout.
     pub fn http(&self) -> &reqwest::Client {
         &self.http
     }
 
-    /// Adds the ends of all logs to an error.
+    /// Adds the log tails of all nodes to an error.
     pub fn explain(&self, error: anyhow::Error) -> anyhow::Error {
         let tails: Vec<String> = self.nodes.iter().map(Node::describe).collect();
         error.context(tails.join("\n\n"))

@@ -1,4 +1,4 @@
-//! A reader of server-sent events, as simple as the format: it neither reconnects nor forgives.
+//! A minimal, strict reader of server-sent events. It does not reconnect.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub struct SentEvent {
     pub data: String,
 }
 
-/// The answer to a request for a stream that was refused.
+/// The error response to a request for a stream.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RejectedStream {
     /// The status.
@@ -33,20 +33,20 @@ pub struct RejectedStream {
 #[derive(Debug)]
 pub struct EventStream {
     response: reqwest::Response,
-    /// The path and query that it was asked for with.
+    /// The path and query of the request.
     target: String,
     text: Vec<u8>,
-    /// No event ends within so many bytes of the text.
+    /// The length of the prefix of `text` that is known to contain no end of an event.
     searched: usize,
 }
 
 impl SentEvent {
-    /// Its data as a type of the API.
+    /// Parses the data as an API type.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
         serde_json::from_str(&self.data).with_context(|| format!("{self:?} does not match its event type"))
     }
 
-    /// The event in the lines between two empty ones; none when they only have comments and settings.
+    /// Parses the lines between two empty lines. Returns `None` if they contain only settings.
     pub fn of_lines(lines: &str) -> Result<Option<Self>> {
         let (mut id, mut kind, mut data) = (None, None, None);
         for line in lines.lines() {
@@ -70,7 +70,7 @@ impl SentEvent {
 }
 
 impl EventStream {
-    /// Asks for a stream at a URL, after the event with an id.
+    /// Opens the stream at `url`, resuming after `last_event_id` if there is one.
     pub async fn open(
         http: &reqwest::Client,
         url: &str,
@@ -93,12 +93,12 @@ impl EventStream {
         Ok(Ok(Self { response, target: sent.target, text: Vec::new(), searched: 0 }))
     }
 
-    /// A header of the answer.
+    /// A response header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.response.headers().get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// The next event; none when the server has ended the stream.
+    /// Returns the next event, or `None` when the server has ended the stream.
     pub async fn next(&mut self) -> Result<Option<SentEvent>> {
         loop {
             while let Some(end) = self.text[self.searched..].windows(2).position(|pair| pair == b"\n\n") {
@@ -122,7 +122,7 @@ impl EventStream {
         }
     }
 
-    /// The next event, which must come in time and be what the description says.
+    /// Returns the next event, which must arrive within `limit` and match the OpenAPI document.
     pub async fn next_within(&mut self, limit: Duration) -> Result<SentEvent> {
         let next = tokio::time::timeout(limit, self.next()).await;
         let next = next.with_context(|| format!("no event within {limit:?}"))??;
@@ -131,7 +131,7 @@ impl EventStream {
         Ok(event)
     }
 
-    /// The next event that is no progress, which must come in time and be what the description says.
+    /// Like [`Self::next_within`], but skips progress events.
     pub async fn next_non_progress(&mut self, limit: Duration) -> Result<SentEvent> {
         let informative = async {
             loop {

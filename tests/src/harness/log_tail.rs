@@ -1,13 +1,13 @@
-//! The end of a node's log, for the message of a failed test.
+//! The tail of a node's log, for the message of a failed test.
 
 use std::path::Path;
 
-/// What begins the account of a panic.
+/// Marks the first line of a panic message.
 const PANIC: &str = "panicked at";
-/// Lines of such an account that are shown, with the beginning of its backtrace.
+/// Lines shown for each panic, which include the start of its backtrace.
 const PANIC_LINES: usize = 60;
 
-/// The last `lines` lines of the file, after those about panics, or what prevented reading them.
+/// Returns any earlier panics and the last `lines` lines of the file, or the read error.
 pub(crate) fn log_tail(path: &Path, lines: usize) -> String {
     let text = match std::fs::read(path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -15,7 +15,7 @@ pub(crate) fn log_tail(path: &Path, lines: usize) -> String {
     };
     let all: Vec<&str> = text.lines().collect();
     let (before, tail) = all.split_at(all.len().saturating_sub(lines));
-    // A panic may lie far behind the complaints that follow from it.
+    // A panic may be far above the errors that it causes.
     let panics = before.iter().enumerate().filter(|(_, line)| line.contains(PANIC));
     let panics = panics.flat_map(|(at, _)| before[at..].iter().take(PANIC_LINES));
     panics.chain(tail).copied().collect::<Vec<_>>().join("\n")

@@ -1,8 +1,8 @@
-//! A disk of a node's own: an ext4 file system in a file, mounted where the node keeps its data. It can be filled, and its
-//! power can be cut.
+//! A private disk for a node: an ext4 image that is loop-mounted on its data directory. Tests can fill it and cut its
+//! power.
 //!
-//! It needs root, a kernel with loop devices, and `xfs_io`, which asks the file system to forget whatever was not synced
-//! (`EXT4_IOC_SHUTDOWN`). Elsewhere [`LoopDisk::is_possible`] says no, and why.
+//! It needs root, loop devices, and `xfs_io`, which makes the file system drop all unsynced data (`EXT4_IOC_SHUTDOWN`).
+//! Without them [`LoopDisk::is_possible`] returns false and prints the reason.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,17 +17,18 @@ use rustix::io::Errno;
 
 use crate::harness::scratch::Scratch;
 
-/// What nobody takes within the moment that a node needs to see that its disk is full, and to give way with its reserve.
+/// Space that [`LoopDisk::fill`] leaves free: more than is written while a node detects a full disk and releases its
+/// reserve.
 const HEADROOM_BYTES: u64 = 4 << 20;
 
-/// The disk of the trial whether there can be any.
+/// Size of the disk with which [`LoopDisk::is_possible`] tests the machine.
 const SELF_TEST_BYTES: u64 = 16 << 20;
-/// A process that was killed closes its files one by one; until then its disk is busy.
+/// Timeout for unmounting. A killed process keeps the disk busy until it has closed all its files.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between two tries.
+/// Pause between two attempts to unmount.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
-/// A mounted disk. Dropping it leaves neither mount nor file behind.
+/// A mounted disk. Dropping it unmounts it and removes the image.
 #[derive(Debug)]
 pub struct LoopDisk {
     image: PathBuf,
@@ -35,12 +36,12 @@ pub struct LoopDisk {
 }
 
 impl LoopDisk {
-    /// Whether there can be such disks here. If not, it says so on the standard output, for whoever skips a test.
+    /// Whether this machine supports loop disks. If not, prints that the test is skipped, and why.
     pub fn is_possible() -> bool {
         static UNAVAILABLE: OnceLock<Option<String>> = OnceLock::new();
         let reason = UNAVAILABLE.get_or_init(|| Self::self_test().err().map(|error| format!("{error:#}")));
         if let Some(reason) = reason {
-            // Not through `println!`, which the test runner keeps to itself. Nobody waits for it.
+            // Not through `println!`, which the test runner captures. A write error does not matter.
             let _ = writeln!(
                 std::io::stdout(),
                 "skipped, because there can be no disk of a node's own: {reason}"
@@ -61,14 +62,14 @@ impl LoopDisk {
         disk.restore_power()
     }
 
-    /// Makes an empty disk of so many bytes, and mounts it on the directory `dir`. Its file is beside that.
+    /// Creates an empty disk of `bytes` and mounts it on `dir`. The image is stored next to `dir`.
     pub fn mount_on(dir: &Path, bytes: u64) -> Result<Self> {
         let image = dir.with_extension("img");
         let file = File::create(&image).with_context(|| format!("create {}", image.display()))?;
-        // From here on the file goes with the value.
+        // From here on, `Drop` removes the image.
         let disk = Self { image, dir: dir.to_owned() };
         file.set_len(bytes).context("make the file as large as the disk")?;
-        // Without blocks that only root may take: what is free is free for everybody.
+        // No blocks are reserved for root, so that all users see the same free space.
         run(Command::new("mkfs.ext4").args(["-q", "-F", "-b", "4096", "-m", "0"]).arg(&disk.image))?;
         disk.mount()?;
         Ok(disk)
@@ -89,31 +90,33 @@ impl LoopDisk {
         }
     }
 
-    /// Cuts the power: what was not synced is lost, and whatever is tried on the disk fails from here on.
+    /// Cuts the power: unsynced data is lost, and all further I/O on the disk fails.
     pub fn cut_power(&self) -> Result<()> {
         run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(&self.dir))
     }
 
-    /// Brings the disk back with what a power cut left of it. No process may use it.
+    /// Remounts the disk with the data that survived the power cut. No process may be using it.
     pub fn restore_power(&self) -> Result<()> {
         self.unmount()?;
         self.mount()
     }
 
-    /// Bytes that are free.
+    /// The free space in bytes.
     pub fn free_bytes(&self) -> Result<u64> {
         let found = rustix::fs::statvfs(&self.dir).context("stat the file system")?;
         Ok(found.f_bavail * found.f_frsize)
     }
 
-    /// Takes so many bytes for a file that belongs to nobody.
+    /// Allocates `bytes` in a file `name` that does not belong to the node.
     pub fn take(&self, name: &str, bytes: u64) -> Result<()> {
         let file = File::create(self.dir.join(name)).context("create a file on the disk")?;
         rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes).context("take blocks of the disk")
     }
 
-    /// Takes what is free at this moment but for `spared_bytes` and the last 4 MiB, and says how much. Not more: a node then
-    /// gives way with its reserve, and whoever went on writing would take that too.
+    /// Allocates the space that is free at this moment, except `spared_bytes` and the last 4 MiB, and returns the
+    /// amount.
+    ///
+    /// It allocates only once: the node then releases its reserve, and a loop would consume that too.
     pub fn fill(&self, name: &str, spared_bytes: u64) -> Result<u64> {
         let free = self.free_bytes()?.saturating_sub(spared_bytes + HEADROOM_BYTES);
         match self.take(name, free.max(1)) {
@@ -122,7 +125,7 @@ impl LoopDisk {
         }
     }
 
-    /// Removes such a file.
+    /// Removes a file that [`Self::take`] or [`Self::fill`] created.
     pub fn remove_file(&self, name: &str) -> Result<()> {
         std::fs::remove_file(self.dir.join(name)).with_context(|| format!("remove {name} from the disk"))
     }
@@ -133,10 +136,10 @@ impl Drop for LoopDisk {
         let is_mounted = std::fs::read_to_string("/proc/self/mounts")
             .is_ok_and(|mounts| mounts.lines().any(|line| line.split(' ').nth(1) == self.dir.to_str()));
         if is_mounted && self.unmount().is_err() {
-            // Whoever still uses it keeps it; nobody finds it any more.
+            // Detach the mount. It disappears when its last user exits.
             let _ = run(Command::new("umount").arg("--lazy").arg(&self.dir));
         }
-        // It is in a scratch directory, which goes too.
+        // On failure, the image is removed with its scratch directory.
         let _ = std::fs::remove_file(&self.image);
     }
 }

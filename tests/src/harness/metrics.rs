@@ -46,7 +46,7 @@ impl Metrics {
         Ok(Self::parse(&text)?)
     }
 
-    /// Parses an exposition. Timestamps and exemplars are passed over.
+    /// Parses an exposition. Timestamps and exemplars are ignored.
     pub fn parse(text: &str) -> Result<Self, MetricsError> {
         let mut samples = Vec::new();
         for (index, line) in text.lines().enumerate() {
@@ -101,7 +101,7 @@ fn parse_sample(line: &str) -> Option<MetricSample> {
     if name.is_empty() { None } else { Some(MetricSample { name: name.to_owned(), labels, value }) }
 }
 
-/// Reads up to the closing quote: the unescaped text and what follows the quote.
+/// Reads up to the closing quote. Returns the unescaped text and the input after the quote.
 fn parse_quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.char_indices();

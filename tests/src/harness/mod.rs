@@ -1,17 +1,17 @@
-//! Real `holdfast` processes: started, driven, hurt and observed from the outside.
+//! Starts real `holdfast` processes, drives them, injects faults and observes them from outside.
 //!
 //! ```text
-//!   Scratch ─▶ Cluster ─▶ Node × n ─▶ child processes      Nemesis kills and pauses them by a seeded schedule
+//!   Scratch ─▶ Cluster ─▶ Node × n ─▶ child processes      Nemesis kills and pauses them on a seeded schedule
 //!                 │                        ▲
-//!                 ├── endpoints ─▶ Workload ┘ plain HTTP    every call and answer goes to the Recorder
-//!                 └── endpoints ─▶ Shell                    one user's commands, as data and on a terminal
+//!                 ├── endpoints ─▶ Workload ┘ plain HTTP    the Recorder stores every call and its outcome
+//!                 └── endpoints ─▶ Shell                    runs the CLI, with pipes or on a terminal
 //! ```
 //!
-//! Every answer that any of it gets is held against the [`openapi`] of the API. A [`Network`] gives every node a host of
-//! its own, and cuts what lies between them.
+//! [`openapi`] validates responses against the OpenAPI document. A [`Network`] gives every node its own host and
+//! creates partitions between them.
 //!
-//! Every wait polls a condition until a deadline; when it passes, the error says what was seen last and shows
-//! the ends of the nodes' logs. No process outlives the value that started it.
+//! Every wait polls a condition until a deadline. A timeout reports the last observed state and the tails of the nodes'
+//! logs. No process outlives the value that started it.
 
 mod binary;
 mod checkout;

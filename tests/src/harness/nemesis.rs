@@ -1,7 +1,7 @@
-//! Harm by a seeded schedule, and a record of what it really hit.
+//! Injects faults on a seeded schedule, and records which nodes they hit.
 //!
-//! The schedule is a function of its seed. What it hits is not, since leaders move; therefore every hit is
-//! recorded, so that a test can fail itself when nothing was hurt.
+//! The seed determines the schedule but not the affected nodes, because leadership moves. Every injected fault is
+//! therefore recorded, so that a test can fail when too few of them hit the leader.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::harness::cluster::Cluster;
 
-/// One kind of harm.
+/// A kind of fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 pub enum FaultAction {
@@ -22,7 +22,7 @@ pub enum FaultAction {
         /// How long it stays down once the others have a leader.
         down_ms: u64,
     },
-    /// SIGKILL to one node, whatever it is.
+    /// SIGKILL to one node, whatever its role.
     KillNode {
         /// Its index.
         node: usize,
@@ -45,16 +45,16 @@ pub enum FaultAction {
     KillAll,
 }
 
-/// An action and how long to wait before it, from the end of the one before.
+/// A fault and the delay before it, counted from the end of the previous one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledFault {
-    /// The wait.
+    /// The delay.
     pub after_ms: u64,
-    /// The harm.
+    /// The fault.
     pub action: FaultAction,
 }
 
-/// How often each kind of harm comes, relative to the others, and the bounds on times.
+/// The relative frequency of each kind of fault, and the limits of its timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FaultMix {
     /// Weight of leader kills.
@@ -67,9 +67,9 @@ pub struct FaultMix {
     pub pause_node: u32,
     /// Weight of kills of all nodes.
     pub kill_all: u32,
-    /// Bound on the wait before a strike.
+    /// Maximum delay before a fault.
     pub gap_ms_max: u64,
-    /// Bound on how long a node stays down or stopped.
+    /// Maximum time for which a node stays down or paused.
     pub down_ms_max: u64,
 }
 
@@ -87,16 +87,16 @@ impl Default for FaultMix {
     }
 }
 
-/// Strikes in order.
+/// A sequence of faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// The strikes.
+    /// The faults, in order.
     pub faults: Vec<ScheduledFault>,
 }
 
 impl Schedule {
-    /// `count` strikes against `nodes` nodes. Equal arguments give equal schedules. Without any weight there are
-    /// no strikes.
+    /// Generates `count` faults for `nodes` nodes. Equal arguments give equal schedules. If all weights are zero, the
+    /// schedule is empty.
     pub fn seeded(seed: u64, count: usize, nodes: usize, mix: FaultMix) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let total = mix.kill_leader + mix.kill_node + mix.pause_leader + mix.pause_node + mix.kill_all;
@@ -131,27 +131,27 @@ fn pick(mut point: u32, kinds: [(u32, FaultAction); 5]) -> FaultAction {
     FaultAction::KillAll
 }
 
-/// One strike that was carried out.
+/// A fault that was injected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InjectedFault {
-    /// The harm.
+    /// The fault.
     pub action: FaultAction,
     /// The nodes that it hit, by index.
     pub nodes: Vec<usize>,
     /// Whether the leader was among them.
     pub hit_leader: bool,
-    /// From the harm to a leader that serves, where the harm took the leader by a kill.
+    /// The time until a leader served again, if the fault killed the leader.
     pub leaderless_ms: Option<u64>,
 }
 
-/// Carries out schedules.
+/// Runs fault schedules.
 #[derive(Debug, Default)]
 pub struct Nemesis {
     injected: Vec<InjectedFault>,
 }
 
 impl Nemesis {
-    /// Strikes until the schedule is over or `stop` is cancelled, and leaves all nodes running and serving.
+    /// Injects faults until the schedule ends or `stop` is cancelled, and leaves all nodes running and serving.
     pub async fn run(
         &mut self,
         schedule: &Schedule,
@@ -169,12 +169,12 @@ impl Nemesis {
         cluster.wait_serving().await
     }
 
-    /// What was hit, in order.
+    /// The injected faults, in order.
     pub fn injected(&self) -> &[InjectedFault] {
         &self.injected
     }
 
-    /// How often a kill took the leader.
+    /// The number of kills that hit the leader.
     pub fn leader_kills(&self) -> usize {
         self.count(|action| match action {
             FaultAction::KillLeader { .. } | FaultAction::KillNode { .. } | FaultAction::KillAll => true,
@@ -182,7 +182,7 @@ impl Nemesis {
         })
     }
 
-    /// How often a pause stopped the leader.
+    /// The number of pauses that hit the leader.
     pub fn leader_pauses(&self) -> usize {
         self.count(|action| match action {
             FaultAction::PauseLeader { .. } | FaultAction::PauseNode { .. } => true,
@@ -217,7 +217,7 @@ async fn inject(action: &FaultAction, cluster: &mut Cluster) -> Result<InjectedF
     Ok(InjectedFault { action: action.clone(), nodes, hit_leader, leaderless_ms })
 }
 
-/// Kills one node and restarts it later. With a single node nobody can take over, so it is restarted first.
+/// Kills one node and restarts it later. A single node has no successor, so it is restarted at once.
 async fn kill(cluster: &mut Cluster, node: usize, leader: usize, down_ms: u64) -> Result<Option<u64>> {
     cluster.node_mut(node).kill()?;
     let killed = Instant::now();

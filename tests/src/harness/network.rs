@@ -1,16 +1,16 @@
-//! A network of a test's own: every node has a host for itself, and any direction between two hosts can be cut.
+//! A private network for one test: every node has its own host, and each direction between two hosts can be cut.
 //!
 //! ```text
 //!   n0 ──┐
-//!   n1 ──┼── switch ── the test, which reaches every node at any time
-//!   n2 ──┘     └────── loses what one host sends to another while that direction is cut
+//!   n1 ──┼── switch ── the test, which always reaches every node
+//!   n2 ──┘     └────── drops the packets of each direction that is cut
 //! ```
 //!
-//! Hosts are network namespaces without names and without a way to anywhere else. So two runs at the same time never meet, and
-//! the kernel removes all of it with the last process that is in it, however that ends.
+//! Hosts are anonymous network namespaces with no route to the outside. Concurrent runs therefore cannot interfere, and
+//! the kernel removes everything when the last process in it exits, even after a crash.
 //!
-//! It needs root, `unshare` and `nsenter` (util-linux), `ip` (iproute2) and `nft` (nftables). Elsewhere
-//! [`Network::is_possible`] says no, and why.
+//! It needs root, `unshare` and `nsenter` (util-linux), `ip` (iproute2) and `nft` (nftables). Without them
+//! [`Network::is_possible`] returns false and prints the reason.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -25,11 +25,11 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::harness::node::Addresses;
 
-/// The ports of a node for the API, its peers, gossip and probes. No host has two nodes.
+/// The API, peer, gossip and ops ports. They are fixed because each host runs one node.
 const PORTS: [u16; 4] = [7700, 7701, 7702, 7703];
-/// The last part of the test's own address; those of the nodes count from 1.
+/// The last octet of the test's own address; those of the nodes count from 1.
 const TEST_HOST: u8 = 254;
-/// What the switch loses: pairs of sender and receiver.
+/// The switch's nftables rules. The set `cut` holds the (sender, receiver) pairs to drop.
 const FILTER: &str = "
 table bridge holdfast {
     set cut { type ipv4_addr . ipv4_addr; }
@@ -39,7 +39,7 @@ table bridge holdfast {
     }
 }
 ";
-/// Threads of a scenario, beside the one that it begins on.
+/// Worker threads of a scenario's runtime.
 const WORKERS: usize = 2;
 
 /// A network namespace, which lasts as long as this value or a process in it.
@@ -49,38 +49,38 @@ struct NetNamespace {
 }
 
 impl NetNamespace {
-    /// Makes one, which reaches nothing.
+    /// Creates a namespace with no connectivity.
     fn new() -> Result<Self> {
         let mut command = Command::new("unshare");
         command.args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().context("run unshare, which is part of util-linux")?;
         let entered = namespace_of(&mut child);
-        // The child ends with its input.
+        // The child exits when its input is closed.
         let output = child.wait_with_output().context("wait for unshare")?;
         let message = String::from_utf8_lossy(&output.stderr);
         let file = entered.with_context(|| format!("make a network namespace: {}", message.trim()))?;
         Ok(Self { file })
     }
 
-    /// Its file, by a name that other processes can open while this one has it.
+    /// A path through which other processes can open the namespace while this value exists.
     fn path(&self) -> String {
         format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd())
     }
 
-    /// Moves this thread into it, and with it all threads and processes that this one begins later.
+    /// Moves this thread into the namespace. Threads and processes that it starts later inherit it.
     fn enter(&self) -> Result<()> {
         let entered = move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network));
         entered.context("enter a network namespace")
     }
 
-    /// A program in it, not started yet. The process that starts becomes that program.
+    /// Builds a command that runs `program` in the namespace. `nsenter` execs it, so it keeps the process id.
     fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path())).arg(program);
         command
     }
 
-    /// Runs a program in it that reads what it is to do.
+    /// Runs `program` in the namespace with `script` on its standard input.
     fn configure(&self, program: &str, args: &[&str], script: &str) -> Result<()> {
         let mut command = self.command(Path::new(program));
         command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -95,7 +95,7 @@ impl NetNamespace {
     }
 }
 
-/// The namespace of a child that passes on what it reads: it does so only once it has entered it.
+/// Opens the namespace of a child that echoes its input. The echo proves that it has entered the namespace.
 fn namespace_of(child: &mut Child) -> io::Result<File> {
     let (Some(input), Some(output)) = (&mut child.stdin, &mut child.stdout) else {
         return Err(io::Error::other("the child has no input and output"));
@@ -117,25 +117,25 @@ impl Host {
         Ok(Self { namespace: Arc::new(NetNamespace::new()?), address: Ipv4Addr::new(10, 77, 0, number) })
     }
 
-    /// Gives the host its address, once it is connected.
+    /// Assigns the host's address. Its link must exist.
     fn assign_address(&self) -> Result<()> {
         let script = format!("link set lo up\naddress add {}/24 dev eth0\nlink set eth0 up\n", self.address);
         self.namespace.configure("ip", &["-batch", "-"], &script)
     }
 
-    /// Where a node on this host listens.
+    /// The listen addresses of a node on this host.
     pub(crate) fn addresses(&self) -> Addresses {
         let [api, peer, gossip, ops] = PORTS.map(|port| SocketAddr::from((self.address, port)));
         Addresses { api, peer, gossip, ops }
     }
 
-    /// A program on this host, not started yet.
+    /// Builds a command that runs `program` on this host.
     pub(crate) fn command(&self, program: &Path) -> Command {
         self.namespace.command(program)
     }
 }
 
-/// The hosts, and what connects them.
+/// The hosts and the switch that connects them.
 #[derive(Debug)]
 pub struct Network {
     switch: NetNamespace,
@@ -144,12 +144,12 @@ pub struct Network {
 }
 
 impl Network {
-    /// Whether there can be such networks here. If not, it says so on the standard output, for whoever skips a test.
+    /// Whether this machine supports such networks. If not, prints that the test is skipped, and why.
     pub fn is_possible() -> bool {
         static UNAVAILABLE: OnceLock<Option<String>> = OnceLock::new();
         let reason = UNAVAILABLE.get_or_init(|| Self::self_test().err().map(|error| format!("{error:#}")));
         if let Some(reason) = reason {
-            // Not through `println!`, which the test runner keeps to itself. Nobody waits for it.
+            // Not through `println!`, which the test runner captures. A write error does not matter.
             let _ =
                 writeln!(io::stdout(), "skipped, because there can be no network of a test's own: {reason}");
         }
@@ -163,7 +163,7 @@ impl Network {
         Self::new(2)?.cut(|_, _| true)
     }
 
-    /// Connects so many hosts with each other and with the test. Nothing is cut.
+    /// Connects `nodes` hosts with each other and with the test, without partitions.
     pub fn new(nodes: usize) -> Result<Self> {
         let numbers = (1..TEST_HOST).take(nodes);
         let hosts = numbers.map(Host::new).collect::<Result<Vec<_>>>()?;
@@ -190,8 +190,7 @@ impl Network {
         &self.hosts
     }
 
-    /// Cuts the directions that `is_cut` says, from one host to another by their indexes, all at the same moment. Every other
-    /// one is whole from then on.
+    /// Atomically cuts the directions for which `is_cut(from, to)` is true, by host index, and restores all others.
     pub fn cut(&self, is_cut: impl Fn(usize, usize) -> bool) -> Result<()> {
         let mut directions = Vec::new();
         for (from, sender) in self.hosts.iter().enumerate() {
@@ -208,17 +207,17 @@ impl Network {
         self.switch.configure("nft", &["-f", "-"], &script)
     }
 
-    /// Makes all directions whole.
+    /// Removes all partitions.
     pub fn heal(&self) -> Result<()> {
         self.cut(|_, _| false)
     }
 
-    /// Plays a scenario on the test's own host, with a runtime of its own: it reaches this network and nothing else.
+    /// Runs a scenario on the test's own host, in a separate runtime that reaches only this network.
     pub fn run(self, scenario: impl AsyncFnOnce(Self) -> Result<()> + Send + 'static) -> Result<()> {
         let name = std::thread::current().name().unwrap_or_default().to_owned();
         let thread_handle = std::thread::Builder::new().name(name).spawn(move || -> Result<()> {
             self.test.namespace.enter()?;
-            // Its threads begin where this one is.
+            // The runtime's threads inherit this thread's namespace.
             let mut runtime = tokio::runtime::Builder::new_multi_thread();
             let runtime = runtime.worker_threads(WORKERS).enable_all().build().context("make a runtime")?;
             runtime.block_on(scenario(self))
@@ -234,7 +233,7 @@ mod tests {
 
     use super::*;
 
-    /// What `make` makes on a host. A socket stays there, whichever thread uses it.
+    /// Runs `make` in the host's namespace. A socket stays in that namespace whichever thread uses it.
     fn on<T: Send>(host: &Host, make: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let made = scope.spawn(|| {

@@ -18,21 +18,21 @@ use crate::harness::ports::PortReservation;
 
 /// Lines of a node's log that an error shows.
 const LOG_LINES_SHOWN: usize = 40;
-/// The service promises to end within 25 s of SIGTERM; beyond this it is stuck.
+/// The service promises to exit within 25 s of SIGTERM; after this it is stuck.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// What a node keeps back of a disk that it shares with all others; a test of full disks says another size.
+/// A small disk reserve, because all nodes share one disk. Tests of full disks override it.
 const DISK_RESERVE: [&str; 2] = ["--disk-reserve-bytes", "1048576"];
 
-/// What a node is started with beyond its name, directory and addresses.
+/// Start options of a node, in addition to its name, directory and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeOptions {
-    /// Further arguments of `holdfast serve`.
+    /// Extra arguments of `holdfast serve`.
     pub args: Vec<String>,
     /// Environment variables.
     pub env: Vec<(String, String)>,
 }
 
-/// Where a node listens.
+/// The listen addresses of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Addresses {
     /// The REST API.
@@ -45,7 +45,7 @@ pub struct Addresses {
     pub ops: SocketAddr,
 }
 
-/// A node. Dropping it kills its process and waits for its end; its data stays until the scratch directory goes.
+/// A node. Dropping it kills and reaps its process; its data stays until the scratch directory is removed.
 #[derive(Debug)]
 pub struct Node {
     name: String,
@@ -55,9 +55,9 @@ pub struct Node {
     log: PathBuf,
     addresses: Addresses,
     child: Option<Child>,
-    // Unmounted when the process is gone.
+    // Unmounted after the process has exited.
     disk: Option<LoopDisk>,
-    /// The host that it has for itself, if not this machine.
+    /// Its host in a private network, if it has one.
     host: Option<Host>,
 }
 
@@ -71,7 +71,7 @@ impl Node {
         Ok(Self { name, binary, options, data_dir, log, addresses, child: None, disk: None, host: None })
     }
 
-    /// The same node on a host of its own. Before its first start.
+    /// Places the node on its own host. Call this before the first start.
     #[must_use]
     pub fn on(mut self, host: &Host) -> Self {
         self.addresses = host.addresses();
@@ -79,14 +79,14 @@ impl Node {
         self
     }
 
-    /// The same node on given addresses. Before its first start.
+    /// Sets the node's addresses. Call this before the first start.
     #[must_use]
     pub const fn at(mut self, addresses: Addresses) -> Self {
         self.addresses = addresses;
         self
     }
 
-    /// Starts the process. It is up once it answers, not when this returns.
+    /// Spawns the process. This does not wait until the node responds.
     pub fn start(&mut self) -> Result<()> {
         if self.is_running()? {
             bail!("node {} is running already", self.name);
@@ -117,13 +117,13 @@ impl Node {
         Ok(())
     }
 
-    /// Gives the node a disk of its own, of so many bytes. Before its first start.
+    /// Gives the node a private disk of `bytes`. Call this before the first start.
     pub fn mount_disk(&mut self, bytes: u64) -> Result<()> {
         self.disk = Some(LoopDisk::mount_on(&self.data_dir, bytes)?);
         Ok(())
     }
 
-    /// Its own disk.
+    /// Its private disk.
     pub fn disk(&self) -> Result<&LoopDisk> {
         self.disk.as_ref().with_context(|| format!("node {} has no disk of its own", self.name))
     }
@@ -133,13 +133,13 @@ impl Node {
         self.binary = binary.clone();
     }
 
-    /// Sets an environment variable, from its next start on.
+    /// Sets an environment variable. Takes effect at the next start.
     pub fn set_env(&mut self, name: &str, value: &str) {
         self.options.env.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Picks other addresses, for a first start that found one taken. Only while nobody else knows them. On a host of its own
-    /// nobody else takes any.
+    /// Picks new addresses after a first start found one in use. No other node may know the old ones. Does nothing on a
+    /// private host, where no port can be in use.
     pub fn pick_other_addresses(&mut self) -> Result<()> {
         if self.host.is_none() {
             self.addresses = pick_addresses()?;
@@ -147,7 +147,7 @@ impl Node {
         Ok(())
     }
 
-    /// Empties its directory: what starts there next is another node. Only while it does not run.
+    /// Empties the data directory, so that the next start creates a new node id. The process must not be running.
     pub fn wipe(&mut self) -> Result<()> {
         if self.is_running()? {
             bail!("node {} is running", self.name);
@@ -157,7 +157,8 @@ impl Node {
         std::fs::create_dir(dir).with_context(|| format!("make {}", dir.display()))
     }
 
-    /// Lets the node listen on another address of this machine from its next start on, with the same ports. Nobody is told.
+    /// Moves the node to another local IP address, with the same ports, from its next start. Its peers are not
+    /// informed.
     pub fn move_to(&mut self, host: IpAddr) {
         let Addresses { api, peer, gossip, ops } = &mut self.addresses;
         for address in [api, peer, gossip, ops] {
@@ -165,12 +166,12 @@ impl Node {
         }
     }
 
-    /// Lets the node gossip on another address from its next start on, and do all else where it is.
+    /// Moves only the gossip listener to another IP address, from the next start.
     pub fn gossip_at(&mut self, host: IpAddr) {
         self.addresses.gossip.set_ip(host);
     }
 
-    /// Whether the process runs; a paused one does.
+    /// Whether the process is running. A paused one counts as running.
     pub fn is_running(&mut self) -> Result<bool> {
         let Some(child) = &mut self.child else { return Ok(false) };
         if child.try_wait().context("check whether the process runs")?.is_none() {
@@ -188,23 +189,23 @@ impl Node {
         Ok(())
     }
 
-    /// Kills the process (SIGKILL) without waiting for its end; [`kill`](Self::kill) still has to collect it.
+    /// Sends SIGKILL without waiting; [`kill`](Self::kill) still has to reap the process.
     pub fn send_kill(&mut self) -> Result<()> {
         self.signal(Signal::KILL)
     }
 
-    /// Asks the process to end (SIGTERM) and waits for its exit status.
+    /// Sends SIGTERM and waits for the exit status.
     pub async fn stop(&mut self) -> Result<ExitStatus> {
         self.terminate()?;
         self.wait_exit(STOP_TIMEOUT).await
     }
 
-    /// Asks the process to end (SIGTERM), to be watched while it does.
+    /// Sends SIGTERM without waiting, so that a test can observe the shutdown.
     pub fn terminate(&mut self) -> Result<()> {
         self.signal(Signal::TERM)
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits until the process exits by itself.
     pub async fn wait_exit(&mut self, limit: Duration) -> Result<ExitStatus> {
         let Some(child) = &mut self.child else { bail!("node {} is not running", self.name) };
         let status = poll("the process to end", limit, async || match child.try_wait() {
@@ -217,18 +218,18 @@ impl Node {
         Ok(status)
     }
 
-    /// Stops the process in its tracks (SIGSTOP). When this returns, none of its threads runs.
+    /// Pauses the process (SIGSTOP). When this returns, none of its threads runs.
     pub fn pause(&mut self) -> Result<()> {
         self.signal(Signal::STOP)?;
-        // One thread takes the signal and stops the others: until it gets a processor, they go on. The end of the process
-        // ends the wait too, and is left for others to see.
+        // One thread handles the signal and stops the others, which keep running until it is scheduled. An exit also
+        // ends the wait, and `NOWAIT` leaves its status to be collected.
         let change = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         let child = self.child.as_ref().context("it was there a moment ago")?;
         waitid(WaitId::Pid(Pid::from_child(child)), change).context("wait for the process to stop")?;
         Ok(())
     }
 
-    /// Lets a paused process go on (SIGCONT).
+    /// Resumes a paused process (SIGCONT).
     pub fn resume(&mut self) -> Result<()> {
         self.signal(Signal::CONT)
     }
@@ -242,7 +243,8 @@ impl Node {
     }
 
     fn signal(&mut self, signal: Signal) -> Result<()> {
-        // Looking first keeps the signal from a reused process id: an ended child stays a zombie until then.
+        // This check prevents a signal to a reused process id: a child that exits afterwards stays a zombie until it is
+        // reaped.
         if !self.is_running()? {
             bail!("node {} is not running; its log ends:\n{}", self.name, self.log_tail());
         }
@@ -255,22 +257,22 @@ impl Node {
         &self.name
     }
 
-    /// What it runs.
+    /// Its binary.
     pub fn binary(&self) -> &Binary {
         &self.binary
     }
 
-    /// Where it listens.
+    /// Its listen addresses.
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
-    /// The id of its process, if it was started and not seen to end.
+    /// Its process id, if it was started and has not been reaped.
     pub fn process_id(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Its directory.
+    /// Its data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
@@ -295,7 +297,7 @@ impl Node {
         log_tail(&self.log, LOG_LINES_SHOWN)
     }
 
-    /// Its name and the end of its log, for an error.
+    /// Its name and log tail, for an error message.
     pub fn describe(&self) -> String {
         format!("node {}, whose log ends:\n{}", self.name, self.log_tail())
     }
@@ -304,7 +306,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // Both fail only when the process is gone already.
+            // Both fail only when the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -326,7 +328,7 @@ mod tests {
     use super::*;
     use crate::harness::binary::write_program;
 
-    /// A stand-in for the service: it logs its arguments and stays.
+    /// A stand-in for the service that logs its arguments and keeps running.
     const SCRIPT: &str = "echo \"$@\"\nexec sleep 1000";
 
     fn state_of(pid: u32) -> String {

@@ -1,11 +1,11 @@
-//! How many files and connections this process and its children may have open.
+//! The limit on open files of this process and its children.
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Lets this process, and those that it starts, open as many files as the machine allows.
+/// Raises the soft limit on open files to the hard limit. Children inherit it.
 pub fn raise_open_files() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
-    // Without it whatever needs thousands of connections fails and says so.
+    // If this fails, a test that needs thousands of connections reports its own error.
     let _ = setrlimit(Resource::Nofile, limit);
 }

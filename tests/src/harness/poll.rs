@@ -1,27 +1,27 @@
-//! Waiting for a condition, with a deadline and a memory of what was seen last.
+//! Polls a condition until a deadline, and reports the last observed state on timeout.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// Pause between two looks.
+/// Default pause between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// One look at a condition.
+/// The result of one check of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Polled<T> {
-    /// It holds.
+    /// The condition holds.
     Ready(T),
-    /// It does not; this is how things are.
+    /// The condition does not hold yet; the string describes the current state.
     NotYet(String),
 }
 
-/// Looks until the condition holds or `limit` has passed. The error names the condition and the last look.
+/// Checks until the condition holds or `limit` has passed. The error names the condition and the last state.
 pub async fn poll<T>(what: &str, limit: Duration, check: impl AsyncFnMut() -> Polled<T>) -> Result<T> {
     poll_every(POLL_INTERVAL, what, limit, check).await
 }
 
-/// The same with another pause between two looks, for looks that cost something.
+/// Like [`poll()`] with a custom pause, for expensive checks.
 pub async fn poll_every<T>(
     pause: Duration,
     what: &str,

@@ -1,8 +1,7 @@
-//! Free loopback ports that stay usable over restarts.
+//! Free loopback ports that stay usable across restarts.
 //!
-//! A port from `bind(0)` comes out of the kernel's ephemeral range: while its node is down, any outgoing
-//! connection may take it, and the restart fails. Ports are therefore taken from below that range, and proved
-//! free by binding them.
+//! A port from `bind(0)` is in the kernel's ephemeral range: while its node is down, any outgoing connection may take
+//! it, and the restart fails. Ports are therefore picked below that range, and bound to prove that they are free.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,19 +12,19 @@ use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 
-/// Where the kernel says what it hands out by itself.
+/// The kernel's ephemeral port range.
 const EPHEMERAL_RANGE_FILE: &str = "/proc/sys/net/ipv4/ip_local_port_range";
-/// Ports below this one often belong to something.
+/// Ports below this one are often used by other services.
 const PORT_MIN: u16 = 10_000;
-/// The usual begin of the ephemeral range.
+/// The usual start of the ephemeral range.
 const EPHEMERAL_MIN_USUAL: u16 = 32_768;
 /// Ports tried before giving up.
 const ATTEMPTS_MAX: usize = 1_000;
 
-/// How long a released port may stay taken: a child becomes another program within milliseconds.
+/// Timeout for a released port to become free. A forked child holds it until its exec, which takes milliseconds.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Ports that this process has handed out, so that two clusters of one test run never share one.
+/// Ports that this process has allocated, so that two clusters of one test run never share one.
 static HANDED_OUT: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
 /// Ports held open, for TCP and UDP, until they are released to the process that will bind them.
@@ -63,11 +62,10 @@ impl PortReservation {
 
     /// Frees the ports for the process that is about to bind them, and returns once they can be bound.
     ///
-    /// A child that another thread starts at this moment has copies of all sockets until it becomes another program; only
-    /// then are they closed for good.
+    /// A child that another thread forks at this moment holds copies of all sockets until its exec.
     ///
     /// # Errors
-    /// `AddrInUse` when a port stays taken.
+    /// `AddrInUse` when a port stays in use.
     pub fn release(self) -> io::Result<Vec<SocketAddr>> {
         let addresses: Vec<SocketAddr> =
             self.held.iter().map(|(tcp, _)| tcp.local_addr()).collect::<io::Result<_>>()?;

@@ -1,4 +1,4 @@
-//! One clock and one list for the operations of all clients.
+//! Records the operations of all clients against one clock.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -26,7 +26,7 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// Nanoseconds since the recorder was made.
+    /// Nanoseconds since the recorder was created.
     pub fn now_ns(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
@@ -37,14 +37,14 @@ impl Recorder {
         self.operations.lock().unwrap_or_else(PoisonError::into_inner).push(operation);
     }
 
-    /// How many operations so far say something about the store: all but those that no node served.
+    /// The number of operations so far that carry information about the store: all except those that no node served.
     pub fn informative(&self) -> usize {
         let operations = self.operations.lock().unwrap_or_else(PoisonError::into_inner);
         operations.iter().filter(|operation| operation.is_informative()).count()
     }
 
-    /// Waits until so many operations say something about the store: enough for a verdict, however quick a scenario was. What
-    /// it lost shows in what clients read afterwards.
+    /// Waits until there are `count` informative operations, so that even a short scenario has enough for a verdict.
+    /// Data that the scenario lost shows in these later reads.
     pub async fn wait_informative(&self, count: usize, limit: Duration) -> Result<()> {
         let enough = async || match self.informative() {
             informative if informative < count => Polled::NotYet(format!("{informative} of {count}")),
@@ -53,15 +53,15 @@ impl Recorder {
         poll("enough operations", limit, enough).await
     }
 
-    /// What was recorded so far. Calls under way at this moment are missing: ask after the clients have ended,
-    /// and see to it that a client which is stopped in a call records it as unknown.
+    /// Returns the history so far, without calls in flight. Call this after the clients have finished. A client that is
+    /// stopped during a call must record it as unknown.
     pub fn history(&self) -> History {
         let operations = self.operations.lock().unwrap_or_else(PoisonError::into_inner).clone();
         History { operations }
     }
 }
 
-/// Keeps a recording where scratch directories are made, and outside of them, so that it outlives the test.
+/// Saves a recording next to the scratch directories, so that it outlives the test. Returns its path.
 pub fn save_recording(recording: &Recording) -> Result<PathBuf> {
     let scratch = Scratch::new()?;
     let dir = scratch.path().parent().context("a scratch directory lies in another one")?;

@@ -1,7 +1,7 @@
-//! A way to a node through another address, which can be cut while all its other ways stay open.
+//! A TCP relay to a node, which a test can drop while the node's other connections stay open.
 //!
-//! A node that is told to advertise another host is reached by others only through relays, and reaches them without: so one
-//! direction of its connections can be cut alone. A relay with several targets is a load balancer.
+//! A node that advertises the relay's address is reached only through the relay, but dials its peers directly. Dropping
+//! the relay therefore cuts only its inbound connections. A relay with several targets is a load balancer.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,18 +15,17 @@ use tokio::task::JoinSet;
 
 use crate::harness::poll::{Polled, poll};
 
-/// Bound on taking an address that a relay had a moment ago.
+/// Timeout for binding an address that a dropped relay has just used.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Passes on what comes to one address to another one, until it is dropped: then nobody listens there, and all that was open
-/// breaks.
+/// Forwards connections from one address to another. Dropping it closes the listener and all its connections.
 #[derive(Debug)]
 pub struct Relay {
     _relaying: JoinSet<()>,
 }
 
 impl Relay {
-    /// Begins to pass on.
+    /// Starts forwarding from `from` to `to`.
     pub async fn start(from: SocketAddr, to: SocketAddr) -> Result<Self> {
         let what = format!("{from} to be free");
         let listener = poll(&what, LISTEN_TIMEOUT, async || match TcpListener::bind(from).await {
@@ -46,11 +45,11 @@ impl Relay {
             while let Ok((mut near, _)) = listener.accept().await
                 && let Some(&to) = targets.choose(&mut random)
             {
-                // Those that have ended are not kept.
+                // Reap finished connections.
                 while connections.try_join_next().is_some() {}
                 connections.spawn(async move {
                     if let Ok(mut far) = TcpStream::connect(to).await {
-                        // Either side may go at any time.
+                        // Either side may close at any time.
                         let _ = tokio::io::copy_bidirectional(&mut near, &mut far).await;
                     }
                 });

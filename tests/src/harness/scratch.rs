@@ -1,23 +1,23 @@
-//! Directories for data that must survive a kill: on a real disk, removed at the end.
+//! Temporary directories for test data, on a real disk where a test depends on fsync.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
-/// Cargo's own directory for such files, where it is set.
+/// Cargo's directory for temporary test files, if it is set.
 const SCRATCH_ENV: &str = "CARGO_TARGET_TMPDIR";
 /// `f_type` of the file systems that live in memory (statfs(2)).
 const IN_MEMORY: [(u64, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
 
-/// A directory that is removed with its value.
+/// A directory that is removed on drop.
 #[derive(Debug)]
 pub struct Scratch {
     dir: TempDir,
 }
 
 impl Scratch {
-    /// A directory wherever there is room; for tests that do not rest on what fsync means.
+    /// Creates a directory on any file system, for tests that do not depend on fsync.
     pub fn new() -> Result<Self> {
         let base = base();
         std::fs::create_dir_all(&base).with_context(|| format!("create {}", base.display()))?;
@@ -25,7 +25,7 @@ impl Scratch {
         Ok(Self { dir: dir.with_context(|| format!("create a directory in {}", base.display()))? })
     }
 
-    /// A directory on a disk. Refuses file systems in memory, where an fsync proves nothing.
+    /// Creates a directory on a disk. Fails on an in-memory file system, where fsync proves nothing.
     pub fn durable() -> Result<Self> {
         let scratch = Self::new()?;
         refuse_in_memory(scratch.path())?;

@@ -1,4 +1,4 @@
-//! The command line of one user: `holdfast` run for its data, and run on a terminal.
+//! Runs the `holdfast` CLI as a user would, with piped output or on a terminal.
 
 use std::ffi::OsStr;
 use std::process::{Command, Output, Stdio};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::harness::binary::Binary;
 
-/// The environment that decides about the output, left to the test.
+/// Variables that affect the CLI. They are not inherited, so that only the test sets them.
 const REMOVED_ENV: [&str; 8] = [
     "HOLDFAST_TIMEOUT",
     "HOLDFAST_ENDPOINT",
@@ -20,41 +20,41 @@ const REMOVED_ENV: [&str; 8] = [
     "CLICOLOR_FORCE",
 ];
 
-/// Runs `holdfast` as one user does.
+/// Runs `holdfast` with a fixed environment.
 #[derive(Clone, Debug)]
 pub struct Shell {
     binary: Binary,
     environment: Vec<(String, String)>,
 }
 
-/// What a command showed on its terminal, and how it ended.
+/// The terminal output and exit code of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TerminalOutput {
-    /// Everything, standard output and standard error in one; lines end with `\n`.
+    /// Standard output and standard error, interleaved; lines end with `\n`.
     pub text: String,
     /// The exit code.
     pub code: Option<i32>,
 }
 
 impl Shell {
-    /// A user who has named these endpoints in the environment.
+    /// A shell with `HOLDFAST_ENDPOINT` set to these endpoints.
     pub fn at(endpoints: &[String]) -> Result<Self> {
         Ok(Self::without_endpoint()?.with_env("HOLDFAST_ENDPOINT", &endpoints.join(",")))
     }
 
-    /// A user who has named no endpoint.
+    /// A shell without an endpoint.
     pub fn without_endpoint() -> Result<Self> {
         Ok(Self { binary: Binary::locate()?, environment: Vec::new() })
     }
 
-    /// The same user with one more variable in the environment.
+    /// Adds an environment variable.
     #[must_use]
     pub fn with_env(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// The command, not started yet, without an input.
+    /// Builds the command, with an empty standard input.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = self.prepare(self.binary.path().as_os_str());
         command.args(args);
@@ -70,12 +70,12 @@ impl Shell {
         command
     }
 
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     pub fn run(&self, args: &[&str]) -> Result<Output> {
         self.command(args).output().with_context(|| format!("run holdfast {args:?}"))
     }
 
-    /// What a command prints that succeeds.
+    /// Runs a command that must succeed, and returns its standard output.
     pub fn text(&self, args: &[&str]) -> Result<String> {
         let output = self.run(args)?;
         let (text, message) = texts(&output);
@@ -83,19 +83,19 @@ impl Shell {
         Ok(text)
     }
 
-    /// The same with `-o json`, read back.
+    /// Like [`Self::text`] with `-o json`; parses the output.
     pub fn json(&self, args: &[&str]) -> Result<Value> {
         let text = self.text(&[args, &["-o", "json"]].concat())?;
         serde_json::from_str(&text).with_context(|| format!("holdfast {args:?} printed {text}"))
     }
 
-    /// The same with `-o yaml`, read back.
+    /// Like [`Self::text`] with `-o yaml`; parses the output.
     pub fn yaml(&self, args: &[&str]) -> Result<Value> {
         let text = self.text(&[args, &["-o", "yaml"]].concat())?;
         serde_yaml::from_str(&text).with_context(|| format!("holdfast {args:?} printed {text}"))
     }
 
-    /// What a command says that fails with this exit code; it prints nothing else.
+    /// Runs a command that must exit with `code` and print nothing on standard output. Returns its standard error.
     pub fn refusal(&self, code: i32, args: &[&str]) -> Result<String> {
         let output = self.run(args)?;
         let (text, message) = texts(&output);
@@ -108,13 +108,13 @@ impl Shell {
         Ok(message)
     }
 
-    /// Runs a command on a terminal of its own (util-linux `script`) to its end.
+    /// Runs a command to completion on a pseudo-terminal (util-linux `script`).
     pub fn terminal(&self, args: &[&str]) -> Result<TerminalOutput> {
         let binary = self.binary.path().to_str().context("the binary has a path in UTF-8")?;
         let words: Vec<String> = std::iter::once(&binary).chain(args).map(|word| quoted(word)).collect();
         let mut command = self.prepare(OsStr::new("script"));
         command.args(["--quiet", "--return", "--echo", "never", "--command", &words.join(" "), "/dev/null"]);
-        // The end of its input would be typed into the terminal, so the input stays open until the end.
+        // `script` would type an end-of-file into the terminal, so its input stays open until it exits.
         let mut child = command
             .env("TERM", "xterm")
             .stdin(Stdio::piped())
@@ -130,7 +130,7 @@ impl Shell {
         Ok(TerminalOutput { text: text.replace("\r\n", "\n"), code: output.status.code() })
     }
 
-    /// What a command shows on a terminal that succeeds.
+    /// Runs a command on a terminal, where it must succeed, and returns its output.
     pub fn screen(&self, args: &[&str]) -> Result<String> {
         let TerminalOutput { text, code } = self.terminal(args)?;
         ensure!(code == Some(0), "holdfast {args:?} on a terminal: {code:?}: {text}");
@@ -138,13 +138,13 @@ impl Shell {
     }
 }
 
-/// What a command printed, and what it complained about.
+/// Standard output and standard error as strings.
 fn texts(output: &Output) -> (String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr))
 }
 
-/// A word that the shell takes as it is.
+/// Quotes a word for the shell.
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }

@@ -1,9 +1,8 @@
-//! Seeded concurrent clients over all nodes, recording into one history.
+//! Seeded concurrent clients that use all nodes and record into one history.
 //!
-//! Config clients read, write, compare-and-set and delete a few keys. Lock clients keep a session each, take and
-//! release a few locks, and write under the lock's guard while they hold it. Writers do nothing but write, so that the
-//! times between their acknowledgements show when nobody could. Writes carry no idempotency key, so an unknown outcome
-//! stays unknown.
+//! Config clients read, write, compare-and-set and delete a few keys. Lock clients keep a session each, acquire and
+//! release a few locks, and make guarded writes while they hold one. Writers only write, so the gaps between their
+//! acknowledgements measure write outages. Writes carry no idempotency key, so an unknown outcome stays unknown.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,17 +22,17 @@ use crate::history::{
     SessionName, ValueId,
 };
 
-/// Requests for one claim after an unknown outcome, before the client gives the claim up.
+/// Attempts for one claim after an unknown outcome, before the client abandons the claim.
 const REPLAYS_MAX: u32 = 20;
-/// Pause after a node that does not serve; a down node would otherwise fill the history with refusals.
+/// Pause after a node did not serve a call. Without it, a node that is down would flood the history with rejections.
 const REJECTED_PAUSE: Duration = Duration::from_millis(20);
-/// One write of a writer in so many has a key of its own, to be read back in the end. The others change one key.
+/// One in this many writes of a writer creates a new key, which is read back at the end. The others overwrite one key.
 const WRITES_PER_NEW_KEY: u32 = 5;
 
 /// The size and shape of a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkloadOptions {
-    /// The seed of all choices. What the cluster answers is not seeded.
+    /// The seed of all client choices. It does not determine the cluster's responses.
     pub seed: u64,
     /// Clients that work on config.
     pub config_clients: u32,
@@ -41,7 +40,7 @@ pub struct WorkloadOptions {
     pub lock_clients: u32,
     /// Clients that only write.
     pub writers: u32,
-    /// What the names of all keys, locks, sessions and claims begin with, so that one cluster can be put to work again.
+    /// The prefix of all key, lock, session and claim names, so that several workloads can use one cluster in turn.
     pub scope: String,
     /// Keys that the config clients share.
     pub keys: u32,
@@ -51,11 +50,11 @@ pub struct WorkloadOptions {
     pub rounds: u32,
     /// TTL of the lock clients' sessions.
     pub ttl_ms: u64,
-    /// Bound on one call, above the bound on a wait.
+    /// Timeout of one call; longer than `wait_ms_max`.
     pub call_limit: Duration,
-    /// Bound on a wait for a lock.
+    /// Maximum wait for a lock.
     pub wait_ms_max: u64,
-    /// Pause of a client after each call, which spreads the calls over the time of the harm.
+    /// Pause of a client after each call, which spreads the calls over the fault schedule.
     pub pace: Duration,
 }
 
@@ -86,16 +85,16 @@ impl WorkloadOptions {
     }
 }
 
-/// How a workload's operations ended, for tests that must not be vacuous.
+/// The outcomes of a workload's operations, with which a test shows that it was not vacuous.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OperationCounts {
-    /// Operations in all.
+    /// All operations.
     pub operations: usize,
     /// Acknowledged writes.
     pub writes: usize,
-    /// Acknowledged grants, each claim once per answer.
+    /// Acknowledged grants; a replayed one counts again.
     pub grants: usize,
-    /// Refusals.
+    /// Rejections.
     pub refused: usize,
     /// Unknown outcomes.
     pub unknown: usize,
@@ -139,8 +138,8 @@ impl Workload {
         Self { writer_pools, ..self }
     }
 
-    /// Runs all clients until their rounds are over or `stop` is cancelled; each ends with its last call
-    /// answered. Fails on the first answer that the API does not allow.
+    /// Runs all clients until their rounds are over or `stop` is cancelled; each completes its last call. Fails on the
+    /// first response that violates the API.
     pub async fn run(&self, stop: &CancellationToken) -> Result<History> {
         let mut clients = JoinSet::new();
         let http = reqwest::Client::builder().no_proxy().timeout(self.options.call_limit).build()?;
@@ -173,13 +172,13 @@ impl Workload {
         Ok(self.recorder.history())
     }
 
-    /// What was recorded so far.
+    /// The recorder that all clients share.
     pub fn recorder(&self) -> &Recorder {
         &self.recorder
     }
 }
 
-/// What a client knows after asking for a lock.
+/// The outcome of an attempt to acquire a lock.
 enum AcquireOutcome {
     Held(u64),
     Nothing,
@@ -269,7 +268,7 @@ impl WorkloadClient {
         Ok(())
     }
 
-    /// Reads until it is answered. Whether the answer is right is for the checkers to say.
+    /// Retries a read until it succeeds. The checkers decide whether the result is correct.
     async fn read_back(&mut self, key: Key) -> Result<()> {
         for _ in 0..REPLAYS_MAX {
             if matches!(self.send_at_once(Call::Read { key: key.clone() }).await?, Outcome::Ok { .. }) {
@@ -309,10 +308,10 @@ impl WorkloadClient {
         Ok(matches!(outcome, Outcome::Ok { .. }).then_some(session))
     }
 
-    /// Renews the session, takes a lock, uses it and gives it back. False once the session may be over.
+    /// Renews the session, then acquires, uses and releases a lock. Returns false if the session may have ended.
     async fn lock_round(&mut self, session: &SessionName) -> Result<bool> {
         if !matches!(self.send(Call::KeepAlive { session: session.clone() }).await?, Outcome::Ok { .. }) {
-            // An unknown or refused renewal: ending the session on purpose leaves nothing held behind.
+            // The renewal failed or its outcome is unknown. End the session so that it holds nothing.
             self.send(Call::EndSession { session: session.clone() }).await?;
             return Ok(false);
         }
@@ -325,7 +324,7 @@ impl WorkloadClient {
         let is_clean = match self.acquire(&lock, &claim, session).await? {
             AcquireOutcome::Held(token) => {
                 self.use_lock(&lock, token).await?;
-                // Now and then a hold is given back only by its session's end.
+                // Occasionally the lock is released only by ending the session.
                 !self.rng.random_bool(0.05) && self.release(&lock, &claim).await?
             }
             AcquireOutcome::Nothing => true,
@@ -337,7 +336,7 @@ impl WorkloadClient {
         Ok(is_clean)
     }
 
-    /// Asks until the answer is definite, always under the same claim id.
+    /// Retries with the same claim id until the outcome is definite.
     async fn acquire(
         &mut self,
         lock: &LockName,
@@ -355,7 +354,7 @@ impl WorkloadClient {
                     return Ok(AcquireOutcome::Held(token));
                 }
                 Outcome::Refused { refusal: CallRejection::NotServed { .. }, .. } if is_open => {}
-                // An earlier request may still be on its way, and a refusal of this one does not stop it.
+                // An earlier request may still be in flight, and the rejection of this one does not cancel it.
                 Outcome::Ok { .. } | Outcome::Refused { .. } if is_open => {
                     return Ok(AcquireOutcome::Unknown);
                 }
@@ -366,7 +365,7 @@ impl WorkloadClient {
         Ok(AcquireOutcome::Unknown)
     }
 
-    /// Releases until it is answered, and says whether it was.
+    /// Retries a release until it is acknowledged, and returns whether it was.
     async fn release(&mut self, lock: &LockName, claim: &ClaimName) -> Result<bool> {
         let call = Call::Release { lock: lock.clone(), claim: claim.clone() };
         for _ in 0..REPLAYS_MAX {

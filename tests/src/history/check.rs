@@ -1,4 +1,4 @@
-//! All checks over one recording, and the report that they make.
+//! Runs all checkers on one recording and collects their findings in a report.
 
 use std::fmt;
 
@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use crate::history::search::Budget;
 use crate::history::{Operation, Recording, Verdict, check_contract, check_linearizability, check_revisions};
 
-/// What a recording can break.
+/// A rule that a recording can violate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Rule {
-    /// Every key and lock behaves as if its operations happened one by one, within their calls.
+    /// Every key and lock behaves as if each operation took effect at one instant between its invocation and its
+    /// completion.
     Linearizable,
-    /// Revisions are unique and never go back.
+    /// Revisions are unique and never decrease.
     Revisions,
     /// At most one exclusive holder, in revision order.
     L1,
@@ -28,13 +29,13 @@ pub enum Rule {
     L6,
     /// A release ends only its own claim.
     L7,
-    /// A replay gets the first answer.
+    /// A replay returns the original result.
     L8,
     /// A guarded write succeeds only with the current holder's token.
     L10,
 }
 
-/// One broken rule.
+/// One violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The rule.
@@ -45,7 +46,7 @@ pub struct Violation {
     pub why: String,
 }
 
-/// A key or lock whose search spent its budget.
+/// A key or lock whose search exhausted its budget.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undecided {
     /// The key or lock.
@@ -54,23 +55,23 @@ pub struct Undecided {
     pub steps: u64,
 }
 
-/// What all checks found.
+/// The findings of all checkers.
 #[must_use]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Broken rules.
+    /// The violations.
     pub violations: Vec<Violation>,
-    /// What could not be decided.
+    /// The objects that could not be decided.
     pub undecided: Vec<Undecided>,
 }
 
 impl Report {
-    /// Whether everything was decided and nothing is broken.
+    /// Whether every object was decided and no rule is violated.
     pub fn is_clean(&self) -> bool {
         self.violations.is_empty() && self.undecided.is_empty()
     }
 
-    /// The broken rules, each once, in order.
+    /// The violated rules, sorted and without duplicates.
     pub fn broken_rules(&self) -> Vec<Rule> {
         let mut rules: Vec<Rule> = self.violations.iter().map(|violation| violation.rule).collect();
         rules.sort_unstable();

@@ -1,8 +1,8 @@
-//! The lock contract, rule by rule, from the clients' answers and, where there is one, the store's ledger.
+//! Checks the lock contract rule by rule, from the clients' results and, if there is one, the store's ledger.
 //!
-//! Answers show what clients could tell apart: a hold certainly lasts from the answer that told of it until the
-//! earliest moment at which a release, a deletion or an expiry may have ended it. The ledger shows the order of
-//! revisions itself. Each rule reads whichever evidence can break it.
+//! Results show what clients could observe: a hold certainly lasts from its acknowledgement until the earliest moment
+//! at which a release, a deletion or an expiry may have ended it. The ledger shows the revision order directly. Each
+//! rule uses whichever evidence can violate it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -124,7 +124,7 @@ impl<'h> ContractChecker<'h> {
         }
     }
 
-    /// Whether no earlier request could have made the grant that this answer told of.
+    /// Whether no earlier request could have caused the grant that this result reports.
     fn is_first_request(&self, hold: &KnownHold) -> bool {
         !self.history.operations.iter().enumerate().any(|(index, op)| {
             index != hold.operation
@@ -133,7 +133,7 @@ impl<'h> ContractChecker<'h> {
         })
     }
 
-    /// L3: by revisions, and by requests sent after the session was known to be over.
+    /// L3: checked by revisions, and by requests sent after the session was known to have ended.
     fn only_live_sessions_are_granted(&self, violations: &mut Vec<Violation>) {
         for grant in &self.ledger.grants {
             let ended = self.ledger.session_ends.iter().find(|end| end.session == grant.session);
@@ -166,8 +166,8 @@ impl<'h> ContractChecker<'h> {
         }
     }
 
-    /// L4: a session that nobody deleted is over only when its TTL has passed since its last answered renewal
-    /// was sent, which is the earliest that it can have been received.
+    /// L4: a session that was not deleted lives for its TTL after its last acknowledged renewal was sent, which is the
+    /// earliest time at which the renewal can have been received.
     fn no_early_expiry(&self, violations: &mut Vec<Violation>) {
         for (name, session) in self.sessions.iter() {
             let Some((over_ns, evidence)) = session.known_over else { continue };
@@ -183,7 +183,7 @@ impl<'h> ContractChecker<'h> {
         }
     }
 
-    /// L5 in revision order: an expired claim ends with its session, and the lock moves on only after that.
+    /// L5 in revision order: an expired claim ends with its session, and only then is the lock granted again.
     fn expiry_before_regrant(&self, violations: &mut Vec<Violation>) {
         for grant in &self.ledger.grants {
             let Some(end) = grant.ended.as_ref().filter(|end| end.cause == EndCause::Expired) else {
@@ -261,7 +261,7 @@ impl<'h> ContractChecker<'h> {
         }
     }
 
-    /// L8: a claim has one token for ever, and none once it is over.
+    /// L8: a claim always has the same token, and is not granted after it has ended.
     fn replays_repeat_the_result(&self, violations: &mut Vec<Violation>) {
         let mut granted = BTreeMap::new();
         for grant in &self.ledger.grants {
@@ -352,8 +352,8 @@ impl<'h> ContractChecker<'h> {
         self.sessions.session(&hold.session)?.deleted_ns.map(|(_, index)| index)
     }
 
-    /// L1, L5 and L7 from answers: something showed that a claim did not hold its lock while it certainly
-    /// should have. Which rule is broken depends on what else was seen.
+    /// L1, L5 and L7 from results: a claim was observed without its lock while it certainly should have held it. The
+    /// other observations decide which rule is violated.
     fn no_hold_is_lost_early(&self, violations: &mut Vec<Violation>) {
         for hold in &self.holds {
             let Some((evidence, seen_ns, is_grant)) = self.first_sign_of_loss(hold) else { continue };
@@ -381,13 +381,13 @@ impl<'h> ContractChecker<'h> {
         }
     }
 
-    /// The first answer that shows the lock without `hold` within its certain time: the operation, when it was
-    /// complete, and whether it was the grant of another claim.
+    /// Finds the first result that shows the lock without `hold` while the hold was certain. Returns the operation, its
+    /// completion time, and whether it was the grant of another claim.
     fn first_sign_of_loss(&self, hold: &KnownHold) -> Option<(usize, u64, bool)> {
         let later_grants = self
             .holds
             .iter()
-            // With tokens that went back, the other may have been first; that is L2's to report.
+            // If tokens decreased, the other grant may have been first; L2 reports that.
             .filter(|other| hold.requested_ns <= other.acknowledged_ns)
             .filter(|other| other.lock == hold.lock && hold.token < other.token)
             .map(|other| (other.operation, other.acknowledged_ns, true));
@@ -410,7 +410,7 @@ impl<'h> ContractChecker<'h> {
             .min_by_key(|(_, at_ns, _)| *at_ns)
     }
 
-    /// An answer to a request sent after `since_ns` that treats `hold` as the holder.
+    /// Finds a request sent after `since_ns` whose result treats `hold` as the holder.
     fn sign_of_holding_since(&self, hold: &KnownHold, since_ns: u64) -> Option<usize> {
         self.history.operations.iter().position(|op| {
             since_ns < op.invoked_ns

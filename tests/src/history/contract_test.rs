@@ -1,4 +1,5 @@
-//! Evidence that must not be taken for a violation, and what the recordings cannot show.
+//! Unit tests of the contract checker: legal histories that resemble violations, and cases that the recordings do not
+//! cover.
 
 use crate::history::{
     Call, CallRejection, CallResult, ClaimName, ClientId, End, EndCause, Grant, History, Ledger, LockName,

@@ -1,7 +1,7 @@
-//! What the answers alone prove about sessions and claims: until when they certainly lasted.
+//! Derives from the clients' results alone how long sessions and claims certainly lasted.
 //!
-//! All bounds are on the safe side. A renewal counts from when it was sent, since it cannot have been received
-//! earlier, and a release from when it was sent, since it cannot have been applied earlier.
+//! All bounds are conservative. A renewal counts from when it was sent, since it cannot have been received earlier, and
+//! a release from when it was sent, since it cannot have been applied earlier.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +9,23 @@ use crate::history::{Call, CallRejection, CallResult, ClaimName, History, LockNa
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// What is known of one session.
+/// The known bounds on one session's lifetime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SessionLifetime {
     ttl_ms: Option<u64>,
     /// The last moment from which a full TTL certainly runs.
     last_renewal_sent_ns: u64,
     pub(super) last_renewal: Option<usize>,
-    /// When a client first knew that the session was over, and from which operation.
+    /// When a client first learned that the session had ended, and from which operation.
     pub(super) known_over: Option<(u64, usize)>,
-    /// Calls that may have ended it on purpose, with when they were sent.
+    /// Calls that may have deleted it, with their send times.
     pub(super) deletions: Vec<(u64, usize)>,
-    /// When a deletion was first answered.
+    /// When a deletion was first acknowledged.
     pub(super) deleted_ns: Option<(u64, usize)>,
 }
 
 impl SessionLifetime {
-    /// The earliest moment at which the session may have expired. Without a TTL nothing can be said.
+    /// The earliest moment at which the session may have expired; 0 if its TTL is unknown.
     pub(super) fn earliest_expiry_ns(&self) -> u64 {
         match self.ttl_ms {
             Some(ttl_ms) => self.last_renewal_sent_ns.saturating_add(ttl_ms.saturating_mul(NS_PER_MS)),
@@ -46,15 +46,15 @@ pub(super) struct SessionLifetimes {
 }
 
 impl SessionLifetimes {
-    /// Collects what the operations tell.
+    /// Collects the bounds from the operations of `history`.
     pub(super) fn of(history: &History) -> Self {
         let mut sessions: BTreeMap<SessionName, SessionLifetime> = BTreeMap::new();
         for (index, op) in history.operations.iter().enumerate() {
             match &op.call {
                 Call::OpenSession { session, ttl_ms } => {
                     let known = sessions.entry(session.clone()).or_default();
-                    // A replay does not promise to renew, so only the first call counts, whatever came of it:
-                    // the session did not exist before.
+                    // A replay need not renew, so only the first call counts, whatever its outcome: the session did not
+                    // exist before it.
                     let is_first = known.ttl_ms.is_none() || op.invoked_ns < known.last_renewal_sent_ns;
                     if known.last_renewal.is_none() && is_first {
                         known.last_renewal_sent_ns = op.invoked_ns;
@@ -101,12 +101,12 @@ impl SessionLifetimes {
         self.sessions.iter()
     }
 
-    /// What is known of `session`.
+    /// The bounds of `session`.
     pub(super) fn session(&self, session: &SessionName) -> Option<&SessionLifetime> {
         self.sessions.get(session)
     }
 
-    /// When an expiry of `session` may have happened, and by when it must have, if it must.
+    /// The earliest time at which `session` may have expired and, if it must have expired, the latest.
     pub(super) fn expiry_window_ns(&self, session: &SessionName) -> (u64, Option<u64>) {
         let Some(known) = self.sessions.get(session) else { return (0, None) };
         let earliest_ns = known.earliest_expiry_ns();
@@ -135,26 +135,26 @@ fn session_of(call: &Call) -> Option<&SessionName> {
     }
 }
 
-/// A claim that a client was told it holds.
+/// A claim whose grant was acknowledged to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KnownHold {
     pub(super) lock: LockName,
     pub(super) claim: ClaimName,
     pub(super) session: SessionName,
     pub(super) token: u64,
-    /// The operation whose answer told it first.
+    /// The operation that first acknowledged the grant.
     pub(super) operation: usize,
     /// When that operation was sent; the grant is not older unless the call was a replay.
     pub(super) requested_ns: u64,
-    /// When the answer was complete.
+    /// When that operation completed.
     pub(super) acknowledged_ns: u64,
     /// Calls that may have released this claim.
     pub(super) releases: Vec<usize>,
-    /// The earliest moment at which the claim may have ended by right.
+    /// The earliest moment at which the claim may legitimately have ended.
     pub(super) earliest_end_ns: u64,
 }
 
-/// The first answer for each held claim, in order of tokens.
+/// Returns the first acknowledgement of each grant, in order of tokens.
 pub(super) fn holds(history: &History, sessions: &SessionLifetimes) -> Vec<KnownHold> {
     let mut holds: BTreeMap<(&LockName, &ClaimName), KnownHold> = BTreeMap::new();
     for (index, op) in history.operations.iter().enumerate() {

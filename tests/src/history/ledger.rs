@@ -1,4 +1,4 @@
-//! What the store itself says about locks, in revision order: evidence that answers alone cannot give.
+//! The store's own record of its locks, in revision order: evidence that the clients' results cannot provide.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::history::{ClaimName, LockName, SessionName};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "cause", rename_all = "snake_case", deny_unknown_fields)]
 pub enum EndCause {
-    /// Someone released this claim.
+    /// A client released this claim.
     Released {
         /// The claim that the release named.
         claim: ClaimName,
@@ -17,7 +17,7 @@ pub enum EndCause {
     Expired,
     /// The owning session was deleted.
     SessionDeleted,
-    /// An administrator took it away.
+    /// An administrator force-released it.
     Forced,
 }
 
@@ -42,7 +42,7 @@ pub struct Grant {
     pub session: SessionName,
     /// The fencing token, which is the revision of the grant.
     pub token: u64,
-    /// The revision at which the claim took its place; equal to the token when it was let in at once.
+    /// The revision at which the claim joined the queue; equal to the token if it was granted at once.
     pub enqueued_revision: u64,
     /// How it ended; `None` while it is held.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,7 +56,7 @@ pub struct Wait {
     pub lock: LockName,
     /// The claim.
     pub claim: ClaimName,
-    /// The revision at which it took its place.
+    /// The revision at which it joined the queue.
     pub enqueued_revision: u64,
     /// The revision at which it left; `None` while it waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,19 +72,19 @@ pub struct SessionEnd {
     pub revision: u64,
 }
 
-/// Everything known from the store. A ledger that has grants must have all of them, in log order.
+/// All records from the store. A ledger that has any grant must have all of them, in log order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
     /// All grants of all locks, in log order.
     pub grants: Vec<Grant>,
-    /// All claims that queued in vain.
+    /// All claims that queued and were never granted.
     pub waits: Vec<Wait>,
     /// All sessions that ended.
     pub session_ends: Vec<SessionEnd>,
 }
 
 impl Ledger {
-    /// Whether the store said nothing; only answers can be judged then.
+    /// Whether the ledger is empty, so that only the clients' results can be checked.
     pub fn is_empty(&self) -> bool {
         self.grants.is_empty() && self.waits.is_empty() && self.session_ends.is_empty()
     }

@@ -6,20 +6,20 @@
 use crate::history::search::{Budget, Model, SearchResult, SearchStep, search};
 use crate::history::{History, Key, LockName, mutex, register};
 
-/// What a search found out about one object.
+/// The result of the search for one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order that explains every answer.
+    /// There is an order that explains every result.
     Linearizable,
     /// There is none.
     Violation {
-        /// The first operation, by completion, whose answer cannot be explained together with all before it.
-        /// `None` when finding it would have cost more than the budget.
+        /// The first operation, by completion, whose result cannot be explained together with all before it. `None` if
+        /// finding it would have exceeded the budget.
         culprit: Option<usize>,
-        /// Operations to look at: the last that could be ordered, and those that could not follow them.
+        /// Operations to inspect: the last that could be ordered, and those that could not follow them.
         window: Vec<usize>,
     },
-    /// Undecided: the budget was spent after this many steps. A failure, but not a violation.
+    /// Undecided: the budget was exhausted. This is a failure, but not a violation.
     BudgetExhausted {
         /// The steps tried.
         steps: u64,
@@ -31,7 +31,7 @@ pub enum Verdict {
 pub struct ObjectVerdict {
     /// The key or lock, as `key <name>` or `lock <name>`.
     pub object: String,
-    /// What was found.
+    /// The verdict.
     pub verdict: Verdict,
 }
 
@@ -112,8 +112,8 @@ fn minimal_violation<M: Model>(
     Verdict::Violation { culprit, window }
 }
 
-/// What was known at `end_ns`: calls sent later are gone, answers that came later are open. The second part
-/// maps the prefix's indexes to the history's.
+/// Returns the history as of `end_ns`: later calls are dropped, and calls that complete later become open. The second
+/// value maps the prefix's indexes to those of `history`.
 fn prefix(history: &History, end_ns: u64) -> (History, Vec<usize>) {
     let mut operations = Vec::new();
     let mut original = Vec::new();
@@ -124,7 +124,7 @@ fn prefix(history: &History, end_ns: u64) -> (History, Vec<usize>) {
         let mut op = op.clone();
         if op.completed_ns().is_some_and(|at_ns| at_ns > end_ns) {
             if !op.may_have_happened() {
-                // Certainly without effect, even if nobody knew it yet.
+                // The call had no effect, although that was not known yet.
                 continue;
             }
             op.outcome = crate::history::Outcome::Unknown;

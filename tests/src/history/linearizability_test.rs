@@ -1,7 +1,7 @@
-//! The search against an exhaustive one that shares no code with it, and against its budget.
+//! Tests the search against an exhaustive checker that shares no code with it, and tests its budget.
 //!
-//! The exhaustive checker tries every order and, for effects whose revision no answer told, every revision that
-//! the history mentions and one that it does not.
+//! The exhaustive checker tries every order. For an effect whose revision no result reports, it tries every revision in
+//! the history and one that is not in it.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -19,7 +19,7 @@ use crate::history::{
     LockName, Operation, Outcome, SessionName, ValueId, Verdict, check_key, check_lock,
 };
 
-/// A revision that no answer mentions.
+/// A revision that appears in no result.
 const UNREPORTED: u64 = 1_000;
 const MS: u64 = 1_000_000;
 
@@ -107,7 +107,7 @@ fn revisions_of(ops: &[Operation]) -> BTreeSet<u64> {
     revisions
 }
 
-/// A run of a real register with overlapping calls, then, now and then, one answer bent.
+/// Generates a run of a correct register with overlapping calls, and sometimes corrupts one result.
 fn random_key_history(rng: &mut StdRng) -> Vec<Operation> {
     let key = Key::new("k");
     let (mut item, mut revision) = (None, 0);
@@ -271,8 +271,8 @@ fn naive_lock(tokens: &BTreeSet<u64>, lock: &NaiveLock, op: &Operation) -> Vec<N
     }
 }
 
-/// A run of a real lock with two sessions and four claims, some of them asked for twice; then, now and then, one
-/// answer bent.
+/// Generates a run of a correct lock with two sessions and four claims, some requested twice, and sometimes corrupts
+/// one result.
 fn random_lock_history(rng: &mut StdRng) -> Vec<Operation> {
     let lock = LockName::new("l");
     let mut holder: Option<(u64, u64)> = None;
@@ -380,7 +380,7 @@ fn the_search_agrees_with_every_order_of_a_lock() {
 
 // === Size, time and budget ===
 
-/// Thirty clients at a time, one in forty answers lost, all on one key.
+/// Thirty concurrent clients on one key; one in forty responses is lost.
 fn busy_history(rng: &mut StdRng, count: u64) -> History {
     let key = Key::new("k");
     let (mut item, mut revision) = (None, 0);

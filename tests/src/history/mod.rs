@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!   workload ──▶ Recording ──▶ linearizability   every key and every lock, one at a time
-//!                    │     ──▶ revisions         one counter for the store, never back
-//!                    ├─────▶  contract           L1–L8, L10, from answers and from the ledger
-//!                    └─────▶  outage             how long nobody could write; a figure, not a verdict
+//!                    │     ──▶ revisions         one counter for the store, which never decreases
+//!                    ├─────▶  contract           L1–L8 and L10, from the results and the ledger
+//!                    └─────▶  outage             the longest write outage; a measurement, not a check
 //! ```
 //!
-//! Nothing here reads a clock, except the search, which has to stop when its time budget is spent. What cannot
-//! be decided within the budget counts as a failure: see [`Report::is_clean`].
+//! Only the search reads a clock, to stop when its time budget is exhausted. An object that cannot be decided within
+//! the budget counts as a failure: see [`Report::is_clean`].
 
 mod check;
 mod contract;

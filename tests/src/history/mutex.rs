@@ -1,7 +1,7 @@
 //! The sequential specification of one exclusive lock: an owner-aware mutex with fencing tokens.
 //!
-//! Claims and sessions are used once: what ended never holds the lock again. An expiry is nobody's call, so each
-//! session contributes a step of its own that becomes possible at the earliest moment its deadline may pass.
+//! Claims and sessions are single-use: once ended, they never hold the lock again. No client call causes an expiry, so
+//! each session adds a step of its own, which is enabled from the earliest moment at which its deadline may pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,18 @@ use crate::history::{
     Call, CallRejection, CallResult, ClaimName, HeldClaim, History, LockName, Operation, SessionName,
 };
 
-/// What one operation did to the lock, or saw of it.
+/// The effect of one operation on the lock, or its observation of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MutexEvent {
-    /// The claim holds the lock; the token is `None` when no answer told it.
+    /// The claim holds the lock; the token is `None` if no result reported it.
     Granted { claim: ClaimName, session: SessionName, token: Option<u64> },
-    /// A try found another holder.
+    /// An attempt without a wait found another holder.
     Busy { claim: ClaimName },
     /// The claim is over: released, timed out or known to have ended.
     Over { claim: ClaimName },
-    /// The claim was refused because it had ended before.
+    /// The claim was rejected because it had already ended.
     WasOver { claim: ClaimName },
-    /// The session is over, and with it all that it holds.
+    /// The session ended, and with it all its claims.
     SessionOver { session: SessionName },
     /// The lock was seen free, or held by one claim.
     Saw(Option<HeldClaim>),
@@ -41,7 +41,7 @@ struct ModelHolder {
     token: Option<u64>,
 }
 
-/// The holder and what can never hold again.
+/// The holder, and the claims and sessions that can never hold the lock again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct MutexState {
     holder: Option<ModelHolder>,
@@ -92,7 +92,7 @@ impl MutexState {
     }
 }
 
-/// The lock. Claims are remembered when they end only if a request for them may come after that.
+/// The lock model. It remembers an ended claim only if a request for that claim may arrive later.
 pub(super) struct MutexModel {
     claims_that_may_return: BTreeSet<ClaimName>,
     sessions_of_claims: BTreeSet<SessionName>,
@@ -181,7 +181,7 @@ pub(super) fn steps(history: &History, lock: &LockName) -> (MutexModel, Vec<Sear
             *over_ns = op.invoked_ns.min(*over_ns);
         }
     }
-    // A claim may also be released before its own request arrives; then it is over before it was ever seen.
+    // A release may also arrive before the claim's own request, which ends the claim before it exists.
     let may_return = |claim: &&ClaimName| {
         first_over_ns.get(claim).is_some_and(|over_ns| *over_ns <= last_requested_ns[claim])
     };

@@ -1,4 +1,4 @@
-//! One client operation: what was asked, when, and what is known about its effect.
+//! One client operation: the call, its timing and its outcome.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ macro_rules! name {
         pub struct $name(String);
 
         impl $name {
-            /// Takes the name as the client used it.
+            /// Wraps the name as the client used it.
             pub fn new(name: impl Into<String>) -> Self {
                 Self(name.into())
             }
@@ -53,12 +53,12 @@ name! {
 #[serde(transparent)]
 pub struct ClientId(pub u32);
 
-/// The identity of a written value. A workload writes each value once, so a read names the write it saw.
+/// The identity of a written value. A workload writes each value once, so a read identifies the write that it saw.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ValueId(pub u64);
 
-/// What a config write or delete asks of the key's present item.
+/// The precondition of a config write or delete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
@@ -86,7 +86,7 @@ pub struct Guard {
     pub token: u64,
 }
 
-/// What a client asked for.
+/// A client request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Call {
@@ -101,7 +101,7 @@ pub enum Call {
         key: Key,
         /// The value, unique to this call.
         value: ValueId,
-        /// What must hold of the present item.
+        /// The precondition on the current item.
         #[serde(default, skip_serializing_if = "Condition::is_always")]
         condition: Condition,
         /// The fence, if any.
@@ -112,7 +112,7 @@ pub enum Call {
     Delete {
         /// The key.
         key: Key,
-        /// What must hold of the present item.
+        /// The precondition on the current item.
         #[serde(default, skip_serializing_if = "Condition::is_always")]
         condition: Condition,
     },
@@ -133,7 +133,7 @@ pub enum Call {
         /// The session.
         session: SessionName,
     },
-    /// Takes an exclusive lock under a claim id, or replays that.
+    /// Acquires an exclusive lock under a claim id, or replays that request.
     Acquire {
         /// The lock.
         lock: LockName,
@@ -141,7 +141,7 @@ pub enum Call {
         claim: ClaimName,
         /// The explicit session that owns the claim.
         session: SessionName,
-        /// How long the request may wait in the queue; 0 only tries.
+        /// How long the request may wait in the queue; 0 does not wait.
         #[serde(default)]
         wait_ms: u64,
     },
@@ -152,14 +152,14 @@ pub enum Call {
         /// The claim's id.
         claim: ClaimName,
     },
-    /// Reads who holds a lock.
+    /// Reads the holders of a lock.
     LookAtLock {
         /// The lock.
         lock: LockName,
     },
 }
 
-/// A claim as an answer shows it.
+/// A held claim, as a response reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldClaim {
     /// The claim's id.
@@ -168,13 +168,13 @@ pub struct HeldClaim {
     pub token: u64,
 }
 
-/// What a successful answer said.
+/// The result of a successful call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "answer", rename_all = "snake_case", deny_unknown_fields)]
 pub enum CallResult {
     /// A read found this item.
     Item {
-        /// Whose write it is.
+        /// The value, which identifies its write.
         value: ValueId,
         /// The revision of that write.
         mod_revision: u64,
@@ -192,23 +192,23 @@ pub enum CallResult {
     SessionOpen,
     /// The session was renewed.
     Renewed,
-    /// The session is over.
+    /// The session has ended.
     SessionEnded,
     /// The claim holds its lock.
     Held {
         /// The fencing token, which is the grant's revision.
         token: u64,
     },
-    /// The claim is over.
+    /// The claim has ended.
     Released,
-    /// Who holds the lock.
+    /// The state of a lock.
     Lock {
         /// The holders; at most one when the lock is exclusive.
         holders: Vec<HeldClaim>,
     },
 }
 
-/// Why a call was certainly not applied. Refusals that depend on the state are observations of it.
+/// The reason why a call was definitely not applied. A rejection that depends on the state is an observation of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum CallRejection {
@@ -216,58 +216,58 @@ pub enum CallRejection {
     RevisionMismatch,
     /// The guard's token was not the holder's.
     StaleToken,
-    /// A try found the lock taken.
+    /// An attempt without a wait found the lock held.
     LockHeld,
     /// A wait ended before the grant, and ended the claim.
     WaitTimeout,
-    /// The claim was over before.
+    /// The claim had already ended.
     ClaimEnded,
-    /// The session was over before.
+    /// The session had already ended.
     SessionExpired,
-    /// Refused without telling anything about keys, locks or sessions (503, 429, bad input).
+    /// Rejected without any information about keys, locks or sessions (503, 429, bad input).
     NotServed {
-        /// The problem's code, or the HTTP status when the answer had none.
+        /// The problem's code, or the HTTP status if the response had none.
         problem: String,
     },
 }
 
-/// What is known about an operation's end.
+/// The outcome of an operation, as far as its client knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Outcome {
-    /// Applied and answered.
+    /// Applied and acknowledged.
     Ok {
-        /// When the answer was complete.
+        /// When the response was complete.
         at_ns: u64,
-        /// What it said.
+        /// The result.
         answer: CallResult,
     },
-    /// Certainly not applied.
+    /// Definitely not applied.
     Refused {
-        /// When the answer was complete.
+        /// When the response was complete.
         at_ns: u64,
-        /// Why.
+        /// The reason.
         refusal: CallRejection,
     },
-    /// May have taken effect at any time after the call, may yet do so, or never will.
+    /// The call may take effect at any time after its invocation, or never.
     Unknown,
 }
 
 /// One operation of one client. Times are nanoseconds of one monotonic clock for the whole history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Who asked.
+    /// The client.
     pub client: ClientId,
-    /// When the request began to leave.
+    /// When the client started to send the request.
     pub invoked_ns: u64,
-    /// What was asked.
+    /// The request.
     pub call: Call,
-    /// What came of it.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
 impl Operation {
-    /// When the answer was complete; `None` while the outcome is open.
+    /// When the response was complete; `None` if the outcome is unknown.
     pub fn completed_ns(&self) -> Option<u64> {
         match &self.outcome {
             Outcome::Ok { at_ns, .. } | Outcome::Refused { at_ns, .. } => Some(*at_ns),
@@ -275,7 +275,7 @@ impl Operation {
         }
     }
 
-    /// The answer of a successful operation.
+    /// The result of a successful operation.
     pub fn answer(&self) -> Option<&CallResult> {
         match &self.outcome {
             Outcome::Ok { answer, .. } => Some(answer),
@@ -283,7 +283,7 @@ impl Operation {
         }
     }
 
-    /// Why the operation was refused, if it was.
+    /// The reason for the rejection, if the operation was rejected.
     pub fn refusal(&self) -> Option<&CallRejection> {
         match &self.outcome {
             Outcome::Refused { refusal, .. } => Some(refusal),
@@ -291,7 +291,7 @@ impl Operation {
         }
     }
 
-    /// Whether the answer, if there is one, is of the kind that the call asks for.
+    /// Whether the result, if there is one, has the kind that the call requires.
     pub fn result_matches_call(&self) -> bool {
         let Some(answer) = self.answer() else { return true };
         match &self.call {
@@ -307,7 +307,7 @@ impl Operation {
         }
     }
 
-    /// Whether the operation says something about the store, or may have changed it: false when no node served it.
+    /// Whether the operation observed the store or may have changed it; false if no node served it.
     pub fn is_informative(&self) -> bool {
         !matches!(self.refusal(), Some(CallRejection::NotServed { .. }))
     }

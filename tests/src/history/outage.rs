@@ -1,12 +1,12 @@
-//! How long a cluster could not be written to, as those saw it who tried all the time.
+//! Measures the longest write outage, as seen by clients that write continuously.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use crate::history::{Call, ClientId, History, Outcome};
 
-/// The longest time for which any of `writers`, who do nothing but write, had no write acknowledged; `None` when none of them
-/// wrote. An outage that did not end counts until the client's last write had failed or timed out.
+/// Returns the longest time for which any of the write-only clients `writers` had no write acknowledged, or `None` if
+/// none of them wrote. An outage that did not end counts until the client's last write failed or timed out.
 pub fn longest_outage(history: &History, writers: &Range<u32>) -> Option<Duration> {
     writers.clone().filter_map(|writer| longest_of(history, ClientId(writer))).max()
 }
@@ -66,7 +66,7 @@ mod tests {
             write(1, 40, Outcome::Unknown),
             write(1, 100, done(110)),
             write(2, 0, done(60)),
-            // No writer is asked about the others.
+            // Client 0 is not a writer, so it does not count.
             write(0, 0, done(500)),
         ];
         assert_eq!(longest_ns(operations), Some(100));

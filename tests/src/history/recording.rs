@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Grant, History, Ledger, Operation, Rule, SessionEnd, Wait};
 
-/// The first line of a file: what it shows.
+/// The first line of a recording file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// One sentence about the recording.
     pub about: String,
-    /// The rules that it must be rejected for, all of them; none for a good history.
+    /// Exactly the rules that it violates; empty for a good history.
     #[serde(default)]
     pub breaks: Vec<Rule>,
-    /// The seed that made it, if one did.
+    /// The seed that generated it, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
 }
 
-/// A history with what the store said about its locks.
+/// A history and the store's ledger of its locks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recording {
-    /// What the recording shows.
+    /// The description of the recording.
     pub header: Header,
     /// The clients' operations.
     pub history: History,
@@ -56,7 +56,7 @@ pub enum RecordingError {
         /// The line's number, from 1.
         number: usize,
     },
-    /// An answer is not one to its call.
+    /// A result has the wrong kind for its call.
     #[error("line {number}: the result does not match the call")]
     ResultMismatch {
         /// The line's number, from 1.

@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 use crate::history::search::{EquivalenceClass, Model, SearchStep};
 use crate::history::{Call, CallRejection, CallResult, Condition, History, Key, Operation, Outcome, ValueId};
 
-/// What one operation did to the key, or saw of it.
+/// The effect of one operation on the key, or its observation of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RegisterEvent {
-    /// A read's answer.
+    /// The result of a read.
     Saw(Option<(ValueId, u64)>),
-    /// A write; the value is `None` when nobody ever read it, the revision when no answer told it.
+    /// A write. The value is `None` if no client read it, and the revision is `None` if no result reported it.
     Put { value: Option<ValueId>, condition: Condition, revision: Option<u64> },
     /// A delete.
     Removed { condition: Condition },
-    /// A refusal: the condition did not hold.
+    /// A rejection: the condition did not hold.
     Mismatch { condition: Condition },
 }
 
-/// The revision of the present item.
+/// The revision of the current item.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum ItemRevision {
     Known(u64),
-    /// No answer told it; an answer ruled these out.
+    /// No result reported the revision; results have ruled out those in `not`.
     Unreported {
         not: Vec<u64>,
     },
@@ -34,7 +34,7 @@ struct RegisterItem {
     revision: ItemRevision,
 }
 
-/// The key's item and the highest revision that is known to be over.
+/// The key's item, and the highest revision known to be in use already.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct RegisterState {
     item: Option<RegisterItem>,
@@ -140,8 +140,8 @@ struct FirstRead {
     revision: u64,
 }
 
-/// The steps of `key`. A write of unknown outcome whose value was read is definite: it took effect before the
-/// first read that saw it was answered.
+/// Returns the steps of `key`. A write of unknown outcome whose value was read is definite: it took effect before the
+/// first read that saw it completed.
 pub(super) fn steps(history: &History, key: &Key) -> Vec<SearchStep<RegisterEvent>> {
     let on_key = || history.operations.iter().enumerate().filter(|(_, op)| op.call.key() == Some(key));
     let mut seen: BTreeMap<ValueId, FirstRead> = BTreeMap::new();
@@ -211,7 +211,7 @@ fn step(
                 }
             };
             if completed_ns.is_none() && !has_conditions {
-                // Nobody read it and no condition can tell that it happened: "never" explains as much.
+                // No client read it and no condition can detect it, so omitting it explains the history equally well.
                 return None;
             }
             if completed_ns.is_none() && *condition == Condition::Always {
@@ -235,7 +235,7 @@ fn step(
             _,
         ) => return None,
     };
-    // The revision of the present item never decreases, so what is written and seen is ordered by it.
+    // The revision of the current item never decreases, so it orders writes and reads.
     let rank = match &event {
         RegisterEvent::Saw(seen) => seen.map(|(_, revision)| revision),
         RegisterEvent::Put { revision, .. } => *revision,

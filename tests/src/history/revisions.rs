@@ -1,10 +1,10 @@
-//! One revision counter for the whole store: what is answered later never has an older revision.
+//! Checks that the store has one revision counter: a later effect never gets an older revision.
 
 use std::collections::BTreeMap;
 
 use crate::history::{Call, CallResult, ClaimName, History, LockName, Rule, Violation};
 
-/// Whose effect a revision is. Two different effects never share one.
+/// The effect that a revision belongs to. Two different effects never share one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RevisionSource<'h> {
     Write(u64),
@@ -16,13 +16,13 @@ struct RevisionObservation<'h> {
     invoked_ns: u64,
     completed_ns: u64,
     revision: u64,
-    /// The effect that happened within this very operation, as opposed to one that it merely saw.
+    /// Whether this operation caused the effect, and did not just observe it.
     made: bool,
     effect: RevisionSource<'h>,
 }
 
-/// Checks that each effect has one revision, each revision one effect, and that an effect whose request began
-/// after an answer has a greater revision than any that answer told of.
+/// Checks that each effect has one revision and each revision one effect, and that an effect requested after a response
+/// has a higher revision than that response reported.
 pub fn check_revisions(history: &History) -> Vec<Violation> {
     let observations = observations(history);
     let mut violations = shared_revisions(&observations);
@@ -41,7 +41,7 @@ fn observations(history: &History) -> Vec<RevisionObservation<'_>> {
             (Call::Write { value, .. }, CallResult::Written { mod_revision }) => {
                 (RevisionSource::Write(value.0), *mod_revision, true)
             }
-            // An acquire may be the replay of an older grant: only the first answer for a claim can be its own.
+            // An acquire may replay an older grant, so only the first request for a claim counts as its cause.
             (Call::Acquire { lock, claim, .. }, CallResult::Held { token }) => {
                 let is_only_request = !history.operations.iter().enumerate().any(|(other, earlier)| {
                     other != operation
@@ -72,7 +72,7 @@ fn shared_revisions(observations: &[RevisionObservation<'_>]) -> Vec<Violation> 
     for observation in observations {
         let first = *by_effect.entry(&observation.effect).or_insert(observation);
         if first.revision != observation.revision {
-            // A claim with two tokens is the replay law's to report.
+            // A claim with two tokens is reported under L8.
             if let RevisionSource::Write(value) = observation.effect {
                 violations.push(Violation {
                     rule: Rule::Revisions,

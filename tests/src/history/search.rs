@@ -1,27 +1,27 @@
 //! The search for a linearization of one object's operations.
 //!
-//! The algorithm is Wing and Gong's ("Testing and verifying concurrent objects", 1993) with Lowe's memory of
-//! visited configurations ("Testing for linearizability", 2017): walk forward by picking, of all operations that
-//! may come next in real time, one whose answer the model allows; step back when none is left; never enter the
-//! same pair of (picked operations, state) twice.
+//! The algorithm is Wing and Gong's ("Testing and verifying concurrent objects", 1993) with Lowe's memoization of
+//! visited configurations ("Testing for linearizability", 2017). Of all operations that may come next in real time, it
+//! picks one whose result the model allows, and backtracks when none is left. It never visits the same pair of picked
+//! operations and state twice.
 //!
-//! Three shortcuts keep busy histories cheap, and none of them loses an order. A step that only observes and
-//! agrees with the state is picked at once, since it would agree here in any order that has it later. Ranked
-//! steps are picked by rank. Of open steps with equal effects, only the first is tried.
+//! Three optimizations keep busy histories cheap without losing any order. A step that only observes and agrees with
+//! the state is picked at once, since it would also agree here in any order that has it later. Ranked steps are picked
+//! by rank. Of open steps with equal effects, only the first is tried.
 //!
-//! Definite steps must all be picked, each before any step that was invoked after it completed. Open steps have
-//! no completion: they may be picked at any later point, or never.
+//! Definite steps must all be picked, each before any step that was invoked after it completed. Open steps have no
+//! completion: they may be picked at any later point, or never.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-/// How much a search may spend. Spending it all is an outcome of its own, never an acceptance.
+/// The limits of a search. Exhausting them is a separate outcome and never counts as acceptance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
     /// Steps tried, over the whole search.
     pub steps_max: u64,
-    /// Time on the clock.
+    /// Wall-clock time.
     pub time_max: Duration,
 }
 
@@ -34,9 +34,9 @@ impl Default for Budget {
 
 /// A sequential specification.
 pub(super) trait Model {
-    /// What the object remembers.
+    /// The state of the object.
     type State: Clone + Eq + Hash;
-    /// One operation together with its answer.
+    /// One operation together with its result.
     type Event;
 
     /// The object before the first operation.
@@ -45,14 +45,14 @@ pub(super) trait Model {
     /// The state after `event`, or `None` if the event cannot happen in `state`.
     fn apply(&self, state: &Self::State, event: &Self::Event) -> Option<Self::State>;
 
-    /// Whether the event changes the object in no state. It may add to what is known of the object.
+    /// Whether the event never changes the object. It may still refine what is known about its state.
     fn only_observes(&self, event: &Self::Event) -> bool;
 }
 
 /// A class of open steps with equal effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EquivalenceClass {
-    /// Writes that nobody read.
+    /// Writes that no client read.
     UnreadWrites,
     /// Unconditional deletes.
     Deletes,
@@ -61,7 +61,7 @@ pub(super) enum EquivalenceClass {
 /// One operation as the search sees it.
 #[derive(Clone, Debug)]
 pub(super) struct SearchStep<E> {
-    /// Its index in the history; `None` for what no client asked for, such as an expiry.
+    /// Its index in the history; `None` for a step without a client call, such as an expiry.
     pub(super) operation: Option<usize>,
     pub(super) invoked_ns: u64,
     /// `None` for an open step.
@@ -69,12 +69,12 @@ pub(super) struct SearchStep<E> {
     pub(super) event: E,
     /// Open steps of one class have equal effects, so only the first of them that is left needs to be tried.
     pub(super) equivalence: Option<EquivalenceClass>,
-    /// What must not decrease along any order that the model accepts, such as the revision that is written or
-    /// seen. It spares the search orders that the model would refuse, only much later.
+    /// A value that never decreases along an order that the model accepts, such as the revision written or read. It
+    /// prunes orders that the model would reject only much later.
     pub(super) rank: Option<u64>,
 }
 
-/// How a search ended.
+/// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SearchResult {
     /// There is a linearization.
@@ -84,13 +84,13 @@ pub(super) enum SearchResult {
         /// Where the longest attempt got stuck: the last operations it picked, and those that could not follow.
         stuck: Vec<usize>,
     },
-    /// Unknown: the budget was spent after this many steps.
+    /// Undecided: the budget was exhausted after this many steps.
     Exhausted(u64),
 }
 
 /// Operations picked just before the dead end that a report shows.
 const SHOWN_BEFORE_STUCK: usize = 4;
-/// Steps between two looks at the clock.
+/// Steps between two reads of the clock.
 const STEPS_PER_CLOCK_READ: u64 = 1_024;
 
 /// A set of indexes that are mostly a prefix. Equal sets have equal fields.
@@ -151,7 +151,7 @@ struct SearchFrame<S> {
     tried: usize,
 }
 
-/// Looks for a linearization of `steps`.
+/// Searches for a linearization of `steps`.
 pub(super) fn search<M: Model>(model: &M, steps: Vec<SearchStep<M::Event>>, budget: Budget) -> SearchResult {
     let (mut definite, mut open): (Vec<_>, Vec<_>) =
         steps.into_iter().partition(|step| step.completed_ns.is_some());
@@ -225,7 +225,7 @@ impl<M: Model> Search<'_, M> {
     fn follow(&self, from: &Configuration<M::State>, pick: StepChoice) -> Option<Configuration<M::State>> {
         let state = self.model.apply(&from.state, &self.step(pick).event)?;
         if matches!(pick, StepChoice::Open(_)) && state == from.state {
-            // "Never" explains as much.
+            // An open step without an effect can be omitted.
             return None;
         }
         let mut next = Configuration { state, ..from.clone() };

@@ -1,5 +1,4 @@
-//! The key between nodes and the tokens of those who administer: who has none is refused, and both are exchanged while
-//! the nodes run.
+//! The peer key and admin tokens: callers without them are rejected, and both can be rotated while the nodes run.
 
 mod admin_tokens;
 mod peer_key;
@@ -10,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use holdfast_tests::harness::NodeOptions;
 
-/// How long something that takes seconds may take on a loaded machine.
+/// Timeout for steps that take seconds, generous enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Nodes that are started with a file of secrets.
+/// Options that pass a secret file in `flag`.
 fn with_file(flag: &str, file: &Path) -> Result<NodeOptions> {
     let file = file.to_str().context("a path in UTF-8")?;
     Ok(NodeOptions { args: vec![flag.to_owned(), file.to_owned()], env: vec![] })

@@ -1,6 +1,6 @@
-//! Backups: taken under load, checked, and restored into clusters that repeat nothing.
+//! Backups: taken under load, verified, and restored into clusters that reuse no revision or token.
 //!
-//! [`writers`] keep a cluster busy and remember what was acknowledged; [`restored`] is a cluster that begins with a backup.
+//! [`writers`] keeps a cluster busy and records the acknowledged writes; [`restored`] starts a cluster from a backup.
 
 mod errors;
 mod interruptions;

@@ -1,4 +1,4 @@
-//! The command line: each command once on a terminal and once as data, how it fails, and what it says of itself.
+//! The CLI: each command on a terminal and with machine-readable output, its errors, and its help.
 
 mod ages;
 mod config;

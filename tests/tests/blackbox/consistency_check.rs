@@ -1,7 +1,8 @@
-//! A member whose state is wrong leaves service until it has another one, and nobody leaves who may be right.
+//! The consistency check: a member with a corrupt state stops serving until it is rebuilt, and a member whose state may
+//! be correct keeps serving.
 //!
-//! Two seeded bugs lose a config item on one node: one whose key ends with the name of that node. `row-lost` does so before the
-//! node hashes what it writes, `row-unwritten` after that.
+//! Two seeded bugs drop a config item on the node whose name the key ends with. `row-lost` drops it before the node
+//! hashes its writes, and `row-unwritten` after that.
 
 use std::time::Duration;
 
@@ -14,9 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request};
 
-/// Much longer than anything takes here: members compare their states every two seconds.
+/// Generous timeout; members compare their state hashes every two seconds.
 const TIMEOUT: Duration = Duration::from_secs(40);
-/// Between two writes of the client that must not notice anything.
+/// Pause between two writes of the client that must see no error.
 const WRITE_PAUSE: Duration = Duration::from_millis(10);
 
 async fn start(bug: &str) -> Result<Cluster> {
@@ -24,7 +25,7 @@ async fn start(bug: &str) -> Result<Cluster> {
     Cluster::start_binary(&Binary::locate_seeded()?, 3, &NodeOptions { args: vec![], env }).await
 }
 
-/// The key that a node loses.
+/// The key that the seeded bug drops on `node`.
 fn lost_by(cluster: &Cluster, node: usize) -> String {
     format!("lost-by/{}", cluster.nodes()[node].name())
 }
@@ -42,7 +43,7 @@ async fn send(cluster: &Cluster, node: usize, request: &RawRequest) -> Result<Ra
     response.with_context(|| format!("{} {} at node {node}", request.method, request.target))
 }
 
-/// What a node says of a member.
+/// Returns member `of` as node `asked` reports it.
 async fn member(cluster: &Cluster, asked: usize, of: usize) -> Result<Value> {
     let view = send(cluster, asked, &raw_request("GET", "/v1/cluster")).await?.value();
     let name = cluster.nodes()[of].name();
@@ -53,7 +54,7 @@ async fn member(cluster: &Cluster, asked: usize, of: usize) -> Result<Value> {
         .with_context(|| format!("{name} is no member: {view}"))
 }
 
-/// Waits until the leader says this of a member.
+/// Waits until the leader reports this health and hash status for a member.
 async fn wait_reported(cluster: &Cluster, of: usize, health: &str, state_hash_ok: bool) -> Result<()> {
     let reported = poll("the leader to know the state of a member", TIMEOUT, async || {
         let reported = async { member(cluster, cluster.wait_leader().await?, of).await };
@@ -67,7 +68,7 @@ async fn wait_reported(cluster: &Cluster, of: usize, health: &str, state_hash_ok
     reported.await
 }
 
-/// Waits until a node says in its log that it leaves service. It says so once that is on its disk.
+/// Waits until a node logs that it stops serving, which it does after it has persisted that.
 async fn wait_out_of_service(cluster: &Cluster, node: usize) -> Result<()> {
     let left = poll("the node to leave service", TIMEOUT, async || {
         let log = std::fs::read_to_string(cluster.nodes()[node].log()).unwrap_or_default();
@@ -79,7 +80,7 @@ async fn wait_out_of_service(cluster: &Cluster, node: usize) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless a node answers no client, and says why, while it still shows the cluster.
+/// Checks that a node rejects client requests with the reason, but still serves the cluster status.
 async fn check_out_of_service(cluster: &Cluster, node: usize) -> Result<()> {
     let read = raw_request("GET", config("a?consistency=stale"));
     let problem = send(cluster, node, &read).await?.rejected(503, "shutting-down");
@@ -93,7 +94,7 @@ async fn check_out_of_service(cluster: &Cluster, node: usize) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless a node has what it had lost, and is as good as any other.
+/// Checks that a node has the lost key again and is healthy.
 async fn check_rebuilt(cluster: &Cluster, node: usize) -> Result<()> {
     cluster.wait_serving().await?;
     let lost = config(&lost_by(cluster, node)) + "?consistency=stale";
@@ -102,7 +103,7 @@ async fn check_rebuilt(cluster: &Cluster, node: usize) -> Result<()> {
     wait_reported(cluster, node, "ok", true).await
 }
 
-/// A client that writes all the time, through whatever node answers.
+/// A client that writes continuously, through any node that responds.
 struct SteadyWriter {
     stop: CancellationToken,
     writing: JoinHandle<Result<usize>>,
@@ -114,7 +115,7 @@ impl SteadyWriter {
         Ok(Self { writing: tokio::spawn(write(client, stop.clone())), stop })
     }
 
-    /// How much it wrote, if nothing went wrong.
+    /// Stops the writer. Returns its number of writes, or its first error.
     async fn finish(self) -> Result<usize> {
         self.stop.cancel();
         self.writing.await?
@@ -149,7 +150,7 @@ async fn lose_on_the_leader(cluster: &mut Cluster) -> Result<()> {
     check_out_of_service(cluster, wrong).await?;
     wait_reported(cluster, wrong, "state-differs", false).await?;
 
-    // Its first answer after a restart: it has had no time to compare anything.
+    // Check the first response after a restart, before the node can have compared any hashes.
     cluster.node_mut(wrong).restart()?;
     let back = poll("the node to respond", TIMEOUT, async || {
         match send(cluster, wrong, &raw_request("GET", "/v1/cluster")).await {
@@ -183,10 +184,10 @@ async fn lose_on_the_disk(cluster: &mut Cluster) -> Result<()> {
     let (wrong, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let lost = config(&lost_by(cluster, wrong));
     let written = send(cluster, leader, &raw_request("PUT", lost).body("x")).await?.expect(201).revision();
-    // Two of three were enough for that. What the third has applied, too, it has in its log when it starts again.
+    // Two of three nodes committed that. Wait until the third has applied it, so that its log has it after the restart.
     let applied = raw_request("GET", config(&format!("a?min_revision={written}")));
     send(cluster, wrong, &applied).await?.rejected(404, "key-not-found");
-    // It counts its rows when it starts, and else every hour.
+    // A node recounts its rows at startup, and otherwise once an hour.
     cluster.node_mut(wrong).restart()?;
     wait_out_of_service(cluster, wrong).await?;
     check_out_of_service(cluster, wrong).await?;
@@ -215,7 +216,7 @@ async fn without_a_matching_quorum_all_members_raise_an_alarm_and_keep_serving()
 }
 
 async fn lose_on_two_nodes(cluster: &Cluster) -> Result<()> {
-    // In one entry: there is no moment at which two agree and the third is wrong.
+    // Use one log entry, so that there is no moment at which two nodes agree and the third differs.
     let put = |node| json!({ "put": { "key": lost_by(cluster, node), "value": "x" } });
     let txn = raw_request("POST", "/v1/namespaces/default/txn").json(&json!({ "success": [put(0), put(1)] }));
     send(cluster, 2, &txn).await?.expect(200);

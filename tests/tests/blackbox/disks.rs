@@ -1,4 +1,4 @@
-//! Full, slow and failing disks: nothing acknowledged is lost, and the cluster goes on as far as it can.
+//! Full, slow and failing disks: no acknowledged write is lost, and the cluster serves whatever it still can.
 
 mod early_ack;
 mod failing;

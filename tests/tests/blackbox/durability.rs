@@ -1,6 +1,6 @@
-//! Kills, restarts, catching up and handing over: nothing acknowledged is lost.
+//! Kills, restarts, catch-up and leader transfers lose no acknowledged operation.
 //!
-//! [`load`] keeps a cluster busy and remembers what was acknowledged; [`ack_log`] looks for all of it on every node.
+//! [`load`] keeps a cluster busy and records the acknowledgements; [`ack_log`] verifies them on every node.
 
 mod ack_log;
 mod catch_up;

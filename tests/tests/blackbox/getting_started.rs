@@ -1,4 +1,5 @@
-//! What a newcomer meets first: `holdfast dev` with the lines that it prints, the commands that form a cluster, and the README.
+//! A new user's first steps: `holdfast dev` and its banner, the commands that form a cluster, and the examples in the
+//! docs.
 
 mod commands;
 mod dev;

@@ -1,4 +1,5 @@
-//! Gossip: every node learns how the others do, nobody listens to who has no key, and a node without a leader finds it.
+//! Gossip: every node learns the health of the others, unauthenticated peers are ignored, and a node without a leader
+//! finds it.
 
 mod authentication;
 mod health;
@@ -14,25 +15,25 @@ use holdfast_api::gossip::{GossipView, NodeStatus};
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 
-/// A key as `openssl rand -base64 32` makes them, but easier to tell from another one.
+/// A key in the format of `openssl rand -base64 32`, but easier to recognize.
 pub(crate) const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
-/// How long something that takes seconds may take on a loaded machine.
+/// Timeout for steps that take seconds, generous enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Nodes that seal their gossip by the key in this file.
+/// Options with which nodes protect their gossip with the key in `file`.
 pub(crate) fn with_key(file: &Path) -> Result<NodeOptions> {
     let file = file.to_str().context("a path in UTF-8")?;
     Ok(NodeOptions { args: vec!["--gossip-key-file".to_owned(), file.to_owned()], env: vec![] })
 }
 
-/// What the node with this index has heard of all nodes.
+/// Reads the gossip view of node `index`.
 async fn gossip_view(cluster: &Cluster, index: usize) -> Result<GossipView> {
     let url = format!("{}/v1/cluster/gossip", cluster.nodes()[index].api_url());
     let response = send(cluster.http().get(&url)).await.with_context(|| format!("get {url}"))?;
     serde_json::from_slice(&response.body).with_context(|| format!("{url} returned {}", response.text()))
 }
 
-/// Waits until the node with this index knows exactly these nodes, and holds them for this.
+/// Waits until the gossip view of node `index` has exactly these nodes, with these statuses.
 async fn wait_gossip_status(
     cluster: &Cluster,
     index: usize,

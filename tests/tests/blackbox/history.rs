@@ -14,7 +14,7 @@ use holdfast_tests::history::{
 use tokio_util::sync::CancellationToken;
 
 const SEED_DEFAULT: u64 = 20_260_101;
-/// Bound on the time after the last strike until there are enough operations.
+/// Timeout for the history to reach its minimum size after the last fault.
 const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(90);
 
 const KILLS: FaultMix = FaultMix {
@@ -28,7 +28,7 @@ const KILLS: FaultMix = FaultMix {
 };
 const PAUSES: FaultMix = FaultMix { kill_leader: 0, kill_node: 0, pause_leader: 5, pause_node: 1, ..KILLS };
 
-/// Operations that the history must have, without those that no node served.
+/// The minimum number of informative operations in the history.
 fn operations_min() -> usize {
     soak::amount(3_000, 10_000)
 }
@@ -55,7 +55,7 @@ async fn histories_under_kills_and_pauses_are_linearizable_and_keep_the_lock_con
     })
 }
 
-/// Kills and pauses in turn, so that no seed leaves either of them out.
+/// Alternates kills and pauses, so that every seed has both.
 fn schedule(seed: u64, nodes: usize) -> Schedule {
     let faults = soak::amount(2, 7);
     let kills = Schedule::seeded(seed, faults, nodes, KILLS).faults;
@@ -87,7 +87,7 @@ async fn run(cluster: &mut Cluster, seed: u64) -> Result<(History, Nemesis)> {
     };
     let work = async {
         let ended = workload.run(&clients).await;
-        // Without clients there is nobody to hurt.
+        // Faults are pointless once the clients have stopped.
         faults.cancel();
         ended
     };
@@ -105,7 +105,7 @@ fn check_history(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
     let history = &recording.history;
     let (kills, pauses) = (nemesis.leader_kills(), nemesis.leader_pauses());
     let counts = CountsByKind::of(history);
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "history: seed {:?}, {kills} leader kills, {pauses} leader pauses, {:?}, {counts:?}",
@@ -121,7 +121,7 @@ fn check_history(recording: &Recording, nemesis: &Nemesis) -> Result<()> {
     counts.are_enough()
 }
 
-/// Operations that tell something, by kind.
+/// Informative operations, counted by kind.
 #[derive(Clone, Copy, Debug, Default)]
 struct CountsByKind {
     reads: usize,
@@ -181,7 +181,7 @@ impl CountsByKind {
         }
     }
 
-    /// Fails when a kind of operation is so rare that the history says little about it. The minimums are for 10,000 operations.
+    /// Fails if a kind of operation is too rare for the history to test it. The minimums are for 10,000 operations.
     fn are_enough(&self) -> Result<()> {
         for (kind, count, min) in [
             ("reads", self.reads, 1_000),

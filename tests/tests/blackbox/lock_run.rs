@@ -1,7 +1,7 @@
 //! `holdfast lock run` and `holdfast elect run`: a command runs while the lock is held, and never longer.
 //!
-//! [`program`] calls it as a user does. [`lease_loss`] measures the promise that it is for: the command is dead before the
-//! service grants the lock to the next one, whatever happens to the process, the cluster or the network.
+//! [`program`] runs the CLI as a user does. [`lease_loss`] measures its main guarantee: the command is dead before the
+//! service grants the lock to the next claim, whatever happens to the process, the cluster or the network.
 
 mod command;
 mod descendants;

@@ -1,6 +1,6 @@
-//! Black-box tests: real processes of the `holdfast` binary, killed, paused and restarted, and what they answered checked.
+//! Black-box tests: real `holdfast` processes are killed, paused and restarted, and their responses are checked.
 //!
-//! Every scenario fails itself when it was vacuous: too few kills, writes or grants prove nothing.
+//! Every scenario fails if it was vacuous: too few kills, writes or grants prove nothing.
 
 mod auth;
 mod backup;

@@ -1,7 +1,7 @@
-//! The life of a cluster: it grows, shrinks, loses nodes and gets others, while clients work and notice nothing.
+//! Membership changes: a cluster grows, shrinks, loses and replaces nodes without disrupting its clients.
 //!
-//! [`admin`] gives membership steps as an operator does whose requests may get lost; [`probe`] writes all the time and judges
-//! the gaps; [`monitor`] watches that no two changes are under way.
+//! [`admin`] makes the changes and retries lost requests, as an operator does. [`probe`] writes continuously and checks
+//! the gaps. [`monitor`] checks that no two changes overlap.
 
 mod addresses;
 mod admin;

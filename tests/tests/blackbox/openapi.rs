@@ -1,7 +1,7 @@
-//! The description of the API, held against the router, and everything in it that other tests do not happen to meet.
+//! Checks the OpenAPI document against the router, and provokes the documented responses that no other test receives.
 //!
-//! What a route can be refused with is read from the description itself, and provoked on every route that has it: by a
-//! request made of its own examples and spoilt in one place, or by a cluster that is in the state that the code tells of.
+//! Each error code is provoked on every route that documents it: by the route's example request with one defect, or by
+//! putting the cluster into the state that the code reports.
 
 mod acquire;
 mod compaction;
@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use crate::rest::wire::{RawRequest, exchange, raw_request};
 
-/// The request of a sample.
+/// Converts a sample into a raw request.
 fn request(sample: &SampleRequest<'_>) -> RawRequest {
     let mut request = raw_request(&sample.operation.method, sample.target());
     for (name, value) in &sample.headers {
@@ -31,14 +31,14 @@ fn request(sample: &SampleRequest<'_>) -> RawRequest {
     }
 }
 
-/// The routes that can be refused with a code. There are some, else the test that asks proves nothing.
+/// The routes that document the error `code`. Panics if there is none, because the calling test would be vacuous.
 pub(crate) fn routes_with_error(code: &str) -> Vec<&'static ApiOperation> {
     let operations: Vec<_> = document().operations.iter().filter(|route| route.refuses(code)).collect();
     assert!(!operations.is_empty(), "no route is refused with {code}");
     operations
 }
 
-/// Sends what the description shows for each of these routes, all at once, and fails unless each is refused with the code.
+/// Sends the example requests of these routes concurrently, and checks that each fails with `status` and `code`.
 pub(crate) async fn all_rejected(
     address: SocketAddr,
     operations: Vec<&'static ApiOperation>,

@@ -1,4 +1,4 @@
-//! More than a node can take: it refuses early, says so, and keeps what it promised.
+//! Overload: a node rejects work early, reports why, and keeps its guarantees.
 
 mod connections;
 mod flood;

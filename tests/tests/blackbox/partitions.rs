@@ -1,13 +1,13 @@
-//! Networks that fail in part: real nodes on hosts of their own, some of which do not hear each other.
+//! Network partitions between real nodes, each on its own host.
 //!
 //! ```text
-//!   clients ─▶ every node ─▶ history ─▶ one order of all answers? the lock contract kept?      scene
-//!   writes, one through each node in turn ─▶ for how long was none acknowledged?               pulse
-//!   nodes   ─▶ a switch that loses what one of them sends to another
+//!   clients ─▶ every node ─▶ history ─▶ linearizability and contract checkers      scenario
+//!   writes through each node in turn ─▶ gaps between acknowledgements              probe
+//!   nodes   ─▶ a switch that drops the packets from one node to another
 //! ```
 //!
-//! The clients reach every node at any time: what they get from those that are cut off is a part of the history. All of it is
-//! skipped, and says so, where there can be no such networks.
+//! The clients always reach every node, so the responses of partitioned nodes are part of the history. On a machine
+//! without support for such networks, these tests are skipped with a message.
 
 mod holder;
 mod one_address;

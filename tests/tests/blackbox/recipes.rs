@@ -1,4 +1,4 @@
-//! The recipes of the fencing page, pasted: each lets the newest token write and refuses an older one.
+//! Runs the recipes of `docs/fencing.md` as written: each accepts the newest token and rejects an older one.
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result, ensure};
 use holdfast_tests::harness::{Cluster, Scratch, in_checkout};
 use serde_json::{Value, json};
 
-/// Runs a list of `[statement, token]` on a database in memory, each by itself, and prints for each the rows that it
-/// changed, or what the database said against it.
+/// Runs a list of `[statement, token]` one by one on an in-memory database, and prints the row count or the error of
+/// each.
 const SQLITE: &str = r#"
 import json, sqlite3, sys
 base = sqlite3.connect(":memory:", isolation_level=None)
@@ -26,7 +26,7 @@ fn page() -> Result<String> {
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 
-/// The code block of the page that begins with these words.
+/// The code block of the page that has this info string.
 fn block(info: &str) -> Result<String> {
     let page = page()?;
     let (_, rest) = page.split_once(&format!("\n```{info}\n")).with_context(|| format!("no block {info}"))?;
@@ -39,13 +39,13 @@ fn run(command: &mut Command, input: &str) -> Result<Output> {
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = piped.spawn().with_context(|| format!("run {command:?}; is it installed?"))?;
     let mut stdin = child.stdin.take().context("its input")?;
-    // A program that ends early closes its input, and says why on its other outputs.
+    // A program that exits early closes its input, and prints the reason on its outputs.
     let _ = stdin.write_all(input.as_bytes());
     drop(stdin);
     Ok(child.wait_with_output()?)
 }
 
-/// What SQLite says to each statement, and the table in the end.
+/// Returns SQLite's result for each statement, and the final table.
 fn sqlite(statements: &[(&str, Option<u64>)]) -> Result<(Vec<Value>, Value)> {
     let input = serde_json::to_string(statements)?;
     let output = run(Command::new("python3").args(["-c", SQLITE]), &input)?;

@@ -1,4 +1,4 @@
-//! What the process refuses: flags, configuration, data directories, addresses, and unsafe steps of a cluster.
+//! Flags, configuration, data directories, addresses and unsafe membership changes that a node rejects.
 
 mod directories;
 mod flags;

@@ -1,4 +1,5 @@
-//! Everything that release 7091c85 stored opens whole in this build. `tests/fixtures/README.md` describes the fixtures.
+//! This build opens everything that release 7091c85 stored, without loss. `tests/fixtures/README.md` describes the
+//! fixtures.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -14,10 +15,10 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-/// Fields of a response that depend on when it is asked for, or that are prose.
+/// Response fields that depend on the time of the request, or that are prose.
 const UNSTABLE: [&str; 7] =
     ["held_ms", "waiting_ms", "remaining_ms", "delay_remaining_ms", "age_ms", "title", "detail"];
-/// Bound on a comparison of the state hashes, which members make every two seconds.
+/// Timeout for a comparison of the state hashes, which members make every two seconds.
 const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request, and the response that the release gave.
@@ -108,7 +109,7 @@ async fn the_data_directories_of_a_killed_cluster_give_the_same_responses() -> R
         }
     }
 
-    // The queue goes on where it stood, with a larger token than any before the kill.
+    // The queue continues where it was, with a larger token than any before the kill.
     let (shell, revision) = (Shell::at(&cluster.endpoints())?, last_revision(&exchanges)?);
     for part in ["snapshot", "log"] {
         shell.text(&["session", "end", &format!("{part}-one")])?;

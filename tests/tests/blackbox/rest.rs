@@ -1,7 +1,7 @@
-//! Every request of the REST API, with good and bad input.
+//! Every request of the REST API, with valid and invalid input.
 //!
-//! One cluster of three nodes serves all tests that run at a time. What a request changes it changes under names of
-//! its own, through a follower and through the leader; tests that prove that nothing changes run alone.
+//! Tests that run at the same time share one cluster of three nodes. Each uses its own names, and sends its requests
+//! through a follower and through the leader. Tests that prove that nothing changes run alone.
 
 mod bad_bodies;
 mod bad_requests;

@@ -1,4 +1,4 @@
-//! Streams of events: what they tell, where they begin and end, and that they never miss anything.
+//! Event streams: their content, where they start and end, and that they miss no change.
 
 mod fixture;
 mod frames;

@@ -1,4 +1,4 @@
-//! Requests of the common HTTP client whose answers are held against the description.
+//! Sends `reqwest` requests and validates their responses against the OpenAPI document.
 
 use bytes::Bytes;
 use reqwest::header::HeaderMap;
@@ -6,7 +6,7 @@ use reqwest::{RequestBuilder, Response, StatusCode};
 
 use crate::harness::openapi::validation::{Exchange, validate_response};
 
-/// An answer with its whole body.
+/// A response with its complete body.
 #[derive(Clone, Debug)]
 pub struct BufferedResponse {
     /// The status.
@@ -17,7 +17,7 @@ pub struct BufferedResponse {
     pub body: Bytes,
 }
 
-/// Sends a request and reads the whole answer, which must be one that the description has.
+/// Sends a request, reads the complete response and validates it.
 pub async fn send(request: RequestBuilder) -> reqwest::Result<BufferedResponse> {
     let (sent, response) = send_only(request).await?;
     let (status, headers) = (response.status(), response.headers().clone());
@@ -26,13 +26,13 @@ pub async fn send(request: RequestBuilder) -> reqwest::Result<BufferedResponse> 
     Ok(BufferedResponse { status, headers, body })
 }
 
-/// What was asked for.
+/// The method and target of a request that was sent.
 pub(crate) struct RequestLine {
     method: String,
     pub(crate) target: String,
 }
 
-/// Sends a request whose answer the caller reads, and shows.
+/// Sends a request. The caller reads and validates the response.
 pub(crate) async fn send_only(request: RequestBuilder) -> reqwest::Result<(RequestLine, Response)> {
     let (client, request) = request.build_split();
     let request = request?;
@@ -43,7 +43,7 @@ pub(crate) async fn send_only(request: RequestBuilder) -> reqwest::Result<(Reque
 }
 
 impl RequestLine {
-    /// Shows the answer.
+    /// Validates the response to this request.
     #[track_caller]
     pub(crate) fn validate_response(&self, status: StatusCode, headers: &HeaderMap, body: Option<&[u8]>) {
         let text =

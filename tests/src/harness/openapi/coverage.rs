@@ -1,5 +1,6 @@
-//! What was seen of the description: every route with every status and code, written down by each process of a run in a
-//! file of its own, and read together at the end of it.
+//! Coverage of the OpenAPI document: which combinations of route, status and error code the tests received.
+//!
+//! Each test process appends to its own file, and [`report`] merges the files after the run.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,19 +13,20 @@ use anyhow::{Context, Result};
 
 use crate::harness::openapi::operations::document;
 
-/// Names the directory of the run's ledger. Without it nothing is written, so that a part of the tests can be run alone.
+/// Names the directory of the coverage files. If it is unset nothing is written, so a subset of the tests can run
+/// alone.
 const DIRECTORY_ENV: &str = "HOLDFAST_LEDGER";
-/// What an answer begins with in the ledger that the description does not have.
+/// Starts the line of a response that violates the document.
 const VIOLATION_PREFIX: &str = "! ";
 
-/// An answer as the ledger has it.
+/// A response, as one line of a coverage file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CoveredResponse {
     /// The method and the path of the route.
     pub(super) route: String,
     /// The status.
     pub(super) status: u16,
-    /// The code of a refusal, or nothing.
+    /// The error code; empty for a success.
     pub(super) code: String,
 }
 
@@ -36,7 +38,7 @@ impl fmt::Display for CoveredResponse {
     }
 }
 
-/// What this process has written.
+/// This process's coverage file and the lines written to it.
 struct CoverageLog {
     file: Option<File>,
     lines: BTreeSet<String>,
@@ -51,12 +53,12 @@ static LOG: LazyLock<Mutex<CoverageLog>> = LazyLock::new(|| {
     Mutex::new(CoverageLog { file, lines: BTreeSet::new() })
 });
 
-/// Notes an answer.
+/// Records a valid response.
 pub(super) fn record(seen: &CoveredResponse) {
     write(seen.to_string());
 }
 
-/// Notes an answer that the description does not have: also when nobody looks after the task that got it.
+/// Records an invalid response, so that the run fails even if no test awaits the task that panics on it.
 pub(super) fn record_violation(violation: &str) {
     write(format!("{VIOLATION_PREFIX}{violation}"));
 }
@@ -72,7 +74,7 @@ fn write(line: String) {
     log.lines.insert(line);
 }
 
-/// Reads the ledger of a run: how many answers the description has, and what is wrong.
+/// Reads the coverage files of a run. Returns the number of documented responses, and a line for each problem.
 pub fn report(directory: &Path) -> Result<(usize, Vec<String>)> {
     let mut seen = BTreeSet::new();
     for file in std::fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))? {
@@ -84,7 +86,7 @@ pub fn report(directory: &Path) -> Result<(usize, Vec<String>)> {
     Ok((expected.len(), never.chain(wrong.map(|line| format!("not described: {line}"))).collect()))
 }
 
-/// A line for every answer of the description.
+/// One line for every documented response.
 fn expected() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for operation in &document().operations {

@@ -1,14 +1,14 @@
-//! The API as its description has it (`docs/openapi.json`), held against what nodes really answer.
+//! Validates the responses of real nodes against the OpenAPI document (`docs/openapi.json`).
 //!
 //! ```text
-//!   answer ─▶ witness ─▶ operations   which route is it, and may it answer that?
-//!                │  └──▶ schemas      is the body what the description says?
-//!                └─────▶ ledger       seen: route, status, code          holdfast-ledger: was everything seen?
-//!   sample: requests made of the description's own examples
+//!   response ─▶ validation ─▶ operations   finds the route and its documented responses
+//!                   │  └────▶ schemas      checks the body and the headers
+//!                   └───────▶ coverage     records route, status and code; holdfast-ledger reports the gaps
+//!   sample: requests built from the document's examples
 //! ```
 //!
-//! Whoever gets an answer shows it to [`validate_response()`]. An answer that the description does not have is a failure of the test
-//! that got it; one that the description has and nobody ever got is a failure of the whole suite.
+//! Test clients pass each response to [`validate_response()`]. An undocumented response fails the test that received
+//! it. A documented response that no test received fails the whole suite.
 
 mod client;
 mod coverage;

@@ -1,4 +1,4 @@
-//! The routes of the description: which one a request is for, and what it may be answered with.
+//! The routes of the OpenAPI document: matches a request to its route, and lists the route's responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -8,13 +8,13 @@ use serde_json::Value;
 use crate::harness::in_checkout;
 use crate::harness::openapi::schemas::Schemas;
 
-/// The description, as it is in the repository. A test of the service keeps it equal to what is served.
+/// The checked-in document. A test of the service keeps it equal to the one that nodes serve.
 const PATH: &str = "docs/openapi.json";
 
-/// The parameter that stands for the rest of a path: the key of a config item may have slashes of its own.
+/// The parameter that matches the rest of a path, because a config key may contain slashes.
 const REST: &str = "{key}";
 
-/// The description of the API.
+/// The parsed OpenAPI document.
 #[derive(Debug)]
 pub struct OpenApiDocument {
     /// The whole document.
@@ -24,23 +24,23 @@ pub struct OpenApiDocument {
     pub(super) schemas: Schemas,
 }
 
-/// One route of the description.
+/// One route of the document.
 #[derive(Debug)]
 pub struct ApiOperation {
     /// The method, in capitals.
     pub method: String,
     /// The path with its parameters in braces.
     pub path: String,
-    /// What the document says of it.
+    /// Its operation object in the document.
     pub text: Value,
-    /// What it may answer, by status.
+    /// Its responses, by status.
     pub responses: BTreeMap<u16, ResponseSpec>,
 }
 
-/// What a route answers with one status.
+/// The documented response of a route for one status.
 #[derive(Debug)]
 pub struct ResponseSpec {
-    /// The codes of a refusal; none for any other answer.
+    /// The possible error codes; empty for a success.
     pub codes: BTreeSet<String>,
     /// The headers, each with its schema.
     pub(super) headers: BTreeMap<String, usize>,
@@ -50,7 +50,7 @@ pub struct ResponseSpec {
     pub(super) events: BTreeMap<String, usize>,
 }
 
-/// The description, read once.
+/// Returns the document, which is parsed once.
 pub fn document() -> &'static OpenApiDocument {
     static DOCUMENT: LazyLock<OpenApiDocument> = LazyLock::new(|| {
         let text = std::fs::read_to_string(in_checkout(PATH)).expect("read the OpenAPI document");
@@ -82,19 +82,19 @@ impl OpenApiDocument {
         Self { document, operations, schemas }
     }
 
-    /// The routes of a path, whatever their method. The path is as it was sent, without its query.
+    /// Returns the routes that match `path`, for all methods. The path is as sent, without its query.
     pub fn at<'a>(&'a self, path: &'a str) -> impl Iterator<Item = &'a ApiOperation> {
         self.operations.iter().filter(move |operation| matches_template(path, &operation.path))
     }
 }
 
 impl ApiOperation {
-    /// The name under which the ledger has it.
+    /// Its name in the coverage files.
     pub fn name(&self) -> String {
         format!("{} {}", self.method, self.path)
     }
 
-    /// Whether it can be refused with a code.
+    /// Whether it can fail with the error `code`.
     pub fn refuses(&self, code: &str) -> bool {
         self.responses.values().any(|response| response.codes.contains(code))
     }
@@ -133,12 +133,12 @@ fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
     }
 }
 
-/// The members of an object; none of anything else.
+/// The members of an object; empty for any other value.
 pub(super) fn members(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
     value.as_object().into_iter().flatten().map(|(name, value)| (name.as_str(), value))
 }
 
-/// The texts in a list.
+/// The strings in an array.
 pub(super) fn texts(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str)
 }

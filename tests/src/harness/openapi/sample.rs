@@ -1,4 +1,4 @@
-//! Requests made of the description's own examples: what a newcomer would send who copies them.
+//! Requests built from the examples in the OpenAPI document, as a new user would copy them.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::harness::openapi::operations::{ApiOperation, members};
 
-/// A request of a route, in parts that can be spoilt one by one.
+/// A request for a route, in parts that a test can corrupt one at a time.
 #[derive(Clone, Debug)]
 pub struct SampleRequest<'a> {
     /// The route.
@@ -22,7 +22,7 @@ pub struct SampleRequest<'a> {
 }
 
 impl<'a> SampleRequest<'a> {
-    /// The request with what must be there, and nothing else.
+    /// Builds the request with only its required parts.
     pub fn of(operation: &'a ApiOperation) -> Self {
         let mut sample =
             Self { operation, path: BTreeMap::new(), query: Vec::new(), headers: Vec::new(), body: None };
@@ -49,7 +49,7 @@ impl<'a> SampleRequest<'a> {
     pub fn target(&self) -> String {
         let mut target = self.operation.path.clone();
         for (name, value) in &self.path {
-            // What is spoilt on purpose is encoded already.
+            // A deliberately invalid value is already percent-encoded.
             let value = if value.contains('%') { value.clone() } else { value.replace('/', "%2F") };
             target = target.replace(&format!("{{{name}}}"), &value);
         }
@@ -60,14 +60,14 @@ impl<'a> SampleRequest<'a> {
         target
     }
 
-    /// Whether the description has a parameter of this name and place.
+    /// Whether the route has a parameter `name` in `place`: `path`, `query` or `header`.
     pub fn takes(&self, place: &str, name: &str) -> bool {
         let parameters = self.operation.text["parameters"].as_array().into_iter().flatten();
         parameters.into_iter().any(|parameter| parameter["in"] == place && parameter["name"] == name)
     }
 }
 
-/// An example as it is sent: a text without its quotes.
+/// An example as it is sent: a string loses its quotes.
 fn plain(example: &Value) -> String {
     example.as_str().map_or_else(|| example.to_string(), str::to_owned)
 }

@@ -1,16 +1,17 @@
-//! The schemas of the description, compiled once and together.
+//! The JSON schemas of the OpenAPI document, compiled once and together.
 
 use jsonschema::{Draft, ValidatorMap};
 use serde_json::{Map, Value, json};
 
-/// Schemas by their number.
+/// Compiled schemas, by index.
 #[derive(Debug)]
 pub(super) struct Schemas {
     compiled: ValidatorMap,
 }
 
 impl Schemas {
-    /// Compiles schemas that refer to the components of a document. What an answer has must be in its schema.
+    /// Compiles schemas that refer to the components of `document`. Properties that a schema does not list are
+    /// rejected.
     pub(super) fn compile(document: &Value, schemas: Vec<Value>) -> Self {
         let strict = schemas.into_iter().map(|mut schema| {
             let members = schema.as_object_mut().expect("a schema is an object");
@@ -26,7 +27,7 @@ impl Schemas {
         Self { compiled }
     }
 
-    /// What is wrong with a value by a schema.
+    /// Returns the first violation of `schema` by `value`.
     pub(super) fn violation(&self, schema: usize, value: &Value) -> Option<String> {
         let pointer = format!("#/$defs/s{schema}");
         let validator = self.compiled.get(&pointer).unwrap_or_else(|| panic!("{pointer} does not compile"));

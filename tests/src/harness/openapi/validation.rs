@@ -1,11 +1,11 @@
-//! Holds an answer against the description.
+//! Validates a response or an event against the OpenAPI document.
 
 use serde_json::Value;
 
 use crate::harness::openapi::coverage::{self, CoveredResponse};
 use crate::harness::openapi::operations::{ApiOperation, OpenApiDocument, ResponseSpec, document};
 
-/// Headers that belong to the connection, to caches and to browsers, not to the API.
+/// Headers for the connection, caches and browsers, which the document does not list.
 const GENERIC_HEADERS: [&str; 12] = [
     "allow",
     "cache-control",
@@ -21,27 +21,27 @@ const GENERIC_HEADERS: [&str; 12] = [
     "x-content-type-options",
 ];
 
-/// A request and its answer.
+/// A request and its response.
 #[derive(Clone, Copy, Debug)]
 pub struct Exchange<'a> {
     /// The method of the request.
     pub method: &'a str,
     /// Its path and query, as they were sent.
     pub target: &'a str,
-    /// The status of the answer.
+    /// The status of the response.
     pub status: u16,
     /// Its headers.
     pub headers: &'a [(String, String)],
-    /// Its body; none of a stream, whose events are shown one by one.
+    /// Its body; `None` for a stream, whose events are validated one by one.
     pub body: Option<&'a [u8]>,
 }
 
-/// Notes an answer, and fails if the description does not have it.
+/// Validates a response and records it for coverage.
 ///
-/// Answers without a request id are not of the API: those of the ops port, and those to what was not HTTP.
+/// Responses without a request id are skipped. They come from the ops port, or follow input that was not HTTP.
 ///
 /// # Panics
-/// If the API should not have answered that.
+/// If the document does not allow the response.
 #[track_caller]
 pub fn validate_response(exchange: &Exchange<'_>) {
     if exchange.header("request-id").is_none() {
@@ -60,10 +60,10 @@ pub fn validate_response(exchange: &Exchange<'_>) {
     }
 }
 
-/// Fails if an event of a stream is not what the description says.
+/// Validates an event of a stream.
 ///
 /// # Panics
-/// If it is not.
+/// If the event does not match the document.
 #[track_caller]
 pub fn validate_event(target: &str, kind: &str, data: &str) {
     let spec = document();
@@ -91,9 +91,9 @@ impl Exchange<'_> {
     }
 }
 
-/// What was seen, when it is of a route, or what is wrong with it.
+/// Returns the coverage entry if the response belongs to a route, or the violation.
 fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<CoveredResponse>, String> {
-    // `GET` answers `HEAD`, without its body.
+    // `HEAD` is served by the `GET` route, without the body.
     let is_head = exchange.method == "HEAD";
     let method = if is_head { "GET" } else { exchange.method };
     let path = exchange.target.split('?').next().unwrap_or_default();
@@ -107,7 +107,7 @@ fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<Cover
         return check_missing(exchange, is_path, is_head).map(|()| None);
     };
     let Some(response) = operation.responses.get(&exchange.status) else {
-        // A node that loses its disk says so wherever it is, as the introduction of the description tells.
+        // Any route can return this when the node's disk fails, as the introduction of the document says.
         let lost_its_disk = exchange.status == 504 && exchange.json()?["code"] == "outcome-unknown";
         return if lost_its_disk {
             Ok(None)
@@ -122,8 +122,8 @@ fn check(spec: &OpenApiDocument, exchange: &Exchange<'_>) -> Result<Option<Cover
     check_body(spec, exchange, operation, response).map(Some)
 }
 
-/// What no route is for is refused as that, or for what comes before: a path that is no text, a node that ends or has too
-/// much to do.
+/// Checks the response to a request that matches no route: `route-not-found` or `method-not-allowed`, or an error that
+/// precedes routing (a path that is not UTF-8, shutdown, overload).
 fn check_missing(exchange: &Exchange<'_>, is_path: bool, is_head: bool) -> Result<(), String> {
     if is_head {
         return Ok(());
@@ -152,7 +152,7 @@ fn check_headers(
         }
         let schema =
             response.headers.get(&name).ok_or_else(|| format!("its header {name} is not described"))?;
-        // A header is text; what its schema wants may be the number in it.
+        // A header value is a string, but its schema may describe a number.
         let readings = [Some(Value::from(value.as_str())), value.parse::<u64>().ok().map(Value::from)];
         let violations: Vec<Option<String>> =
             readings.iter().flatten().map(|value| spec.schemas.violation(*schema, value)).collect();

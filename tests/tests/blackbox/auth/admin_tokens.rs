@@ -14,10 +14,10 @@ const OLD: &str = "the-old-admin-token";
 const NEW: &str = "the-new-admin-token";
 const REVOKED: &str = "#a-revoked-admin-token";
 
-/// The exit code of what is not allowed.
+/// The exit code of a denied request.
 const DENIED: i32 = 6;
 
-/// Asks for something that changes nothing, whoever asks: to take a lock from a holder that it does not have.
+/// Sends an administrative request that never changes anything: a forced release of a lock that has no holder.
 async fn administer(api: SocketAddr, authorization: &[&str]) -> Result<RawResponse> {
     let target = "/v1/namespaces/default/locks/never-taken/force-release";
     let request =
@@ -31,7 +31,7 @@ fn bearer(token: &str) -> String {
     format!("Bearer {token}")
 }
 
-/// Waits until all nodes answer with this status to who shows this token.
+/// Waits until all nodes return `status` for this token.
 async fn wait_all_respond(cluster: &Cluster, token: &str, status: u16) -> Result<()> {
     poll(&format!("{status} for {token}"), TIMEOUT, async || {
         for node in cluster.nodes() {
@@ -80,9 +80,9 @@ async fn only_administrative_requests_need_a_token() -> Result<()> {
         let denied = |token| metrics.value("holdfast_admin_requests_denied_total", &[("token", token)]);
         let missing = u32::try_from(routes + 3).map(f64::from)?;
         ensure!(denied("wrong") == Some(1.0), "{:?}", denied("wrong"));
-        // The first node has also refused to begin the cluster.
+        // The first node has also denied the bootstrap request.
         ensure!(denied("missing").is_some_and(|denied| missing <= denied), "{:?}", denied("missing"));
-        // Data takes no token, and a wrong one does not matter.
+        // Data requests need no token, and ignore a wrong one.
         let write = raw_request("PUT", "/v1/namespaces/default/config/app/open").body("x");
         let written = exchange(api, &write.header("Authorization", bearer(NEW)).bytes()).await?;
         ensure!([200, 201].contains(&written.status), "{}", written.shown());

@@ -8,11 +8,11 @@ use holdfast_tests::harness::{Binary, Cluster, Metrics, Node, Polled, Scratch, S
 use super::{TIMEOUT, with_file};
 use crate::rest::wire::{exchange, raw_request};
 
-/// Keys as `openssl rand -base64 32` makes them, but easier to tell apart.
+/// Keys in the format of `openssl rand -base64 32`, but easier to distinguish.
 const OLD: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 const NEW: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
 
-/// How often nodes have logged this.
+/// How often each node has logged `text`.
 fn logged<'a>(nodes: impl IntoIterator<Item = &'a Node>, text: &str) -> Result<Vec<usize>> {
     let count =
         |node: &Node| -> Result<usize> { Ok(std::fs::read_to_string(node.log())?.matches(text).count()) };
@@ -23,7 +23,7 @@ fn lost_connections(cluster: &Cluster) -> Result<Vec<usize>> {
     logged(cluster.nodes(), "lost connection to peer")
 }
 
-/// Changes the file of all nodes, and waits until each has taken it over so many times.
+/// Rewrites the key file of all nodes, and waits until each has reloaded it `times` times in total.
 async fn distribute_keys(cluster: &Cluster, file: &Path, keys: &[&str], times: usize) -> Result<()> {
     std::fs::write(file, keys.join("\n"))?;
     poll("all nodes to take over the file", TIMEOUT, async || {
@@ -35,7 +35,7 @@ async fn distribute_keys(cluster: &Cluster, file: &Path, keys: &[&str], times: u
     .await
 }
 
-/// How many handshakes were refused for a wrong key, as the refusing or the refused side counts them.
+/// The number of handshakes rejected for a wrong key, by this node (`here`) or by its peers (`there`).
 async fn wrong_keys(cluster: &Cluster, node: &Node, by: &str) -> Result<f64> {
     let metrics = Metrics::scrape(cluster.http(), &node.ops_url()).await?;
     let labels = [("by", by), ("reason", "wrong-key")];
@@ -44,7 +44,8 @@ async fn wrong_keys(cluster: &Cluster, node: &Node, by: &str) -> Result<f64> {
 
 #[tokio::test]
 async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_rejected() -> Result<()> {
-    // A peer that is silent for a second is given up, key or not: nothing else may keep the processors busy.
+    // A connection that is silent for a second is dropped whatever its key, so other load on the CPUs can disturb this
+    // test.
     let scratch = Scratch::new()?;
     let file = scratch.path().join("peer.key");
     std::fs::write(&file, OLD)?;
@@ -57,7 +58,7 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
         }
     }
     ensure!(lost_connections(&cluster)? == before, "{}", cluster.nodes()[0].describe());
-    // A node that comes back has only the new key to prove.
+    // A restarted node authenticates with the new key alone.
     let follower = (cluster.wait_leader().await? + 1) % 3;
     cluster.node_mut(follower).restart()?;
     cluster.wait_serving().await?;
@@ -90,7 +91,7 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
     let waiting = view().await?.value();
     ensure!(waiting["phase"] == "waiting" && waiting["cluster_id"].is_null(), "{waiting}");
 
-    // With the right key it needs no restart.
+    // It reloads the correct key without a restart.
     std::fs::write(&late, NEW)?;
     let joined = poll("the node with the corrected key to join", TIMEOUT, async || match view().await {
         Ok(reply) if reply.value()["phase"] == "serving" => Polled::Ready(()),

@@ -1,4 +1,4 @@
-//! What is wrong is named, and nothing changes.
+//! Errors of `backup` and `restore`: each names its cause and changes nothing.
 
 use std::path::Path;
 

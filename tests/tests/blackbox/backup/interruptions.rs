@@ -1,4 +1,4 @@
-//! Whoever is killed on the way leaves nothing that looks whole and is not.
+//! An interrupted backup or restore leaves nothing that appears complete but is not.
 
 use std::io::Read as _;
 use std::os::unix::process::ExitStatusExt as _;
@@ -10,12 +10,12 @@ use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_tests::harness::{Cluster, Polled, Scratch, Shell, poll};
 
-/// Values of a megabyte: more than all buffers between the node and who reads from it.
+/// Values of 1 MiB each; together they exceed all buffers between the node and the reader.
 const VALUES: usize = 32;
 /// When a restore is killed, in milliseconds after its start.
 const KILLED_AFTER_MS: [u64; 7] = [1, 10, 30, 60, 120, 240, 480];
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Exit codes: refused, and without an answer.
+/// Exit codes of the CLI.
 const FAILED: i32 = 1;
 const UNAVAILABLE: i32 = 5;
 
@@ -37,7 +37,7 @@ async fn interrupted_backups_and_restores_never_appear_complete() -> Result<()> 
     killed_node(&mut cluster, &shell, scratch.path())
 }
 
-/// Two that do not read keep a third one out.
+/// Two stalled downloads make the node reject a third.
 async fn too_many(cluster: &Cluster) -> Result<()> {
     let url = format!("{}/v1/cluster/snapshot", cluster.endpoints()[0]);
     let (first, second) = (cluster.http().get(&url).send().await?, cluster.http().get(&url).send().await?);
@@ -47,7 +47,7 @@ async fn too_many(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A backup that is killed has no file with its name, and is not in the way of the next.
+/// A killed backup leaves no file under its final name, and does not block the next backup.
 async fn killed_backup(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> Result<()> {
     let (file, partial) = (folder.join("backup"), folder.join("backup.partial"));
     let file = file.to_str().context("a path in UTF-8")?;
@@ -69,7 +69,7 @@ async fn killed_backup(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> R
     Ok(())
 }
 
-/// A restore that is killed leaves nothing, or all; in the place of other data there is always one or the other.
+/// A killed restore leaves nothing or everything. With `--force`, the directory always has the old data or the new.
 fn killed_restores(shell: &Shell, folder: &Path) -> Result<()> {
     let [file, new, used] = ["backup", "new", "used"].map(|name| folder.join(name));
     let text = |path: &Path| path.to_str().map(ToOwned::to_owned).context("a path in UTF-8");
@@ -83,7 +83,7 @@ fn killed_restores(shell: &Shell, folder: &Path) -> Result<()> {
         ] {
             let mut restore = shell.command(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
             std::thread::sleep(Duration::from_millis(after));
-            // It may have ended by itself.
+            // It may have exited already.
             restore.kill()?;
             killed += usize::from(restore.wait()?.signal().is_some());
         }
@@ -96,7 +96,7 @@ fn killed_restores(shell: &Shell, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A backup whose reader goes is not done.
+/// A backup fails when its output pipe is closed.
 fn killed_reader(shell: &Shell) -> Result<()> {
     let mut backup = shell.command(&["backup", "-"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     drop(backup.stdout.take());
@@ -105,11 +105,11 @@ fn killed_reader(shell: &Shell) -> Result<()> {
     Ok(())
 }
 
-/// A backup whose node goes does not end well, and what came of it is known to be cut off.
+/// A backup fails when its node dies, and `verify` reports the partial output as truncated.
 fn killed_node(cluster: &mut Cluster, shell: &Shell, folder: &Path) -> Result<()> {
     let mut backup = shell.command(&["backup", "-"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut output = backup.stdout.take().context("it is piped")?;
-    // Nobody reads on until the node is gone.
+    // Stop reading until the node is dead.
     let mut bytes = vec![0; 16];
     output.read_exact(&mut bytes)?;
     cluster.node_mut(0).kill()?;

@@ -1,9 +1,9 @@
-//! What becomes of a backup: a cluster that has everything, in which nobody holds anything, and that repeats nothing.
+//! A restored cluster has all the data of its backup, no sessions or lock holders, and reuses no revision or token.
 //!
 //! ```text
 //!   cluster ──load──▶ backup ──load──▶ last revision and token
-//!                       ├──▶ restored: above those ──▶ two nodes join, the restored one is killed
-//!                       └──▶ restored again: above those of the first
+//!                       ├──▶ restored: continues above them ──▶ two nodes join, the restored one is killed
+//!                       └──▶ restored again: continues above the first restore
 //! ```
 
 use std::collections::BTreeMap;
@@ -27,15 +27,15 @@ const WRITES: usize = 300;
 const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
 const WATCH: &str = "/v1/namespaces/default/watch";
 
-/// What the first cluster was, and how far it got.
+/// The history of the cluster that was backed up.
 struct SourceHistory {
-    /// What was acknowledged before the backup was asked for.
+    /// The writes acknowledged before the backup was requested.
     before: Vec<AckedPut>,
-    /// All that ever was.
+    /// All acknowledged writes.
     writes: Vec<AckedPut>,
     /// The revision of the backup.
     revision: u64,
-    /// The id of an event that a watcher had.
+    /// The id of an event that a watcher received.
     event: String,
     /// The last revision or token.
     last: u64,
@@ -94,7 +94,7 @@ fn utf8(path: &Path) -> Result<&str> {
     path.to_str().context("a path in UTF-8")
 }
 
-/// Holds, waits, owns and watches something, and takes a backup while others write.
+/// Creates a holder, a waiter, an ephemeral key and a watch, and takes a backup during concurrent writes.
 async fn back_up_under_load(cluster: &Cluster, file: &Path) -> Result<SourceHistory> {
     let endpoints = cluster.endpoints();
     let client = Client::new(&endpoints)?;
@@ -138,7 +138,7 @@ async fn back_up_under_load(cluster: &Cluster, file: &Path) -> Result<SourceHist
     Ok(SourceHistory { before, writes, revision, event, last: held.fencing_token })
 }
 
-/// One node of three still gives what it has, and says so.
+/// With `--stale`, the last node of three still provides a backup, which is marked as stale.
 async fn without_quorum(cluster: &mut Cluster, folder: &Path, revision: u64) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     for gone in [leader, (leader + 1) % 3] {
@@ -162,8 +162,8 @@ async fn items(endpoints: &[String]) -> Result<BTreeMap<String, ConfigItem>> {
     Ok(page.items.into_iter().map(|item| (item.key.clone(), item)).collect())
 }
 
-/// Every key has a value and a revision that were acknowledged together, none older than what was acknowledged before the
-/// backup, none newer than the backup.
+/// Checks that every key has the value and revision of an acknowledged write, no older than the last write before the
+/// backup and no newer than the backup.
 async fn check_data(restored: &RestoredCluster, source: &SourceHistory) -> Result<()> {
     let items = items(&restored.endpoints(0)).await?;
     ensure!(50 < items.len(), "only {} keys", items.len());
@@ -189,7 +189,7 @@ async fn check_data(restored: &RestoredCluster, source: &SourceHistory) -> Resul
     Ok(())
 }
 
-/// Whoever had something is told that it is over.
+/// Checks that the sessions, claims, ephemeral keys and watches of the source cluster are reported as ended.
 async fn check_sessions_ended(restored: &RestoredCluster, source: &SourceHistory) -> Result<()> {
     let client = Client::new(restored.endpoints(0))?;
     let read = ReadQuery::default();

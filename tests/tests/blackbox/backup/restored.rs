@@ -1,4 +1,4 @@
-//! A cluster that begins with a backup.
+//! A cluster that is started from a backup.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,12 +12,12 @@ use holdfast_tests::harness::{Binary, Node, NodeOptions, Polled, Scratch, Shell,
 
 use super::writers::NAMESPACE;
 
-/// Fresh addresses tried when a first start finds one taken.
+/// Attempts at a first start, each with new addresses, in case one is in use.
 const START_ATTEMPTS: usize = 5;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A revision or a token that was given out before.
+/// A revision or token that the source cluster may already have issued.
 #[derive(Debug, thiserror::Error)]
 #[error("{given} comes after {earlier}")]
 pub(super) struct RevisionReused {
@@ -25,16 +25,16 @@ pub(super) struct RevisionReused {
     given: u64,
 }
 
-/// Its nodes, the restored one first.
+/// The restored node and the nodes that joined it.
 pub(super) struct RestoredCluster {
-    // Before `scratch`, so that the processes are gone when their data is removed.
+    // Declared before `scratch`, so that the processes exit before their data is removed.
     nodes: Vec<Node>,
     binary: Binary,
     scratch: Scratch,
 }
 
 impl RestoredCluster {
-    /// Restores a backup, with a known bug if one is named, and starts the node.
+    /// Restores a backup, optionally with a seeded bug, and starts the node.
     pub(super) async fn with(binary: Binary, backup: &Path, bug: Option<&str>) -> Result<Self> {
         let scratch = Scratch::durable()?;
         let node = Node::new(&binary, scratch.path(), "r0", NodeOptions::default())?;
@@ -48,7 +48,7 @@ impl RestoredCluster {
         Ok(restored)
     }
 
-    /// Lets an empty node join, and waits until it votes.
+    /// Adds an empty node, and waits until it is a voter.
     pub(super) async fn join(&mut self) -> Result<()> {
         let index = self.nodes.len();
         let name = format!("r{index}");
@@ -81,17 +81,18 @@ impl RestoredCluster {
         bail!("start failed {START_ATTEMPTS} times: {}", node.describe())
     }
 
-    /// Ends a node at once.
+    /// Kills a node.
     pub(super) fn kill(&mut self, index: usize) -> Result<()> {
         self.nodes[index].kill()
     }
 
-    /// Where the nodes are, from one on.
+    /// The endpoints of the nodes from index `from` on.
     pub(super) fn endpoints(&self, from: usize) -> Vec<String> {
         self.nodes[from..].iter().map(Node::api_url).collect()
     }
 
-    /// Takes a lock and writes a key, and fails if either gets a number that is not above `earlier`. The larger of both.
+    /// Writes a key and acquires a lock, and checks that the revision and the token are above `earlier`. Returns the
+    /// larger one.
     pub(super) async fn check_no_reuse(&self, earlier: u64) -> Result<u64> {
         let client = Client::new(self.endpoints(0))?;
         let written = client

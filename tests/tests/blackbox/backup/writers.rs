@@ -1,4 +1,4 @@
-//! Clients that write keys and remember every acknowledgement.
+//! Clients that write keys and record every acknowledgement.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,11 +9,11 @@ use holdfast_tests::harness::{Polled, poll};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// The namespace of everything here.
+/// The namespace of all backup tests.
 pub(super) const NAMESPACE: &str = "default";
-/// Clients that write at the same time.
+/// Concurrent writers.
 const WRITERS: usize = 4;
-/// Keys of each; it writes them again and again.
+/// Keys per writer, which it overwrites in turn.
 const KEYS: usize = 25;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -25,7 +25,7 @@ pub(super) struct AckedPut {
     pub(super) revision: u64,
 }
 
-/// Writers at work. Dropping them ends their tasks.
+/// Running writers. Dropping this aborts their tasks.
 pub(super) struct BackupWriters {
     acknowledged: Arc<Mutex<Vec<AckedPut>>>,
     tasks: JoinSet<Result<()>>,
@@ -33,7 +33,7 @@ pub(super) struct BackupWriters {
 }
 
 impl BackupWriters {
-    /// Starts them.
+    /// Starts the writers.
     pub(super) fn start(endpoints: &[String]) -> Result<Self> {
         let (acknowledged, mut tasks, stop) = (Arc::default(), JoinSet::new(), CancellationToken::new());
         for writer in 0..WRITERS {
@@ -45,12 +45,12 @@ impl BackupWriters {
         Ok(Self { acknowledged, tasks, stop })
     }
 
-    /// What was acknowledged by now.
+    /// The writes acknowledged so far.
     pub(super) fn acknowledged(&self) -> Vec<AckedPut> {
         self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until so many writes more are acknowledged.
+    /// Waits until `more` further writes are acknowledged.
     pub(super) async fn advance(&mut self, more: usize) -> Result<()> {
         let goal = self.acknowledged().len() + more;
         let (acknowledged, tasks) = (&self.acknowledged, &mut self.tasks);
@@ -64,7 +64,7 @@ impl BackupWriters {
         .await?
     }
 
-    /// Ends them, each with its last write answered.
+    /// Stops the writers after their current writes, and returns all acknowledged writes.
     pub(super) async fn finish(mut self) -> Result<Vec<AckedPut>> {
         self.stop.cancel();
         while let Some(ended) = self.tasks.join_next().await {

@@ -18,7 +18,7 @@ const ADVANCE_MS: u64 = 100;
 /// Shorter than the period of the entries that an idle leader appends.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The paths below the namespace that report a time, and the place of the time in the response.
+/// The paths below the namespace that report a time, each with the JSON pointer of that time.
 const TIMES: [(&str, &str); 7] = [
     ("locks/held", "/holders/0/held_ms"),
     ("locks/held", "/queue/0/waiting_ms"),

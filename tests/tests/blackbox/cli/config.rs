@@ -1,4 +1,4 @@
-//! The commands of configuration, against one real node.
+//! The `config` commands, against one real node.
 
 mod editing;
 mod history;
@@ -20,14 +20,14 @@ const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
 const CONFLICT: i32 = 4;
 
-/// A node, and a user of it.
+/// Starts one node, and returns it with a shell that uses it.
 async fn node() -> Result<(Cluster, Shell)> {
     let cluster = Cluster::start(1).await?;
     let shell = Shell::at(&cluster.endpoints())?;
     Ok((cluster, shell))
 }
 
-/// Writes a value, and gives the revision of the write.
+/// Writes a value, and returns the revision of the write.
 fn put(shell: &Shell, key: &str, value: &str) -> Result<u64> {
     let written = shell.json(&["config", "put", key, value])?;
     written["mod_revision"].as_u64().with_context(|| format!("{written} has a revision"))
@@ -37,12 +37,12 @@ fn put(shell: &Shell, key: &str, value: &str) -> Result<u64> {
 fn with_input(shell: &Shell, args: &[&str], input: &[u8]) -> Result<Output> {
     let mut child =
         shell.command(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    // A command that refuses its input before it ends closes it.
+    // A command that rejects its input may close the pipe early.
     let _ = child.stdin.take().context("the input is piped")?.write_all(input);
     Ok(child.wait_with_output()?)
 }
 
-/// The bytes that a command prints that succeeds.
+/// Runs a command that must succeed, and returns its raw output.
 fn bytes(shell: &Shell, args: &[&str]) -> Result<Vec<u8>> {
     let output = shell.run(args)?;
     ensure!(output.status.success(), "holdfast {args:?}: {output:?}");

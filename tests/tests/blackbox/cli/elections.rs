@@ -10,12 +10,12 @@ use holdfast_tests::harness::{Binary, Cluster, Shell};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// The documented exit code for what is not there.
+/// The documented exit code for a missing object.
 const NOT_FOUND: i32 = 3;
-/// The documented exit code for a condition that does not hold.
+/// The documented exit code for a failed precondition.
 const CONFLICT: i32 = 4;
 
-/// Campaigns with a session of its own, and gives the token if that leads.
+/// Campaigns with an implicit session. Returns the token if the candidate becomes the leader.
 async fn campaign(client: &Client, candidate: &str, label: &str) -> Result<Option<u64>> {
     let request = ClaimRequest {
         // Long enough that nothing expires during a test on a loaded machine.
@@ -41,7 +41,7 @@ async fn the_leader_is_shown_and_no_leader_is_not_found() -> Result<()> {
     let shell = Shell::at(&cluster.endpoints())?;
     let stderr = shell.refusal(NOT_FOUND, &["elect", "leader", "scheduler"])?;
     ensure!(stderr.contains("no leader and no candidates"), "{stderr}");
-    // For programs the answer is there, and the exit code too.
+    // With `-o json`, the command prints the election and still sets the exit code.
     let output = shell.run(&["elect", "leader", "scheduler", "-o", "json"])?;
     ensure!(output.status.code() == Some(NOT_FOUND), "{output:?}");
     ensure!(serde_json::from_slice::<Value>(&output.stdout)?["leader"] == Value::Null, "{output:?}");
@@ -72,12 +72,12 @@ async fn the_leader_is_shown_and_no_leader_is_not_found() -> Result<()> {
     Ok(())
 }
 
-/// A command that goes on until it is told to stop.
+/// A child process that is killed on drop.
 struct ElectionWatchProcess(Child);
 
 impl Drop for ElectionWatchProcess {
     fn drop(&mut self) {
-        // Both fail only when the process is gone already.
+        // Both fail only when the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

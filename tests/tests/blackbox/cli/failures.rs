@@ -1,4 +1,4 @@
-//! How a client command ends that gets no for an answer, or none: against a service that answers what the test says.
+//! Exit codes and messages of client commands that get an error or no response, against a mock server.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -12,7 +12,7 @@ use holdfast_api::{ErrorCode, Problem};
 use holdfast_tests::harness::Shell;
 use tokio::net::TcpSocket;
 
-/// Answers one request with a problem and ends.
+/// Responds to one request with a problem document, then exits.
 struct ErrorServer {
     address: SocketAddr,
     serving: JoinHandle<std::io::Result<()>>,
@@ -42,7 +42,7 @@ impl ErrorServer {
     }
 }
 
-/// What a command says that is answered with this problem, and ends with this code.
+/// Runs a command that receives `problem` and must exit with `code`. Returns its standard error.
 fn rejected(problem: &Problem, code: i32) -> Result<String> {
     let server = ErrorServer::start(problem)?;
     let shell = Shell::at(&[server.address.to_string()])?;

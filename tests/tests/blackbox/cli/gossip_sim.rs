@@ -1,4 +1,4 @@
-//! `holdfast gossip-sim`: what it prints is a function of its arguments, and its drawing says what it shows.
+//! `holdfast gossip-sim`: its output depends only on its arguments, and its chart is fully labelled.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Scratch, Shell};
@@ -34,7 +34,7 @@ fn the_same_seed_gives_the_same_tables_and_every_row_keeps_its_bound() -> Result
         let both = row[8].split([' ', '\u{2013}']).next().context("a number of rounds")?;
         ensure!(both.parse::<u32>()? <= bound.parse()?, "{row:?}");
     }
-    // One row for each rate of losses.
+    // One row for each loss rate.
     ensure!(health.len() == 4 && health[1..].iter().all(|row| row[3] == "0"), "{health:?}");
     Ok(())
 }

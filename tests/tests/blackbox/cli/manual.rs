@@ -1,16 +1,16 @@
-//! What the command line says of itself: help, version, manual pages and completions.
+//! The CLI's own documentation: help, version, manual pages and completions.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Binary, Scratch, Shell};
 
-/// The exit code of a wrong command line.
+/// The exit code of a usage error.
 const USAGE: i32 = 2;
 
 const SHELLS: [&str; 5] = ["bash", "zsh", "fish", "elvish", "powershell"];
 
-/// The words that lead to every command, found as a person finds them: by the lists in the help.
+/// Finds every subcommand as a user would, from the lists in the help.
 fn commands(shell: &Shell) -> Result<Vec<Vec<String>>> {
     let mut found = Vec::new();
     let mut left = vec![Vec::<String>::new()];
@@ -85,7 +85,7 @@ fn every_command_has_help_a_manual_page_and_completions() -> Result<()> {
 
 #[test]
 fn the_bash_completions_work_in_bash() -> Result<()> {
-    // As people load them: the script is longer than an argument may be.
+    // Source the script as users do. It is too long to pass as an argument.
     let output = std::process::Command::new("bash")
         .args(["-c", "source <(\"$1\" completions bash); COMP_WORDS=(holdfast lock f) COMP_CWORD=2; _holdfast holdfast f lock; echo \"${COMPREPLY[@]}\""])
         .arg("bash")

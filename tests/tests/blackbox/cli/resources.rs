@@ -1,4 +1,4 @@
-//! The commands that look at locks, sessions and namespaces and change them, against one real node.
+//! The `lock`, `session` and `namespace` commands, against one real node.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const CONFLICT: i32 = 4;
 /// Long enough that nothing expires during a test on a loaded machine.
 const TTL_MS: u64 = 600_000;
 
-/// Makes a session with this id.
+/// Creates a session with this id.
 async fn session(client: &Client, id: &str, name: Option<&str>) -> Result<()> {
     let name = name.map(ToOwned::to_owned);
     let labels = [("pod".to_owned(), "web-1".to_owned())].into();
@@ -26,7 +26,7 @@ async fn session(client: &Client, id: &str, name: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Makes a claim that stays in the queue when the lock is held.
+/// Creates a claim that stays in the queue if the lock is held.
 async fn claim(client: &Client, lock: &str, session: &str, label: Option<&str>) -> Result<ClaimView> {
     let request = ClaimRequest {
         session: Some(session.to_owned()),
@@ -38,17 +38,17 @@ async fn claim(client: &Client, lock: &str, session: &str, label: Option<&str>) 
     Ok(client.put_claim("default", lock, &format!("{session}.1"), &request).await?.value)
 }
 
-/// The cells of the row that begins with this one.
+/// The cells of the row whose first cell is `first`.
 fn row<'a>(table: &'a str, first: &str) -> Result<Vec<&'a str>> {
     let rows = table.lines().map(|line| line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()));
     let mut rows = rows.map(Iterator::collect::<Vec<_>>);
     rows.find(|cells| cells.first() == Some(&first)).with_context(|| format!("no row of {first} in\n{table}"))
 }
 
-/// The same answer in both forms for programs.
+/// Runs a command with JSON and with YAML output, checks that both agree, and returns the value.
 fn data(shell: &Shell, args: &[&str]) -> Result<Value> {
     let (json, yaml) = (shell.json(args)?, shell.yaml(args)?);
-    // Ages grow from one answer to the next.
+    // Ages change between the two runs.
     let ageless = |value: &Value| {
         let mut value = value.clone();
         strip_ages(&mut value);
@@ -88,7 +88,7 @@ async fn the_lock_commands_show_holders_and_waiters_and_force_a_release() -> Res
     ensure!(screen.starts_with("NAME "), "{screen}");
     let cells = row(&screen, "jobs/nightly")?;
     ensure!(cells[1..4] == ["exclusive", "job 7", &token_text] && cells[5] == "1", "{screen}");
-    // Without a label the holder is known by its session.
+    // A holder without a label is shown by its session.
     ensure!(row(&screen, "reports")?[2] == "bob", "{screen}");
     let list = data(&shell, &["lock", "list", "jobs/"])?;
     ensure!(list["items"].as_array().map(Vec::len) == Some(1), "{list}");
@@ -138,7 +138,7 @@ async fn shared_locks_and_semaphores_work_from_the_command_line() -> Result<()> 
     Ok(())
 }
 
-/// Takes a lock from its holder, who has this token; the waiter gets it.
+/// Force-releases the lock from the holder of `token`, and checks that the waiter gets it.
 fn force_release(shell: &Shell, token: &str) -> Result<()> {
     let force =
         |token, reason| ["lock", "force-release", "jobs/nightly", "--token", token, "--reason", reason];
@@ -201,7 +201,7 @@ async fn the_session_commands_show_what_a_session_owns_and_end_it() -> Result<()
     let screen = shell.screen(&["session", "end", "alice"])?;
     ensure!(screen.contains("session alice ended"), "{screen}");
     ensure!(shell.json(&["lock", "get", "nightly"])?["holders"][0]["session"] == "bob");
-    // The API answers with nothing, and so does the command.
+    // The API response has no body, so the command prints nothing.
     ensure!(shell.text(&["session", "end", "bob", "-o", "json"])?.is_empty());
     for (id, state) in [("alice", "is not active"), ("nosuch", "does not exist")] {
         let warning = shell.refusal(0, &["session", "end", id])?;

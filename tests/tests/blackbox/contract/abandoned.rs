@@ -96,7 +96,7 @@ async fn only_resumable_waits_stay(node: SocketAddr, path: &str, claims: &str, m
     wait_for_claims(node, path, &["holder", "id", "key", "kept"]).await
 }
 
-/// The grant is committed while the follower is frozen, and the connection closes before it can pass it on.
+/// The grant is committed while the follower is paused, and the connection closes before the follower can deliver it.
 async fn no_grant_outlives_its_request(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     let follower = (leader + 1) % 3;

@@ -1,4 +1,4 @@
-//! Plain HTTP requests to one node, with their whole answers: a rule looks at statuses, tokens and problem codes.
+//! Plain HTTP requests to one node. The rules inspect the statuses, tokens and error codes of the responses.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
 
 const NAMESPACE_URL: &str = "/v1/namespaces/default";
-/// Above every wait that a rule asks for.
+/// Longer than any lock wait that a rule requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
-/// Above everything that a rule waits for to come about.
+/// Timeout for any state that a rule waits for.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One node's REST API. Clones share their connections.
@@ -21,7 +21,7 @@ pub(super) struct ContractApi {
     url: String,
 }
 
-/// An answer.
+/// A response with its JSON body.
 #[derive(Clone, Debug)]
 pub(super) struct JsonResponse {
     pub(super) status: u16,
@@ -31,7 +31,7 @@ pub(super) struct JsonResponse {
 }
 
 impl JsonResponse {
-    /// The reply, if it has this status.
+    /// Returns the response if it has this status.
     pub(super) fn expect(self, status: u16) -> Result<Self> {
         ensure!(self.status == status, "expected status {status}, got {self:?}");
         Ok(self)
@@ -42,12 +42,12 @@ impl JsonResponse {
         self.body["fencing_token"].as_u64().with_context(|| format!("no token in {self:?}"))
     }
 
-    /// The problem's code, empty when it is none.
+    /// The error code; empty if the response is not a problem document.
     pub(super) fn code(&self) -> &str {
         self.text("code")
     }
 
-    /// A member of the body, empty when it is no text.
+    /// A string field of the body; empty if there is none.
     pub(super) fn text(&self, member: &str) -> &str {
         self.body[member].as_str().unwrap_or_default()
     }
@@ -104,13 +104,13 @@ impl ContractApi {
         self.send(self.request(Method::DELETE, &format!("/v1/sessions/{id}"))).await?.expect(204).map(drop)
     }
 
-    /// Asks for a lock with the given body.
+    /// Sends a claim with the given body.
     pub(super) async fn put_claim(&self, lock: &str, claim: &str, body: &Value) -> Result<JsonResponse> {
         let path = format!("{NAMESPACE_URL}/locks/{lock}/claims/{claim}");
         self.send(self.request(Method::PUT, &path).json(body)).await
     }
 
-    /// Tries to take a lock.
+    /// Tries to acquire a lock without waiting.
     pub(super) async fn try_lock(&self, lock: &str, claim: &str, session: &str) -> Result<JsonResponse> {
         self.put_claim(lock, claim, &json!({ "session": session })).await
     }
@@ -157,7 +157,7 @@ impl ContractApi {
         Ok(claims_in(&self.lock(lock).await?.body["queue"]))
     }
 
-    /// Looks until so many claims wait for the lock.
+    /// Waits until `count` claims are queued for the lock.
     pub(super) async fn wait_queued(&self, lock: &str, count: usize) -> Result<()> {
         poll("the queue to fill", SETTLE_TIMEOUT, async || match self.queue(lock).await {
             Ok(queue) if queue.len() == count => Polled::Ready(()),
@@ -192,7 +192,7 @@ impl ContractApi {
         self.send(self.request(Method::GET, &format!("{NAMESPACE_URL}/config/{key}"))).await
     }
 
-    /// Hands the leadership to the member with this id.
+    /// Transfers leadership to the member with this id.
     pub(super) async fn transfer_to(&self, id: &str) -> Result<()> {
         let request = self.request(Method::POST, "/v1/cluster/transfer-leader").json(&json!({ "to": id }));
         self.send(request).await?.expect(200).map(drop)

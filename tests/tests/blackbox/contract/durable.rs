@@ -1,4 +1,4 @@
-//! L1 and L2: what kills must not undo. A vote that was given, a token that was handed out.
+//! L1 and L2: votes and issued tokens survive kills.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use tokio_util::sync::CancellationToken;
 use crate::contract::api::{ContractApi, SETTLE_TIMEOUT};
 use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, vacuous, violation};
 
-/// A session that outlives the restarts of a trial.
+/// The TTL of a session that outlives the restarts of a test.
 const LONG_TTL_MS: u64 = 60_000;
-/// Longer than a seeded server holds its fsync back.
+/// Longer than the seeded binary delays its fsync.
 const QUIET: Duration = Duration::from_secs(1);
-/// A node that starts answers within this.
+/// Timeout for a restarted node to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Kills of all nodes right after a grant.
 const KILLS: u32 = 2;
-/// Grants that the contest for one lock must at least see.
+/// The minimum number of grants for a conclusive run.
 const GRANTS_MIN: usize = 40;
 
 #[tokio::test]
@@ -32,17 +32,17 @@ async fn l1_a_vote_that_is_not_fsynced_is_caught() -> Result<()> {
     caught("vote-not-fsynced", l1).await
 }
 
-/// One holder rests on one leader in a term, and that on votes that are never forgotten.
+/// Mutual exclusion depends on one leader per term, which depends on durable votes.
 async fn l1(cluster: &mut Cluster) -> RuleResult {
     votes_survive(cluster).await?;
     one_holder_at_a_time(cluster).await
 }
 
-/// Kills all nodes and starts each one alone, where nobody can tell it the term: it must remember its own.
+/// Kills all nodes and restarts each one alone. With no peer to learn the term from, it must remember its own.
 async fn votes_survive(cluster: &mut Cluster) -> RuleResult {
     let mut promised = Vec::new();
     for index in 0..cluster.nodes().len() {
-        // An acknowledged write in this term: every node has stored its vote by then or will report a lower term.
+        // After an acknowledged write in this term, each node has either persisted its vote or reports a lower term.
         ContractApi::of(cluster, index)?.put_config("term", "seen", &[]).await?;
         promised.push(term(cluster, index).await?);
     }
@@ -52,7 +52,7 @@ async fn votes_survive(cluster: &mut Cluster) -> RuleResult {
     cluster.kill_all()?;
     for (index, promised) in promised.iter().enumerate() {
         cluster.node_mut(index).start()?;
-        // Its very first answer counts: a term that goes back for a moment is a vote that is forgotten for a moment.
+        // Check the very first response: a term that goes back even briefly means a forgotten vote.
         let mut remembered = None;
         let responded = poll("the node to respond", RESPONSE_TIMEOUT, async || {
             remembered = term(cluster, index).await.ok();
@@ -121,7 +121,7 @@ async fn l2_a_response_before_the_fsync_is_caught() -> Result<()> {
     caught("answer-before-fsync", l2).await
 }
 
-/// Kills all nodes in the moment of a grant's answer: the grant is remembered, and later tokens are larger.
+/// Kills all nodes right after a grant is acknowledged. The grant must survive, and later tokens must be larger.
 async fn l2(cluster: &mut Cluster) -> RuleResult {
     let mut last_token = 0;
     for round in 0..KILLS {
@@ -129,7 +129,7 @@ async fn l2(cluster: &mut Cluster) -> RuleResult {
         let api = ContractApi::of(cluster, leader)?;
         let (claim, next) = (format!("claim-{round}"), format!("next-{round}"));
         let by_own_session = json!({ "ttl_ms": LONG_TTL_MS });
-        // The fsync of an earlier entry would carry the grant along: the grant has to be the only one under way.
+        // The grant must be the only entry in flight, or the fsync of an earlier entry would persist it too.
         tokio::time::sleep(QUIET).await;
         let token = api.put_claim("l", &claim, &by_own_session).await?.expect(201)?.token()?;
         cluster.kill_all()?;

@@ -1,4 +1,4 @@
-//! What the client library lets a holder believe, while the whole cluster stands still.
+//! The client library's lock guard reports the loss of its lock in time while the whole cluster is paused.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ async fn a_guard_is_lost_before_another_client_is_granted_its_lock() -> Result<(
 async fn lost_in_time(cluster: &mut Cluster) -> RuleResult {
     let client = Client::new(cluster.endpoints()).context("build a client")?;
     let guard = client.lock("default", "l").ttl(TTL).acquire().await.context("acquire the lock")?;
-    // Longer than the TTL: keepalives carry it.
+    // Hold it for longer than the TTL, which needs keepalives.
     tokio::time::sleep(TTL + Duration::from_millis(500)).await;
     ensure_that(guard.is_held() && guard.remaining() <= TTL, "a kept guard is held")?;
     let rival = {

@@ -1,4 +1,4 @@
-//! L6 and L7: the order of a lock's queue, and how far a release reaches.
+//! L6 and L7: waiters are granted in order, and a release affects only its own claim.
 
 use std::time::{Duration, Instant};
 
@@ -9,9 +9,9 @@ use crate::contract::api::ContractApi;
 use crate::contract::runner::{RuleResult, caught, check_rule, ignored, violation};
 
 const TTL_MS: u64 = 60_000;
-/// A wait that only a grant or the claim's end can cut short within a test.
+/// A wait so long that, within a test, only a grant or the end of the claim ends it.
 const LONG_WAIT: Duration = Duration::from_secs(30);
-/// How soon a waiter is told that its session has ended: far below its wait.
+/// Timeout for a waiter to learn that its session has ended; far below its wait.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn l6_a_queue_in_another_order_is_caught() -> Result<()> {
     caught("fifo-by-arrival", l6).await
 }
 
-/// Claims that queued through different nodes are granted one by one in their order, less the one whose session ends.
+/// Claims that queued through different nodes are granted one by one in order, except the one whose session ends.
 async fn l6(cluster: &mut Cluster) -> RuleResult {
     let apis = ContractApi::of_all(cluster)?;
     apis[0].open_session("owner", TTL_MS).await?;
@@ -58,7 +58,7 @@ async fn l6(cluster: &mut Cluster) -> RuleResult {
     Ok(())
 }
 
-/// A waiter in the middle of the queue whose session ends is answered at once and leaves the queue.
+/// A waiter in the middle of the queue whose session ends gets its response at once and leaves the queue.
 async fn waiter_is_notified_of_session_end(apis: &[ContractApi]) -> RuleResult {
     let api = apis[1].clone();
     let wait = tokio::spawn(async move { api.wait_for("l", "leaving", "leaver", LONG_WAIT).await });
@@ -97,7 +97,7 @@ async fn the_real_binary_ignores_the_variable_that_seeds_a_bug() -> Result<()> {
     ignored("release-by-lock-name", l7).await
 }
 
-/// Deleting a claim that waits, that ended or that never was leaves the holder alone.
+/// Deleting a queued, ended or unknown claim does not affect the holder.
 async fn l7(cluster: &mut Cluster) -> RuleResult {
     let apis = ContractApi::of_all(cluster)?;
     apis[0].open_session("owner", TTL_MS).await?;

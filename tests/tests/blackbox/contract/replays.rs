@@ -1,4 +1,4 @@
-//! L8 and L10: a repeated request gets the first answer, and a guard holds in the moment of the write.
+//! L8 and L10: a retried request returns the original response, and a guard is checked atomically with its write.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn l8(cluster: &mut Cluster) -> RuleResult {
     let apis = ContractApi::of_all(cluster)?;
     claims_replay(&apis).await?;
     keyed_writes_replay(&apis).await?;
-    // The first answers are part of the state: another leader gives them too.
+    // Stored responses are replicated state, so a new leader returns them too.
     let leader = cluster.wait_leader().await?;
     cluster.node_mut(leader).restart()?;
     cluster.wait_serving().await?;
@@ -73,7 +73,7 @@ async fn keyed_writes_replay(apis: &[ContractApi]) -> RuleResult {
     let deleted = apis[2].delete_config("k", &delete).await?.expect(204)?;
     for api in apis {
         same_response(&deleted, &api.delete_config("k", &delete).await?)?;
-        // The key is absent by now, so evaluating the refused write again would write it.
+        // The key is absent by now, so evaluating the rejected write again would apply it.
         same_response(&rejection, &api.put_config("k", "three", &[rejected, ("if-none-match", "*")]).await?)?;
         api.config("k").await?.expect(404)?;
     }
@@ -122,7 +122,7 @@ async fn l10(cluster: &mut Cluster) -> RuleResult {
     for race in 0..RACES {
         let token = apis[0].try_lock("l", &format!("c{race}"), "owner").await?.expect(201)?.token()?;
         let guard = format!("lock=l; token={token}");
-        // Either one first, by a lead of up to several commits.
+        // Alternate which one goes first, by up to several commit latencies.
         let lead = Duration::from_millis(race / 2 % 10);
         let (write_after, release_after) =
             if race % 2 == 0 { (Duration::ZERO, lead) } else { (lead, Duration::ZERO) };

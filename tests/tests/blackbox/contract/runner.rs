@@ -1,41 +1,41 @@
-//! How a rule is put to the test: on the real binary it must hold, on one with a seeded bug its breach must be seen.
+//! Runs a rule of the contract: it must hold with the real binary, and be violated with its seeded bug.
 
 use anyhow::{Result, anyhow, bail};
 use holdfast_tests::harness::{Binary, Cluster, NodeOptions};
 
-/// The environment variable by which a seeded binary is told which bug to put back.
+/// The environment variable that selects the bug of the seeded binary.
 const SEEDED_BUG_ENV: &str = "HOLDFAST_SEEDED_BUG";
 
-/// Why a rule did not come out as kept.
+/// Why the check of a rule did not pass.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RuleFailure {
-    /// The service broke the rule.
+    /// The service violated the rule.
     #[error("the rule is broken: {0}")]
     Violation(String),
-    /// The trial itself could not be carried out, or would have proved nothing.
+    /// The check could not be completed, or would have proved nothing.
     #[error("the check was inconclusive: {0:#}")]
     Inconclusive(#[from] anyhow::Error),
 }
 
-/// What a trial comes to.
+/// The result of checking a rule.
 pub(super) type RuleResult = Result<(), RuleFailure>;
 
-/// A breach of the rule under trial.
+/// A violation of the rule under test.
 pub(super) fn violation(why: impl Into<String>) -> RuleFailure {
     RuleFailure::Violation(why.into())
 }
 
-/// A trial that proved nothing.
+/// A run that proved nothing.
 pub(super) fn vacuous(why: impl Into<String>) -> RuleFailure {
     RuleFailure::Inconclusive(anyhow!(why.into()))
 }
 
-/// The rule holds on the real binary, on a cluster of three.
+/// Checks that the rule holds with the real binary on three nodes.
 pub(super) async fn check_rule(rule: impl AsyncFnOnce(&mut Cluster) -> RuleResult) -> Result<()> {
     check_rule_on(3, rule).await
 }
 
-/// The rule holds on the real binary, on a cluster of `count`.
+/// Checks that the rule holds with the real binary on `count` nodes.
 pub(super) async fn check_rule_on(
     count: usize,
     rule: impl AsyncFnOnce(&mut Cluster) -> RuleResult,
@@ -44,7 +44,7 @@ pub(super) async fn check_rule_on(
     rule(&mut cluster).await.map_err(|failure| cluster.explain(failure.into()))
 }
 
-/// The rule holds on the real binary although its environment names a bug that breaks it.
+/// Checks that the rule holds with the real binary although the environment selects a bug that violates it.
 pub(super) async fn ignored(bug: &str, rule: impl AsyncFnOnce(&mut Cluster) -> RuleResult) -> Result<()> {
     let mut cluster = Cluster::start_with(3, &seeding(bug)).await?;
     rule(&mut cluster).await.map_err(|failure| cluster.explain(failure.into()))
@@ -54,7 +54,7 @@ fn seeding(bug: &str) -> NodeOptions {
     NodeOptions { args: vec![], env: vec![(SEEDED_BUG_ENV.to_owned(), bug.to_owned())] }
 }
 
-/// The rule is seen to be broken when this bug is put back in all of three nodes.
+/// Checks that the rule is found violated when all three nodes have the seeded `bug`.
 pub(super) async fn caught(bug: &str, rule: impl AsyncFnOnce(&mut Cluster) -> RuleResult) -> Result<()> {
     let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &seeding(bug)).await?;
     match rule(&mut cluster).await {

@@ -1,4 +1,4 @@
-//! L3, L4 and L5: what a session's life means for its locks.
+//! L3, L4 and L5: how the lifetime of a session governs its locks.
 
 use std::time::{Duration, Instant};
 
@@ -12,15 +12,15 @@ use crate::contract::runner::{RuleFailure, RuleResult, caught, check_rule, vacuo
 /// The shortest TTL that the service grants.
 const SHORT_TTL_MS: u64 = 1_000;
 const LONG_TTL_MS: u64 = 60_000;
-/// Pauses of the leader before its silence about keepalives is believed.
+/// Conclusive pauses of the leader that the test needs.
 const PAUSES: u32 = 3;
-/// Keepalives that wait in a paused leader's buffers.
+/// Keepalives that wait in a paused leader's socket buffers.
 const BUFFERED_KEEPALIVES: usize = 8;
-/// For how long sessions are renewed under a leadership that came back: longer than the seeded server holds an
-/// expiry back.
+/// How long sessions are renewed after the leader has regained leadership; longer than the seeded binary delays an
+/// expiry.
 const RENEWED_FOR: Duration = Duration::from_millis(3_500);
-/// How much earlier than a TTL after its sending a keepalive may be found not to have counted: nothing but the
-/// steps between two looks at a clock.
+/// Tolerance for an expiry that appears earlier than one TTL after its keepalive was sent. It covers only the time
+/// between two clock reads.
 const CLOCK_SLACK: Duration = Duration::from_millis(20);
 
 #[tokio::test]
@@ -33,7 +33,7 @@ async fn l3_a_dropped_session_check_is_caught() -> Result<()> {
     caught("session-check-dropped", l3).await
 }
 
-/// Neither a try nor a place in a queue gives a lock to a session that ended.
+/// A session that has ended gets no lock, neither by a new claim nor from the queue.
 async fn l3(cluster: &mut Cluster) -> RuleResult {
     let apis = ContractApi::of_all(cluster)?;
     apis[0].open_session("keeper", LONG_TTL_MS).await?;
@@ -85,10 +85,10 @@ async fn l4_a_keepalive_acknowledged_from_memory_is_caught() -> Result<()> {
     caught("keepalive-from-memory", l4).await
 }
 
-/// A keepalive that a leader reads after others took over and ended the session is not acknowledged.
+/// A deposed leader does not acknowledge a keepalive that it reads after its successor has expired the session.
 async fn l4(cluster: &mut Cluster) -> RuleResult {
     lives_its_ttl(cluster).await?;
-    // A resumed leader may reject all keepalives with 503 before it looks at their sessions. Such a round proves nothing.
+    // A resumed leader may reject all keepalives with 503 before it checks their sessions. Such a round proves nothing.
     let mut conclusive = 0;
     for round in 0..4 * PAUSES {
         conclusive += u32::from(paused_leader_renews_nothing(cluster, round).await?);
@@ -99,7 +99,7 @@ async fn l4(cluster: &mut Cluster) -> RuleResult {
     Err(vacuous(format!("keepalives got a definite response in only {conclusive} rounds")))
 }
 
-/// Without any harm: keepalives carry a session far beyond its TTL, and it ends no earlier than one TTL after the last.
+/// Without faults, keepalives extend a session far beyond its TTL, and it lasts at least one TTL after the last one.
 async fn lives_its_ttl(cluster: &Cluster) -> RuleResult {
     let api = ContractApi::of(cluster, cluster.wait_leader().await?)?;
     api.open_session("plain", SHORT_TTL_MS).await?;
@@ -115,7 +115,7 @@ async fn lives_its_ttl(cluster: &Cluster) -> RuleResult {
     stays_for_its_ttl(&api, "plain", renewed, SHORT_TTL_MS).await
 }
 
-/// A session whose acknowledged keepalive was sent at `renewed` is not found ended before its TTL has passed.
+/// Checks that a session lasts for its TTL after `renewed`, when its last acknowledged keepalive was sent.
 async fn stays_for_its_ttl(api: &ContractApi, session: &str, renewed: Instant, ttl_ms: u64) -> RuleResult {
     let ended = poll("the session to end", SETTLE_TIMEOUT, async || match api.session(session).await {
         Ok(response) if response.status == 410 => Polled::Ready(renewed.elapsed()),
@@ -143,8 +143,8 @@ async fn paused_leader_renews_nothing(cluster: &mut Cluster, round: u32) -> Resu
     conclusive
 }
 
-/// Sends keepalives to the paused leader, waits until the others ended the sessions, and lets it go on. Returns whether a
-/// keepalive got a definite answer.
+/// Sends keepalives to the paused leader, waits until its successor has expired the sessions, and resumes it. Returns
+/// whether any keepalive got a definite response.
 async fn keepalives_after_expiry(
     cluster: &mut Cluster,
     paused: usize,
@@ -152,7 +152,7 @@ async fn keepalives_after_expiry(
 ) -> Result<bool, RuleFailure> {
     let mut keepalives = JoinSet::new();
     for session in sessions {
-        // A client each, and so a connection each: they are read side by side.
+        // One client, and so one connection, for each keepalive, so that the leader reads them concurrently.
         let (api, session) = (ContractApi::of(cluster, paused)?, session.clone());
         keepalives.spawn(async move { api.keepalive(&session).await });
     }
@@ -208,11 +208,12 @@ async fn l5_an_expiry_without_the_leader_check_is_caught() -> Result<()> {
     caught("expiry-without-leader-check", l5).await
 }
 
-/// A leader hands over and takes over again. What its first leadership held against a session counts no more: a
-/// keepalive that the second one acknowledged keeps the session for a TTL. What did end is free before it is granted anew.
+/// A leader transfers leadership and regains it. Expiries that it decided in its first term are void: a keepalive
+/// acknowledged in its second term keeps the session for a TTL. The lock of a session that did expire is free before it
+/// is granted again.
 ///
-/// The seeded server holds an expiry back for 3 s between deciding and proposing it, as a stalled process might, so that
-/// it reaches the log under the second leadership. There it must be void, because it carries the first one's id.
+/// The seeded binary delays an expiry for 3 s between deciding and proposing it, as a stalled process might, so that it
+/// reaches the log in the second term. There it must have no effect, because it carries the leader id of the first.
 async fn l5(cluster: &mut Cluster) -> RuleResult {
     let leader = cluster.wait_leader().await?;
     let (api, home) = (ContractApi::of(cluster, leader)?, cluster.status(leader).await?.this.id);
@@ -222,7 +223,7 @@ async fn l5(cluster: &mut Cluster) -> RuleResult {
         api.open_session(&session(ttl_ms), ttl_ms).await?;
         api.try_lock(&session(ttl_ms), "held", &session(ttl_ms)).await?.expect(201)?;
     }
-    // The first session is due by now; in a correct server it ends, in the seeded one its end is on the way.
+    // The first session is due by now. A correct node expires it; the seeded one is still delaying the expiry.
     tokio::time::sleep(Duration::from_millis(SHORT_TTL_MS + 200)).await;
     let away = (leader + 1) % cluster.nodes().len();
     let away_id = cluster.status(away).await?.this.id;
@@ -251,7 +252,7 @@ async fn l5(cluster: &mut Cluster) -> RuleResult {
             let since = renewed.elapsed();
             match response.status {
                 200 => *renewed = sent,
-                // The test itself was too slow: the session ran out by right.
+                // The test itself was too slow, so the expiry is legitimate.
                 _ if Duration::from_millis(*ttl_ms) <= since => {
                     return Err(vacuous(format!("no keepalive for {since:?}")));
                 }
@@ -266,7 +267,7 @@ async fn l5(cluster: &mut Cluster) -> RuleResult {
     Ok(())
 }
 
-/// The lock of a session that ended is free, and goes to others only with a larger token.
+/// Checks that the lock of an ended session is free, and that its next grant has a larger token.
 async fn regranted_after_the_end(api: &ContractApi, lock: &str, ended: &JsonResponse) -> RuleResult {
     let before = api.lock(lock).await?;
     if !before.body["holders"].as_array().is_some_and(Vec::is_empty) {

@@ -1,4 +1,5 @@
-//! A node that cannot serve sends plain HTTP clients elsewhere, and keeps no request for a deposed leader.
+//! A node that cannot serve closes its clients' connections so that they go elsewhere, and keeps no request pending for
+//! a deposed leader.
 
 use std::time::Duration;
 

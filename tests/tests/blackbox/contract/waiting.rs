@@ -1,4 +1,4 @@
-//! What becomes of a claim that waits, that comes too late, or that meets a lock delay.
+//! Claims that wait, arrive after their release, or meet a lock delay.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ const TTL_MS: u64 = 60_000;
 const SHORT_TTL_MS: u64 = 1_000;
 const LONG_WAIT: Duration = Duration::from_secs(30);
 
-/// One node with a holder of the lock `l`.
+/// Creates a holder of the lock `l` on the first node. Returns the node's API and the token.
 async fn held(cluster: &Cluster, holder_ttl_ms: u64) -> Result<(ContractApi, u64)> {
     let api = ContractApi::of(cluster, 0)?;
     api.open_session("holder", holder_ttl_ms).await?;
@@ -53,7 +53,7 @@ async fn a_waiting_claim_is_granted_when_the_holders_session_expires() -> Result
         let granted = queued(&api, "next").await?.await.context("the wait panicked")??.expect(201)?;
         let waited = begun.elapsed();
         let lost = api.claim("l", "held").await?.expect(200);
-        // The claim's tombstone may go with its session; if it is there, it says why.
+        // The claim's tombstone may be removed with its session; if it exists, it has the reason.
         if let Ok(lost) = lost {
             assert_eq!((lost.text("state"), lost.text("reason")), ("lost", "expired"));
         }
@@ -139,7 +139,7 @@ async fn a_lock_that_was_lost_stays_free_for_its_delay() -> Result<()> {
                 other => Polled::NotYet(format!("{other:?}")),
             }
         });
-        // Counted from the question: the answer may have been on its way for a while.
+        // Measure from the request, because the response may have been delayed.
         let (rejected, asked) = rejected.await?;
         let rejected = rejected.expect(409)?;
         assert_eq!(rejected.code(), "lock-held");
@@ -147,7 +147,7 @@ async fn a_lock_that_was_lost_stays_free_for_its_delay() -> Result<()> {
         let left_ms = rejected.body["delay_remaining_ms"].as_u64().context("a delay")?;
         let granted = api.wait_for("l", "next", "waiter", LONG_WAIT).await?.expect(201)?;
         let waited = asked.elapsed();
-        // The replicated clock moves in the leader's own steps; it never runs ahead of real time.
+        // The replicated clock advances in the leader's steps; it never runs ahead of real time.
         let slack = Duration::from_millis(50);
         assert!(
             Duration::from_millis(left_ms) <= waited + slack,
@@ -163,7 +163,7 @@ async fn a_waiting_put_survives_a_failover_and_keeps_its_position() -> Result<()
     check_rule(survives_the_leader).await
 }
 
-/// One request, over a connection to a node that stays, waits through the death of the leader.
+/// One request to a surviving follower keeps waiting through the death of the leader.
 async fn survives_the_leader(cluster: &mut Cluster) -> RuleResult {
     let leader = cluster.wait_leader().await?;
     let (at, other) = ((leader + 1) % 3, (leader + 2) % 3);

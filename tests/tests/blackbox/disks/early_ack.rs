@@ -1,5 +1,5 @@
-//! An answer that comes before the sync: a power cut shows that it was too early. It shows also that a power cut takes what was
-//! not synced.
+//! A power cut exposes a node that acknowledges a write before its fsync. This also shows that the simulated power cut
+//! really drops unsynced data.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions};
 use reqwest::StatusCode;
 
 const DISK_BYTES: u64 = 192 << 20;
-/// On a busy machine a cut may come after the sync, which is held back for half a second.
+/// Attempts. On a busy machine a cut may come after the fsync, which the seeded bug delays by half a second.
 const CUTS: usize = 5;
-/// Longer than that: the sync of an earlier entry would carry the next one along.
+/// Longer than that delay, because the fsync of an earlier entry would persist the next one too.
 const QUIET: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -31,7 +31,7 @@ async fn a_power_cut_detects_an_acknowledgement_before_the_fsync() -> Result<()>
     bail!("{CUTS} power cuts lost no write that was acknowledged before its fsync")
 }
 
-/// Cuts the power of all nodes right after a write was acknowledged, and says whether it is gone.
+/// Cuts the power of all nodes right after a write was acknowledged, and returns whether the write is lost.
 async fn loses_a_write(cluster: &mut Cluster, number: usize) -> Result<bool> {
     let leader = cluster.wait_leader().await?;
     let url = format!("{}/v1/namespaces/default/config/early-{number}", cluster.nodes()[leader].api_url());

@@ -1,5 +1,4 @@
-//! A disk on which nothing can be written any more: the node ends at the first sync that fails, says so, and tries nothing
-//! again.
+//! A disk that fails all writes: the node exits at the first failed sync, logs the reason, and does not retry.
 
 use std::time::Duration;
 
@@ -8,9 +7,9 @@ use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Binary, Cluster, LoopDisk, NodeOptions, Polled, poll};
 
 const DISK_BYTES: u64 = 192 << 20;
-/// How long a node may take from the first write that fails to its end.
+/// Timeout from the first failed write to the node's exit.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
-/// The exit code that tells a failed disk from everything else.
+/// The exit code that is reserved for a failed disk.
 const STORAGE_FAILED: i32 = 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,7 +26,7 @@ async fn a_node_whose_disk_fails_exits_with_storage_failed_and_the_others_contin
     Ok(())
 }
 
-/// Takes the disk of the leader or of another node away, and gives it back once the node has ended.
+/// Fails the disk of the leader or of a follower, and restores it once the node has exited.
 async fn fail_disk(cluster: &mut Cluster, leads: bool) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     let count = cluster.nodes().len();
@@ -35,14 +34,14 @@ async fn fail_disk(cluster: &mut Cluster, leads: bool) -> Result<()> {
         if leads { (leader, (leader + 1) % count) } else { ((leader + 1) % count, leader) };
     write(cluster, asked, "before").await?;
     let revision = cluster.status(leader).await?.revision.context("a leader has a revision")?;
-    // ext4 may report a sync as done that its shutdown cut short. That is a disk that lies, and this one is only to fail: so no
-    // sync is under way. A node applies only what it has synced.
+    // ext4 may report success for a sync that its shutdown interrupted. That would simulate a lying disk and not a
+    // failing one, so wait until no sync is in flight. A node applies only entries that it has synced.
     let url = format!("{}/v1/namespaces/default/config/before", cluster.nodes()[failing].api_url());
     let applied =
         send(cluster.http().get(format!("{url}?consistency=stale&min_revision={revision}"))).await?;
     ensure!(applied.status.is_success(), "the node has not applied the write: {}", applied.text());
     cluster.nodes()[failing].disk()?.cut_power()?;
-    // The write goes to every node; a majority has it without this one.
+    // The write is sent to every node, and a quorum commits it without this one.
     write(cluster, asked, "after").await?;
     let ended = cluster.node_mut(failing).wait_exit(END_TIMEOUT).await?;
     ensure!(ended.code() == Some(STORAGE_FAILED), "the node ended with {ended}");

@@ -1,4 +1,4 @@
-//! Disks that are filled to the end, by the nodes themselves and by somebody else.
+//! Disks that are filled completely, by the nodes themselves and by another process.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -16,20 +16,20 @@ use rand::{RngCore as _, SeedableRng as _};
 
 const NAMESPACE: &str = "default";
 const DISK_BYTES: u64 = 512 << 20;
-/// What a node keeps back of such a disk by itself.
+/// The default reserve for a disk of this size.
 const RESERVE: &str = "33554432";
-/// What a node has at least, in its reserve and beside it, once somebody else has filled its disk. A follower that is full before
-/// the others gives its reserve to their log, and a node that has nothing left rightly ends.
+/// The minimum space, reserve included, that a node keeps after another process has filled its disk. A follower that
+/// fills up before the others spends its reserve on their log, and a node with no space left is right to exit.
 const OWN_BYTES_MIN: u64 = 16 << 20;
-/// What somebody else leaves of each disk for the nodes to fill.
+/// The space that the other process leaves on each disk for the nodes to fill.
 const LEFT_BYTES: u64 = 120 << 20;
-/// Values that do not compress.
+/// The size of each incompressible value.
 const VALUE_BYTES: usize = 256 << 10;
 /// Fewer acknowledged values would not have filled anything.
 const VALUES_MIN: usize = 50;
-/// Without an acknowledged value for so long, the disks are full. Leaders that are full hand over meanwhile.
+/// The disks count as full after this long without an acknowledged write. Full leaders transfer leadership meanwhile.
 const FULL_AFTER: Duration = Duration::from_secs(3);
-/// Bound on what happens within seconds.
+/// Timeout for steps that take seconds.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Longer than the test.
 const SESSION_TTL_MS: u64 = 3_600_000;
@@ -42,7 +42,7 @@ async fn full_disks_lose_nothing_and_accept_writes_once_space_is_freed() -> Resu
         return Ok(());
     }
     let _cpu = cpu::half().await;
-    // What is deleted is compacted at once.
+    // Deleted keys are compacted at once.
     let args = ["--disk-reserve-bytes", RESERVE, "--compaction-period-ms", "100", "--found-history-ms", "1"];
     let options = NodeOptions { args: args.map(str::to_owned).to_vec(), env: vec![] };
     let mut cluster = Cluster::start_on_disks(&Binary::locate()?, 3, &options, DISK_BYTES).await?;
@@ -71,7 +71,8 @@ async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {
     }
     check_allowed_operations(&client, values[0]).await?;
 
-    // Nodes also start on a full disk, and have everything. Whether they take data is open: each gives up its log again.
+    // Nodes also start on a full disk, with all their data. They may or may not accept writes, because each frees log
+    // space again.
     cluster.kill_all()?;
     cluster.start_all()?;
     cluster.wait_serving().await?;
@@ -87,7 +88,7 @@ async fn fill_and_recover(cluster: &mut Cluster) -> Result<()> {
         other => Polled::NotYet(format!("{other:?}")),
     })
     .await?;
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "full disks: {} values of {VALUE_BYTES} bytes acknowledged, 0 lost; writes accepted again {} ms after space was freed",
@@ -107,7 +108,7 @@ async fn acquire(client: &Client, lock: &str) -> Result<u64> {
     }
 }
 
-/// The value of a key, made of its number.
+/// The value of a key, generated from its number.
 fn value(number: u64) -> Vec<u8> {
     let mut value = vec![0; VALUE_BYTES];
     StdRng::seed_from_u64(number).fill_bytes(&mut value);
@@ -124,7 +125,7 @@ async fn put(client: &Client, number: u64) -> Result<(), ClientError> {
     written.map(drop)
 }
 
-/// Whether a write that adds data is refused for want of room. Its value is none of those that are looked for.
+/// Whether a write that adds data is rejected for lack of space. It uses a key that the test does not verify.
 async fn is_write_rejected(client: &Client) -> Result<bool> {
     let options = WriteOptions::default();
     match client.put_config(NAMESPACE, "probe", "x", TYPE, &options).await {
@@ -134,7 +135,7 @@ async fn is_write_rejected(client: &Client) -> Result<bool> {
     }
 }
 
-/// Writes one value after another until no disk takes more, and says which were acknowledged.
+/// Writes values until no disk accepts more, and returns the numbers of the acknowledged ones.
 async fn write_until_full(client: &Client) -> Result<Vec<u64>> {
     let (mut acknowledged, mut last) = (Vec::new(), Instant::now());
     for number in 0.. {
@@ -149,7 +150,8 @@ async fn write_until_full(client: &Client) -> Result<Vec<u64>> {
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            // A hand-over, or a disk that was slow at the edge: nobody counts on this one, which may have taken all of LIMIT.
+            // A leader transfer, or a nearly full disk that was slow. This write is not counted, and may have taken all
+            // of `TIMEOUT`.
             Err(error) => ensure!(last.elapsed() < 2 * TIMEOUT, "no value for {:?}: {error}", last.elapsed()),
         }
     }
@@ -157,7 +159,8 @@ async fn write_until_full(client: &Client) -> Result<Vec<u64>> {
     Ok(acknowledged)
 }
 
-/// Reads, keepalives, releases, forced releases, deletes and compaction go on; what adds data does not.
+/// Checks that reads, keepalives, releases, forced releases, deletes and compaction work, and that new data is
+/// rejected.
 async fn check_allowed_operations(client: &Client, number: u64) -> Result<()> {
     let read = client.get_config(NAMESPACE, &key(number), &ReadQuery::default()).await.context("read")?;
     ensure!(read.value.bytes == value(number), "another value is read");
@@ -179,7 +182,7 @@ async fn check_allowed_operations(client: &Client, number: u64) -> Result<()> {
     Ok(())
 }
 
-/// Looks for everything acknowledged in the state of every node.
+/// Checks that the local state of every node has all acknowledged values.
 async fn find(cluster: &Cluster, numbers: &[u64]) -> Result<()> {
     let newest = cluster.status(cluster.wait_leader().await?).await?.revision;
     let query =

@@ -1,4 +1,4 @@
-//! A disk that has become slow: a leader that has it hands over by itself, once.
+//! A leader whose disk has become slow transfers leadership by itself, once.
 
 use std::time::{Duration, Instant};
 
@@ -8,11 +8,12 @@ use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, cpu, poll};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-/// Elections that a node with syncs of 400 ms can win. Half of the first is when a disk counts as slow.
+/// Election timeouts with which a node whose syncs take 400 ms can win. A disk counts as slow at half the minimum.
 const TIMING: [&str; 4] = ["--raft-election-ms-min", "600", "--raft-election-ms-max", "1200"];
-/// A leadership lasts 10 s at least, and the judgement takes five in which the disk that all share is not slow itself.
+/// A leader stays for at least 10 s, and detection needs five in which the disk that all nodes share is not slow
+/// itself.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(90);
-/// Long enough for another hand-over, if leaderships went to and fro.
+/// Long enough for another transfer, if leadership were flapping.
 const QUIET: Duration = Duration::from_secs(3);
 /// Pause between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
@@ -34,13 +35,13 @@ async fn transfer_from_slow_leader(cluster: &mut Cluster) -> Result<()> {
     cluster.wait_serving().await?;
     make_lead(cluster, slow).await?;
 
-    // Only what is written tells how quick a disk is.
+    // Only writes reveal the latency of a disk.
     let mut writers = JoinSet::new();
     let (http, url) = (cluster.http().clone(), cluster.nodes()[slow].api_url());
     writers.spawn(async move {
         loop {
             let put = http.put(format!("{url}/v1/namespaces/default/config/busy"));
-            // Whatever is answered: this is about the disk.
+            // The response does not matter; the writes only exercise the disk.
             let _ = send(put.header("Content-Type", "text/plain").body("x")).await;
             tokio::time::sleep(WRITE_INTERVAL).await;
         }

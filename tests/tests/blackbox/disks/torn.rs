@@ -1,4 +1,5 @@
-//! A write of which a page did not reach the disk: cut off at startup if it is the last one, otherwise by `holdfast repair`.
+//! A torn write, of which one page did not reach the disk: truncated at startup if it is the last write, otherwise by
+//! `holdfast repair`.
 
 use std::path::PathBuf;
 use std::time::Duration;

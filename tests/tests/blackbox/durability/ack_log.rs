@@ -1,4 +1,4 @@
-//! What was acknowledged, and the search for it on every node.
+//! The log of acknowledged operations, and its verification on every node.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::durability::load::NAMESPACE;
 
-/// Reads of one node that are under way at the same time.
+/// Concurrent reads per node.
 const READS_AT_ONCE: usize = 16;
 /// The largest page of a list.
 const PAGE: u32 = 1_000;
@@ -33,29 +33,29 @@ pub(super) struct AckedGrant {
     pub(super) lock: String,
     pub(super) claim: String,
     pub(super) token: u64,
-    /// When the claim was first asked for.
+    /// When the claim was first requested.
     pub(super) requested: Instant,
-    /// When the grant was answered.
+    /// When the grant was acknowledged.
     pub(super) acked: Instant,
     /// When the release was about to be sent: the lock certainly was held from `acked` until then.
     pub(super) released: Instant,
 }
 
-/// Everything that clients saw.
+/// All acknowledgements and errors that the clients saw.
 #[derive(Debug, Default)]
 pub(super) struct AckLog {
     pub(super) writes: Vec<AckedWrite>,
     pub(super) grants: Vec<AckedGrant>,
-    /// Calls that ended without a success, in words.
+    /// The messages of failed calls.
     pub(super) errors: Vec<String>,
-    /// Acknowledged writes by the node that took the request, where the client was bound to one.
+    /// Acknowledged writes by the node that received the request, for clients that are bound to one node.
     pub(super) received_by: BTreeMap<String, usize>,
     /// Acknowledged writes by client.
     pub(super) writes_by_worker: Vec<u32>,
 }
 
 impl AckLog {
-    /// Notes an acknowledged write of client `worker`.
+    /// Records an acknowledged write of client `worker`.
     pub(super) fn acknowledge_write(&mut self, worker: u32, write: AckedWrite, node: Option<String>) {
         self.writes.push(write);
         if let Some(node) = node {
@@ -73,7 +73,7 @@ impl AckLog {
         self.errors.iter().rev().take(ERRORS_SHOWN).cloned().collect()
     }
 
-    /// Fails unless every one of `nodes` nodes took a fair part of the requests.
+    /// Checks that each of `nodes` nodes received a fair share of the requests.
     pub(super) fn came_through_all_nodes(&self, nodes: usize) -> Result<()> {
         let share = self.writes.len() / nodes / 3;
         let fair = self.received_by.values().filter(|taken| share <= **taken).count();
@@ -81,7 +81,8 @@ impl AckLog {
         Ok(())
     }
 
-    /// Tokens are unique, grow in real time, equal no write's revision, and no two holds of a lock overlap.
+    /// Checks that tokens are unique, increase in real time and equal no write's revision, and that no two holds of a
+    /// lock overlap.
     pub(super) fn check_tokens(&self) -> Result<()> {
         let mut by_revision = BTreeMap::new();
         for write in &self.writes {
@@ -98,7 +99,7 @@ impl AckLog {
         self.check_holds()
     }
 
-    /// A grant whose request was sent after another one was answered has the greater token.
+    /// Checks that a grant requested after another one was acknowledged has the greater token.
     fn check_order(&self) -> Result<()> {
         let mut acked: Vec<&AckedGrant> = self.grants.iter().collect();
         acked.sort_by_key(|grant| grant.acked);
@@ -138,7 +139,7 @@ impl AckLog {
         writes.chain(self.grants.iter().map(|grant| grant.token)).max().unwrap_or_default()
     }
 
-    /// Looks for every acknowledged revision on every node, in that node's own state.
+    /// Checks that the local state of every node has every acknowledged revision.
     pub(super) async fn find_on_every_node(&self, endpoints: &[String]) -> Result<()> {
         for endpoint in endpoints {
             let found = self.find_on(endpoint).await;
@@ -180,7 +181,7 @@ impl AckLog {
     }
 }
 
-/// Something acknowledged that takes a read of its own.
+/// An acknowledged operation that needs a separate read to verify.
 #[derive(Clone, Debug)]
 enum PendingLookup {
     AckedWrite(AckedWrite),

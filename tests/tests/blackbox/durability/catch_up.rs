@@ -1,4 +1,4 @@
-//! A follower that was away: it catches up from the log or by a snapshot, and is then equal to the others.
+//! A follower that was down catches up from the log or by a snapshot, and then has the same state as the others.
 
 use std::time::Duration;
 
@@ -14,21 +14,21 @@ use holdfast_tests::harness::{Cluster, Metrics, NodeOptions, Polled, cpu, poll};
 use crate::durability::ack_log::list_all;
 use crate::durability::load::NAMESPACE;
 
-/// Entries between two snapshots and entries kept below one, for a log that soon ends.
+/// Frequent snapshots and little retention, so that the log is purged early.
 const SHORT_LOG: [&str; 4] = ["--raft-snapshot-entries", "200", "--raft-keep-entries", "50"];
-/// Writes while the follower is away: several purges of the short log, which go by the thousand, and little for the
-/// usual one.
+/// Writes while the follower is down: enough for several purges of the short log, which happen in batches of a thousand
+/// entries, but few for the default log.
 const WRITES_WHILE_DOWN: u32 = 2_000;
-/// Rounds of such writes until the log must have been purged beyond what the follower has.
+/// Rounds of such writes within which the log must be purged beyond the follower's last entry.
 const ROUNDS_MAX: u32 = 8;
 /// Keys that are written; each is overwritten and some are deleted.
 const KEYS: u32 = 100;
-/// Writes that are under way at the same time.
+/// Concurrent writes.
 const WRITERS: u32 = 10;
 /// Longer than the scenario.
 const SESSION_TTL_MS: u64 = 600_000;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a follower that stands still may keep the leader from dropping its log: some calls have to time out.
+/// How long a paused follower may block the leader's log purge; some RPCs have to time out first.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,7 +64,7 @@ async fn a_paused_follower_does_not_block_log_purging() -> Result<()> {
 async fn pause_follower(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     let follower = (leader + 1) % 3;
-    // Nobody asks the one that stands still.
+    // The client avoids the paused node.
     let client = Client::new([cluster.nodes()[leader].api_url()])?;
     write(&client, "before", KEYS).await?;
     let last_index = raft_metric(cluster, follower, "last_log_index").await?;
@@ -83,15 +83,15 @@ async fn pause_follower(cluster: &mut Cluster) -> Result<()> {
     wait_applied(cluster, follower, leader).await.context("catch up")
 }
 
-/// Whether the leader's log still has what the follower lacks when it comes back.
+/// Whether the leader's log still has the entries that the follower lacks when it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LogRetention {
     Sufficient,
     Insufficient,
 }
 
-/// Takes a follower away while the others work, waits until it is equal to them, then makes the cluster depend on
-/// it. The snapshots that it installed.
+/// Stops a follower while the others work, waits until it has their state again, then makes the quorum depend on it.
+/// Returns the number of snapshots that it installed.
 async fn stop_and_catch_up(cluster: &mut Cluster, retention: LogRetention) -> Result<f64> {
     let leader = cluster.wait_leader().await?;
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -104,7 +104,7 @@ async fn stop_and_catch_up(cluster: &mut Cluster, retention: LogRetention) -> Re
     cluster.node_mut(follower).kill()?;
     for round in 1.. {
         write(&client, "away", WRITES_WHILE_DOWN).await?;
-        // The log is purged in the background and by the thousand.
+        // The log is purged in the background, in batches of a thousand entries.
         let purged = raft_metric(cluster, leader, "purged_index").await?;
         if retention == LogRetention::Sufficient || last_index < purged {
             break;
@@ -133,7 +133,7 @@ async fn stop_and_catch_up(cluster: &mut Cluster, retention: LogRetention) -> Re
     }
     let installed = raft_metric(cluster, follower, "snapshots_installed").await?;
 
-    // With one of the others gone nothing is acknowledged without the node that was away.
+    // With one of the others dead, every commit needs the node that caught up.
     cluster.wait_serving().await?;
     cluster.node_mut(other).kill()?;
     write(&client, "after", KEYS).await?;
@@ -166,7 +166,7 @@ async fn write(client: &Client, prefix: &str, count: u32) -> Result<()> {
     Ok(())
 }
 
-/// Two sessions: the first holds a lock, or waits behind its holder, and the second waits behind both.
+/// Creates two sessions: the first holds a lock or queues behind its holder, and the second queues behind the first.
 async fn hold_locks(client: &Client, name: &str) -> Result<()> {
     let request = SessionRequest {
         ttl_ms: Some(SESSION_TTL_MS),
@@ -188,7 +188,7 @@ async fn hold_locks(client: &Client, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Ends both sessions of [`hold_locks`], so that the lock moves on.
+/// Ends both sessions of [`hold_locks`], so that the next waiter is granted the lock.
 async fn end_session(client: &Client, name: &str) -> Result<()> {
     client.delete_session(name).await?;
     client.delete_session(&format!("{name}-2")).await?;
@@ -217,7 +217,7 @@ async fn wait_applied(cluster: &Cluster, node: usize, leader: usize) -> Result<(
     .await
 }
 
-/// What a node has, without what only the leader knows and what moves with time.
+/// A node's local state, without the fields that only the leader knows or that change with time.
 #[derive(Debug, PartialEq)]
 struct LocalState {
     items: Vec<ConfigItem>,

@@ -1,4 +1,4 @@
-//! A node in a container that leaves it nothing but its volume.
+//! A node in a container whose only writable path is its volume.
 
 use std::path::PathBuf;
 
@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Scratch};
 
-/// No home, no place for temporary files, and a working directory that belongs to the system.
+/// No home, no temporary directory, and a working directory that belongs to the system.
 const CONFINED: &str = "cd / && unset HOME && export TMPDIR=/nonexistent";
-/// Writes between two looks at the node's files: enough for some snapshots.
+/// Writes, each followed by a check of the node's open files; enough for several snapshots.
 const WRITES: usize = 30;
 
 #[tokio::test]
@@ -43,18 +43,19 @@ async fn check_open_files(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The files that a process may write to at this moment.
+/// The files that a process has open for writing at this moment.
 fn open_for_writing(process: u32) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(format!("/proc/{process}/fd"))? {
         let entry = entry?;
         let info = format!("/proc/{process}/fdinfo/{}", entry.file_name().to_string_lossy());
-        // It may be closed again.
+        // The descriptor may already be closed.
         let (Ok(path), Ok(info)) = (entry.path().read_link(), std::fs::read_to_string(info)) else {
             continue;
         };
         let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).context("a file has flags")?;
-        // The last two bits are 0 for what is only read (open(2)). What is no file, such as a socket, has no path.
+        // The lowest two bits are 0 for a read-only descriptor (open(2)). Sockets and other non-files have no absolute
+        // path.
         let is_written = u32::from_str_radix(flags.trim(), 8)? & 3 != 0;
         if is_written && path.is_absolute() && !path.starts_with("/dev") {
             files.push(path);

@@ -11,17 +11,17 @@ use tokio::task::JoinSet;
 
 use crate::durability::load::{AckCounts, Load, LoadOptions, LoadRouting, NAMESPACE};
 
-/// What must be acknowledged for each kill, on average, for the scenario to count.
+/// The average progress per kill that a conclusive run needs.
 const GOAL_PER_KILL: AckCounts = AckCounts { writes: 250, grants: 50 };
-/// What is acknowledged between two kills, so that each of them hits a busy cluster.
+/// The progress between two kills, so that each kill hits a busy cluster.
 const BETWEEN_KILLS: AckCounts = AckCounts { writes: 50, grants: 10 };
-/// The same for kills of the whole cluster.
+/// The progress between two kills of the whole cluster.
 const BETWEEN_CLUSTER_KILLS: AckCounts = AckCounts { writes: 300, grants: 30 };
-/// The longest time without a leader that serves.
+/// The longest allowed time without a serving leader.
 const OUTAGE_MAX: Duration = Duration::from_millis(2_500);
-/// How long the probes look for an acknowledgement before the scenario fails for another reason than slowness.
+/// Timeout of the probes. A longer outage is reported as a failure to recover, not as a slow failover.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause of a probe whose write was refused.
+/// Pause of a probe after a rejected write.
 const PROBE_PAUSE: Duration = Duration::from_millis(5);
 /// How often the whole cluster is killed.
 const CLUSTER_KILLS: usize = 3;
@@ -51,7 +51,7 @@ async fn kill_leaders(cluster: &mut Cluster) -> Result<()> {
     outages.sort_unstable();
     let (median, worst) = (outages[outages.len() / 2], outages[outages.len() - 1]);
     let (writes, grants) = (acks.writes.len(), acks.grants.len());
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "failover: {kills} leader kills, first acknowledged write after {} ms in the median, {} ms at worst; \
@@ -66,7 +66,7 @@ async fn kill_leaders(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Kills the leader, and restarts it once another one has acknowledged a write: how long that took.
+/// Kills the leader, and restarts it once its successor has acknowledged a write. Returns the length of the outage.
 async fn kill_leader(cluster: &mut Cluster) -> Result<Duration> {
     let leader = cluster.wait_leader().await?;
     let term = cluster.status(leader).await?.term;
@@ -84,7 +84,7 @@ async fn kill_leader(cluster: &mut Cluster) -> Result<Duration> {
     Ok(outage)
 }
 
-/// When a write that was sent after this call was first acknowledged, through any node but `dead`.
+/// Writes through all nodes except `dead`, and returns the time of the first acknowledgement.
 async fn first_acknowledgement(cluster: &Cluster, dead: usize) -> Result<Instant> {
     let mut probes = JoinSet::new();
     for (index, endpoint) in cluster.endpoints().into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! SIGTERM to the leader: it hands over, and no user of the client library notices.
+//! On SIGTERM the leader transfers leadership, and users of the client library see no error.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -9,9 +9,9 @@ use holdfast_tests::harness::{Cluster, Polled, cpu, poll};
 
 use crate::durability::load::{AckCounts, Load, LoadOptions, LoadRouting};
 
-/// The longest that a node takes to stop.
+/// The maximum time that a node may take to stop.
 const STOP_MAX: Duration = Duration::from_secs(25);
-/// Bound on a write by each of the writers.
+/// Timeout for every writer to complete a write.
 const WRITERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 const LOAD: LoadOptions =
@@ -48,7 +48,7 @@ async fn stop_leaders(cluster: &mut Cluster) -> Result<()> {
         cluster.wait_serving().await?;
     }
     let acks = load.finish().await?;
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "leader transfer: {runs} leaders stopped under {} writers, {} writes acknowledged, {} errors, {} ms to stop at worst",
@@ -62,7 +62,7 @@ async fn stop_leaders(cluster: &mut Cluster) -> Result<()> {
     acks.find_on_every_node(&cluster.endpoints()).await
 }
 
-/// Waits until every writer has been acknowledged a write that it sent from here on or was about to send.
+/// Waits until every writer has had one more write acknowledged.
 async fn wait_all_writers(load: &Load) -> Result<()> {
     let before = load.writes_by_worker();
     let writers = usize::try_from(LOAD.writers)?;

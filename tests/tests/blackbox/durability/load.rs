@@ -1,4 +1,4 @@
-//! Writers and lock takers that work through all nodes and remember every acknowledgement.
+//! Writers and lock clients that use all nodes and record every acknowledgement.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,23 +15,23 @@ use tokio_util::sync::CancellationToken;
 
 use crate::durability::ack_log::{AckLog, AckedGrant, AckedWrite};
 
-/// The namespace of everything here.
+/// The namespace of all durability tests.
 pub(super) const NAMESPACE: &str = "default";
-/// One attempt may take so long: longer than a change of leader.
+/// Timeout of one attempt; longer than a failover.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
-/// A call through one given node may take so long. That node may be down.
+/// Timeout of a call that is bound to one node, which may be down.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer than any scenario, so that no claim ends by expiry and its tombstone is there to be read at the end.
+/// Longer than any scenario, so that no claim expires and every tombstone can be read at the end.
 const SESSION_TTL_MS: u64 = 3_600_000;
-/// How long a lock taker waits in the queue.
+/// How long a lock client waits in the queue.
 const LOCK_WAIT_MS: u64 = 5_000;
-/// Calls after which a client is made anew, so that it begins at its own node again instead of where it fled to.
+/// Calls after which a client is rebuilt, so that it starts at its own node again after a failover.
 const CALLS_PER_CLIENT: u32 = 50;
-/// Every so many writes one goes to a key that is written again and again.
+/// One in this many writes overwrites an existing key.
 const WRITES_PER_OVERWRITE: u32 = 4;
-/// Tries to release one claim before the lock taker fails.
+/// Attempts to release one claim before the lock client fails.
 const RELEASE_TRIES: usize = 10;
-/// A load that makes no progress for so long is stuck.
+/// Timeout for the load to reach a goal.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How the calls of a client are spread over the nodes.
@@ -39,18 +39,18 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) enum LoadRouting {
     /// Each call goes through the next node, whether it is up or not.
     EveryNode,
-    /// The client library goes where it is answered.
+    /// The client library fails over to a node that responds.
     FailOver,
 }
 
 /// The size of a load.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoadOptions {
-    /// Which nodes take the calls.
+    /// Which nodes receive the calls.
     pub(super) route: LoadRouting,
     /// Clients that write config.
     pub(super) writers: u32,
-    /// Clients that take and release locks, three to a lock.
+    /// Clients that acquire and release locks, three to a lock.
     pub(super) lockers: u32,
     /// Pause of each client between two calls.
     pub(super) pace: Duration,
@@ -63,7 +63,7 @@ pub(super) struct Load {
     stop: CancellationToken,
 }
 
-/// The evidence as the clients fill it.
+/// The log that all clients append to.
 #[derive(Clone, Default)]
 struct SharedAckLog(Arc<Mutex<AckLog>>);
 
@@ -73,7 +73,7 @@ impl SharedAckLog {
     }
 }
 
-/// How much a load has done.
+/// Counts of acknowledged operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AckCounts {
     /// Acknowledged writes.
@@ -99,7 +99,7 @@ impl Load {
         Self { acks, tasks, stop }
     }
 
-    /// What was acknowledged so far.
+    /// The operations acknowledged so far.
     pub(super) fn done(&self) -> AckCounts {
         self.acks.with(|all| AckCounts { writes: all.writes.len(), grants: all.grants.len() })
     }
@@ -109,12 +109,12 @@ impl Load {
         self.acks.with(|all| all.writes_by_worker.clone())
     }
 
-    /// Waits until so much is acknowledged in all.
+    /// Waits until the totals reach `goal`.
     pub(super) async fn reach(&mut self, goal: AckCounts) -> Result<()> {
         let what = format!("{goal:?} under load");
         let (tasks, acks) = (&mut self.tasks, &self.acks);
         poll(&what, PROGRESS_TIMEOUT, async || {
-            // A client ends only when it was told to, or when it saw something wrong.
+            // A client exits before it is stopped only if it found an error.
             if let Some(ended) = tasks.try_join_next() {
                 return Polled::Ready(Err(anyhow::anyhow!("a client ended: {ended:?}")));
             }
@@ -127,13 +127,13 @@ impl Load {
         .await?
     }
 
-    /// Waits until so much more is acknowledged.
+    /// Waits until the totals have grown by `by`.
     pub(super) async fn advance(&mut self, by: AckCounts) -> Result<()> {
         let now = self.done();
         self.reach(AckCounts { writes: now.writes + by.writes, grants: now.grants + by.grants }).await
     }
 
-    /// Ends all clients, each after its last call, and gives out what they saw.
+    /// Stops all clients after their current calls, and returns their log.
     pub(super) async fn finish(mut self) -> Result<AckLog> {
         self.stop.cancel();
         while let Some(ended) = self.tasks.join_next().await {
@@ -216,7 +216,7 @@ impl LoadWorker {
                 let write = AckedWrite { key, value, revision };
                 self.acks.with(|all| all.acknowledge_write(self.id, write, node));
             }
-            // The holder of a live session asked with its own token.
+            // The holder's session is live and it used its own token, so this must not happen.
             Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::StaleToken => {
                 bail!("a write with guard {:?} was refused: {problem}", options.guard);
             }

@@ -1,4 +1,4 @@
-//! What the probes say of a node that starts, that waits, that lost its quorum, that stops, and that was paused.
+//! The probes of a node that starts, waits for a cluster, loses its quorum, stops, or was paused.
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use reqwest::StatusCode;
 
 use crate::durability::load::NAMESPACE;
 
-/// Bound on a change of what a probe says; the quorum counts as lost long before.
+/// Timeout for a probe to change its result; a lost quorum is detected much earlier.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Bound on a write through one given node.
+/// Timeout of a write through one given node.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What `/livez` and `/readyz` answer.
+/// The responses of `/livez` and `/readyz`.
 #[derive(Debug)]
 struct ProbeResults {
     live: StatusCode,
@@ -32,7 +32,7 @@ async fn probe(cluster: &Cluster, index: usize) -> Result<ProbeResults> {
     Ok(ProbeResults { live, ready, reasons })
 }
 
-/// Waits until `/readyz` answers `wanted`; `/livez` must answer 200 at every look. What readiness said.
+/// Waits until `/readyz` returns `wanted`, and returns its body. `/livez` must return 200 throughout.
 async fn wait_ready(cluster: &Cluster, index: usize, wanted: StatusCode) -> Result<String> {
     let what = format!("/readyz of node {index} to return {wanted}");
     poll(&what, PROBE_TIMEOUT, async || match probe(cluster, index).await {
@@ -81,13 +81,13 @@ async fn open_slowly(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(0).stop().await?;
     let identity = cluster.nodes()[0].data_dir().join("identity");
     let bytes = std::fs::read(&identity)?;
-    // Who reads a pipe waits until somebody writes to it: so slow is no disk.
+    // A read of a FIFO blocks until there is a writer, which simulates an arbitrarily slow disk.
     std::fs::remove_file(&identity)?;
     ensure!(Command::new("mkfifo").arg(&identity).status()?.success(), "mkfifo failed");
     cluster.node_mut(0).start()?;
     let reasons = wait_ready(cluster, 0, StatusCode::SERVICE_UNAVAILABLE).await?;
     ensure!(reasons.contains("starting"), "{reasons}");
-    // On a thread that nobody waits for: if the node is gone, this never ends.
+    // On a detached thread, because the write blocks forever if the node has exited.
     drop(std::thread::spawn(move || std::fs::write(identity, bytes)));
     wait_ready(cluster, 0, StatusCode::OK).await?;
     Ok(())
@@ -146,7 +146,7 @@ async fn pause_leader(cluster: &mut Cluster) -> Result<()> {
     serves(cluster, other, "while the leader is paused").await?;
     ensure!(term < cluster.status(other).await?.term, "no new leader was elected");
     cluster.node_mut(leader).resume()?;
-    // The first answer after the pause must not be from before it.
+    // The first read after the pause must not return a stale value.
     let client = Client::builder([cluster.nodes()[leader].api_url()]).deadline(WRITE_TIMEOUT).build()?;
     let read = client.get_config(NAMESPACE, "probe", &ReadQuery::default()).await?;
     ensure!(read.value.bytes == "while the leader is paused".as_bytes(), "{read:?}");
@@ -167,7 +167,7 @@ async fn drain(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(leader).terminate()?;
     let reasons = wait_ready(cluster, leader, StatusCode::SERVICE_UNAVAILABLE).await?;
     ensure!(reasons.contains("shutting down"), "{reasons}");
-    // The node still takes requests while others learn that it leaves. That takes two seconds, so it is asked first.
+    // The node still accepts requests while it drains. That lasts only two seconds, so test it first.
     serves(cluster, leader, "while it stops").await?;
     for other in (0..3).filter(|index| *index != leader) {
         wait_ready(cluster, other, StatusCode::OK).await?;

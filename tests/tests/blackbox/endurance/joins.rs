@@ -1,5 +1,5 @@
-//! An empty node joins a busy cluster with many keys and is killed on its way, again and again: it always ends equal to the
-//! others, and goes on where it was instead of beginning anew for ever.
+//! An empty node joins a busy cluster with many keys, and is killed repeatedly while it catches up. It always converges
+//! with the others, and resumes its snapshot transfer instead of restarting it forever.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::Write as _;
@@ -19,25 +19,25 @@ use tokio_util::sync::CancellationToken;
 
 const NAMESPACE: &str = "default";
 const SEED_DEFAULT: u64 = 20_260_104;
-/// Keys written in one step: few, so that the log has to be purged and a new node cannot get all of it.
+/// Keys per transaction. Small transactions make many entries, so the log is purged and a new node needs a snapshot.
 const KEYS_PER_TXN: u64 = 25;
 const LOADERS: u64 = 8;
 const VALUE_BYTES: usize = 100;
-/// Clients that write all the while, and how many keys each of them has.
+/// Background writers, and the number of keys of each.
 const WRITERS: u64 = 4;
 const KEYS_PER_WRITER: u64 = 500;
-/// Pause of each between two writes: the node that joins shares the processors with them.
+/// Pause between two writes of a writer, because the joining node shares the CPUs with them.
 const WRITE_INTERVAL: Duration = Duration::from_millis(2);
-/// Bound on the way to the next moment, and on catching up.
+/// Timeout for reaching the next kill point, and for catching up.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const PAGE: u32 = 1_000;
-/// Snapshots that one start of the joining node may take: one that is begun while the transfer begins can make a second
-/// necessary.
+/// Snapshots that the joining node may install after one start. A snapshot that the leader builds just as the transfer
+/// starts can make a second one necessary.
 const SNAPSHOTS_MAX: f64 = 2.0;
 const INSTALLED: &str = "holdfast_raft_snapshots_installed";
 const PURGED: &str = "holdfast_raft_purged_index";
 
-/// A log that is dropped after a second's writes, and snapshots that take seconds on their way.
+/// Options with which the log is purged after a second of writes, and a snapshot takes seconds to transfer.
 fn options(mb_per_s: u64) -> NodeOptions {
     let mb_per_s = mb_per_s.to_string();
     let args = [
@@ -51,27 +51,27 @@ fn options(mb_per_s: u64) -> NodeOptions {
     NodeOptions { args: args.map(str::to_owned).to_vec(), env: Vec::new() }
 }
 
-/// How far a joining node is.
+/// The progress of a joining node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum JoinStage {
-    /// It has nothing, or does not answer.
+    /// It has no data, or does not respond.
     Empty,
-    /// So much of its snapshot is there.
+    /// It has received this part of its snapshot.
     Receiving { percent: u64 },
-    /// All of it is, and is verified and installed.
+    /// It has the whole snapshot, and is verifying and installing it.
     Installing,
-    /// It has a state.
+    /// It has a state and applies the log.
     Following,
 }
 
-/// When the node is killed: a while after it is that far.
+/// A time to kill the node: `after` it has reached `stage`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct KillPoint {
     stage: JoinStage,
     after: Duration,
 }
 
-/// Moments of each kind, in the order in which a node that joins comes to them.
+/// Generates kill points of each stage, in the order in which a joining node reaches them.
 fn kill_points(seed: u64, count: u64) -> Vec<KillPoint> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut kill_points: Vec<KillPoint> = (0..count)
@@ -95,7 +95,7 @@ async fn a_node_killed_while_joining_converges_with_the_others() -> Result<()> {
     let mut cluster = Cluster::start_with(3, &options(amount(1, 20))).await?;
     let summary = join_under_kills(&mut cluster, seed).await;
     let summary = summary.map_err(|error| cluster.explain(error).context(format!("seed {seed}")))?;
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(std::io::stdout(), "joins: seed {seed}, {summary}")?;
     Ok(())
 }
@@ -169,12 +169,12 @@ async fn join_never_completes(cluster: &mut Cluster, options: &NodeOptions) -> R
     Ok(())
 }
 
-/// Holds up a node that gets a snapshot until the leader has dropped the log that follows it. Whether that comes about by
-/// itself depends on how fast the machine writes.
+/// Pauses a node that is receiving a snapshot until the leader has purged the log after that snapshot. Without the
+/// pause, this would depend on how fast the machine writes.
 async fn outrun(cluster: &mut Cluster, client: &Client, joining: usize) -> Result<()> {
     let leader = cluster.wait_leader().await?;
     cluster.node_mut(joining).pause()?;
-    // A transfer that stands still for long is begun anew, with a newer snapshot.
+    // Write faster, because a transfer that stalls for long is restarted with a newer snapshot.
     let _more_writers = [(); 3].map(|()| JoinWriters::start(client));
     let applied = cluster.metric(leader, "holdfast_raft_applied_index").await?;
     cluster.wait_metric_above(leader, PURGED, applied, STEP_TIMEOUT).await?;
@@ -229,7 +229,7 @@ async fn load(client: &Client, keys: u64) -> Result<()> {
     Ok(())
 }
 
-/// Clients that write again and again to keys of their own.
+/// Clients that keep overwriting their own keys.
 struct JoinWriters {
     tasks: JoinSet<u64>,
     stop: CancellationToken,
@@ -248,7 +248,7 @@ impl JoinWriters {
                     }
                     let key = format!("busy/{writer}/{}", number % KEYS_PER_WRITER);
                     let put = client.put_config(NAMESPACE, &key, number.to_string(), "text/plain", &options);
-                    // A change of leader is no concern of this test.
+                    // Errors caused by a leader change do not matter here.
                     acknowledged += u64::from(put.await.is_ok());
                     tokio::time::sleep(WRITE_INTERVAL).await;
                 }
@@ -258,7 +258,7 @@ impl JoinWriters {
         Self { tasks, stop }
     }
 
-    /// Ends them; how many writes were acknowledged.
+    /// Stops the writers, and returns the number of acknowledged writes.
     async fn finish(mut self) -> Result<u64> {
         self.stop.cancel();
         let mut all = 0;
@@ -298,7 +298,7 @@ async fn stage(client: &Client) -> JoinStage {
     }
 }
 
-/// Waits until the joining node is that far; where it is then.
+/// Waits until the joining node has reached at least `wanted`, and returns its stage.
 async fn wait_stage(cluster: &Cluster, joining: usize, wanted: JoinStage) -> Result<JoinStage> {
     let client = Client::builder([cluster.nodes()[joining].api_url()]).deadline(Duration::from_secs(1));
     let client = client.build()?;
@@ -309,7 +309,7 @@ async fn wait_stage(cluster: &Cluster, joining: usize, wanted: JoinStage) -> Res
     .await
 }
 
-/// Waits until the transfer goes on where the killed node had it, unless somebody else leads and sends another snapshot.
+/// Waits until the killed node resumes its transfer, or until there is a new leader, which sends another snapshot.
 async fn wait_resumed(cluster: &Cluster, joining: usize) -> Result<()> {
     let term = cluster.status(cluster.wait_leader().await?).await?.term;
     poll("the transfer to resume", STEP_TIMEOUT, async || {
@@ -336,7 +336,7 @@ async fn wait_agreed(client: &Client) -> Result<()> {
     .await
 }
 
-/// All config of a node at one revision, in short.
+/// A digest of all config on one node at one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ContentDigest {
     keys: u64,

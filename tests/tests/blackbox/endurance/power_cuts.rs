@@ -1,9 +1,9 @@
-//! Power cuts under load, of one node and of all at once: everything that was not synced is gone, and nothing that was
-//! acknowledged may be.
+//! Power cuts under load, of one node and of all at once. All unsynced data is lost, but no acknowledged operation may
+//! be.
 //!
 //! ```text
-//!   clients ─▶ history ─────────────────────────────────────────▶ linearizable? the lock contract kept?
-//!   nodes   ─▶ ext4 on a disk of its own ─▶ cut: SIGKILL, shutdown ─▶ mounted again ─▶ started again
+//!   clients ─▶ history ─────────────────────────────────────────▶ linearizability and contract checkers
+//!   nodes   ─▶ ext4 on a private disk ─▶ cut: SIGKILL, shutdown ─▶ remount ─▶ restart
 //! ```
 
 use std::io::Write as _;
@@ -20,29 +20,29 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
 
 const SEED_DEFAULT: u64 = 20_260_501;
-/// Small, because each is made and mounted anew.
+/// Small, because each disk is created and remounted during the test.
 const DISK_BYTES: u64 = 192 << 20;
-/// Cuts of one cluster: more would make its history long to judge.
+/// Cuts per cluster; with more, its history would take long to check.
 const CUTS_PER_CLUSTER: u64 = 17;
-/// One cut in so many takes all nodes; the others take one.
+/// One in this many cuts hits all nodes; the others hit one.
 const CUTS_PER_CUT_OF_ALL: u64 = 3;
-/// Bounds of the time between a whole cluster and the next cut.
+/// The range of the delay between the cluster's recovery and the next cut.
 const GAP_MS: std::ops::Range<u64> = 100..500;
-/// The clients go on for so long after the last cut, to read what it left.
+/// How long the clients continue after the last cut, to read the surviving data.
 const READ_BACK_TIME: Duration = Duration::from_millis(700);
-/// Acknowledged writes and grants for each cut, or it did not hit a busy cluster.
+/// The minimum acknowledged writes and grants per cut, which show that the cluster was busy.
 const WRITES_PER_CUT_MIN: u64 = 10;
 const GRANTS_PER_CUT_MIN: u64 = 2;
 
 /// One power cut.
 struct PowerCut {
-    /// How long the cluster is whole before it.
+    /// The delay between the cluster's recovery and this cut.
     after: Duration,
-    /// The nodes that it takes.
+    /// The nodes that it hits.
     nodes: Vec<usize>,
 }
 
-/// Cuts of three nodes that follow from a seed.
+/// Generates `count` cuts for three nodes from a seed.
 fn seeded_cuts(seed: u64, count: u64) -> Vec<PowerCut> {
     let mut rng = StdRng::seed_from_u64(seed);
     let cut = |number: u64| {
@@ -69,7 +69,7 @@ async fn no_power_cut_loses_acknowledged_operations() -> Result<()> {
             run_power_cuts(&Binary::locate()?, &NodeOptions::default(), seed, &cuts).await?;
         let history = &recording.history;
         let counts = OperationCounts::of(history);
-        // Not through `println!`, which the test runner keeps to itself.
+        // Not through `println!`, which the test runner captures.
         writeln!(std::io::stdout(), "power cuts: seed {seed}, {count} cuts, {counts:?}")?;
         if !report.is_clean() {
             let kept = save_recording(&recording)?;
@@ -87,7 +87,7 @@ async fn no_power_cut_loses_acknowledged_operations() -> Result<()> {
     Ok(())
 }
 
-/// Cuts the power of a busy cluster again and again, and judges what its clients saw.
+/// Cuts the power of a busy cluster repeatedly, and checks the history of its clients.
 async fn run_power_cuts(
     binary: &Binary,
     options: &NodeOptions,
@@ -122,7 +122,7 @@ async fn run_power_cuts(
     };
     let working = async {
         let ended = workload.run(&clients).await;
-        // Without clients there is nobody to hurt.
+        // Faults are pointless once the clients have stopped.
         faults.cancel();
         ended
     };

@@ -10,7 +10,7 @@ const NOT_FOUND: i32 = 3;
 const CONFLICT: i32 = 4;
 const UNAVAILABLE: i32 = 5;
 
-/// The `cluster` commands of one user.
+/// Runs `holdfast cluster` subcommands.
 struct ClusterShell(Shell);
 
 impl ClusterShell {
@@ -68,7 +68,7 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
     let message = shell.refusal(UNAVAILABLE, &["add", &endpoints[1]])?;
     ensure!(message.contains("is not in a cluster yet") && message.contains(&endpoints[0]), "{message}");
 
-    // One node begins it; the same again is a success, another one is refused.
+    // Bootstrap is idempotent for the same cluster id, and fails for another.
     let begun = shell.table(&["bootstrap", "--cluster-id", "tour"])?;
     ensure!(begun.contains("cluster tour bootstrapped with n0") && begun.contains(n0.as_str()), "{begun}");
     let again = shell.json(&["bootstrap", "--cluster-id", "tour"])?;
@@ -76,7 +76,7 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
     let message = shell.refusal(CONFLICT, &["bootstrap", "--cluster-id", "other"])?;
     ensure!(message.contains("already-bootstrapped") && message.contains("cluster add"), "{message}");
 
-    // One joins in two steps, one in one, its address without a scheme.
+    // One node joins in two steps, and one in a single step with an address that has no scheme.
     let added = shell.json(&["add", &endpoints[1]])?;
     ensure!(role(&added, n1) == "learner", "{added}");
     let added = shell.table(&["add", &endpoints[1]])?;
@@ -87,7 +87,7 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
     let (text, progress) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
     ensure!(output.status.success() && text == format!("n2 ({n2}) is a voter\n"), "{text}{progress}");
     ensure!(progress.contains("n2: "), "no progress was printed: {progress}");
-    // On a terminal the same words change in one line, which is gone at the end.
+    // On a terminal, progress is updated in one line, which is erased at the end.
     let screen = shell.0.screen(&["cluster", "add", "--wait", &endpoints[3]])?;
     ensure!(screen.contains("n3: ") && screen.ends_with(&format!("n3 ({n3}) is a voter\n")), "{screen:?}");
     let again = shell.json(&["add", "--wait", bare])?;
@@ -97,14 +97,14 @@ async fn form_and_change(cluster: &Cluster) -> Result<()> {
     remove_and_reject(&shell, &endpoints, n1, n2)
 }
 
-/// A learner may need a moment: the refusal says so, and that is all that may be refused.
+/// Retries the promotion while the learner catches up. Any other error fails the test.
 fn promote_once_caught_up(shell: &ClusterShell, learner: &str) -> Result<()> {
     for _ in 0..100 {
         let output = shell.0.run(&["cluster", "promote", "n1"])?;
         let (text, message) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
         if output.status.success() {
             ensure!(text.contains(&format!("n1 ({learner}) is a voter")), "{text}");
-            // By its id, as JSON, and without an effect.
+            // Promoting it again, by id and with JSON output, changes nothing.
             ensure!(role(&shell.json(&["promote", learner])?, learner) == "voter");
             return Ok(());
         }
@@ -115,7 +115,7 @@ fn promote_once_caught_up(shell: &ClusterShell, learner: &str) -> Result<()> {
 }
 
 fn show_and_transfer(shell: &ClusterShell, endpoints: &[String], n1: &str, n2: &str) -> Result<()> {
-    // A follower answers with what the leader knows; a dead endpoint is passed over.
+    // A follower reports the leader's view, and a dead endpoint is skipped.
     let list = format!("127.0.0.1:1,{}", endpoints[1]);
     let table = shell.table(&["status", "--endpoint", &list])?;
     ensure!(table.contains("cluster   tour") && table.contains("leader    n0 ("), "{table}");

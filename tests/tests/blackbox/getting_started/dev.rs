@@ -1,4 +1,4 @@
-//! `holdfast dev` as its user sees it: the printed lines are run by `sh`, and the process is stopped by Ctrl-C.
+//! `holdfast dev` as a user runs it: `sh` executes the printed commands, and Ctrl-C stops the process.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -14,20 +14,20 @@ use serde_json::Value;
 use super::readme::{GETTING_STARTED, page};
 use crate::rest::wire::{exchange, raw_request};
 
-/// Bound on a start on a loaded machine.
+/// Timeout for startup on a loaded machine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// What the command promises for its stop.
+/// The shutdown time that the command promises.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Ranges of ports tried, should another process take one in between.
+/// Port ranges to try, in case another process takes a port first.
 const START_ATTEMPTS: usize = 5;
 /// The exit code of an address in use.
 const ADDRESS_IN_USE: i32 = 15;
 /// The last line of the banner.
 const BANNER_END: &str = "Ctrl-C stops all nodes.";
-/// The ports of three nodes above the first one.
+/// The port offsets of three nodes from the base port.
 const PORTS: [u16; 12] = [0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23];
 
-/// A `holdfast dev` that serves. Dropping it kills it.
+/// A running `holdfast dev`. Dropping it kills the process.
 struct DevProcess {
     child: Child,
     base_port: u16,
@@ -46,11 +46,11 @@ impl DevProcess {
         bail!("{START_ATTEMPTS} ranges of ports were taken by others")
     }
 
-    /// Starts it, unless a port is taken.
+    /// Starts it at `base_port`. Returns `None` if a port is in use.
     async fn start_at(base_port: u16, dir: &Path, args: &[&str]) -> Result<Option<Self>> {
         let (output, errors) = (dir.join("dev.out"), dir.join("dev.err"));
         let child = dev_command(base_port, args)?
-            // A test that fails kills the process, and then nobody else removes its temporary directory.
+            // A failed test kills the process, which then cannot remove its temporary directory.
             .env("TMPDIR", dir)
             .stdout(File::create(&output)?)
             .stderr(File::create(&errors)?)
@@ -80,7 +80,7 @@ impl DevProcess {
         std::fs::read_to_string(&self.errors).unwrap_or_default()
     }
 
-    /// The printed lines for the shell.
+    /// The shell commands in the banner.
     fn lines(&self) -> Vec<String> {
         curl_lines(&self.banner)
     }
@@ -109,7 +109,7 @@ impl DevProcess {
 
 impl Drop for DevProcess {
     fn drop(&mut self) {
-        // Both fail only when the process is gone already.
+        // Both fail only when the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -121,7 +121,7 @@ fn dev_command(base_port: u16, args: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// A port at which a range of free ones begins.
+/// Finds the first port of a free range.
 fn free_base_port() -> Result<u16> {
     for _ in 0..100 {
         let [base] = PortReservation::take(1)?.release()?[..] else { bail!("asked for one port") };
@@ -138,7 +138,7 @@ pub(super) fn curl_lines(text: &str) -> Vec<String> {
     lines.filter(|line| line.starts_with("curl ")).map(ToOwned::to_owned).collect()
 }
 
-/// Runs a line as somebody who pastes it does, and splits what it prints into body and status.
+/// Runs a line in `sh` as if pasted, and splits its output into body and status.
 fn paste(line: &str) -> Result<(String, u16)> {
     let output = Command::new("sh").args(["-c", line]).stdin(Stdio::null()).output().context("run sh")?;
     let printed = String::from_utf8(output.stdout)?;
@@ -148,7 +148,7 @@ fn paste(line: &str) -> Result<(String, u16)> {
     Ok((body.to_owned(), status.parse().with_context(|| format!("{line}: {printed}"))?))
 }
 
-/// Runs the whole list once and checks every answer. Gives the token that was granted.
+/// Runs all commands of the tour and checks each response. Returns the granted token.
 pub(super) fn run_tour(lines: &[String], stored_before: bool) -> Result<u64> {
     let [take, take_again, write, read, release, get_lock] = lines else {
         bail!("the banner has other lines: {lines:#?}");
@@ -204,7 +204,7 @@ async fn the_banner_commands_work_twice_and_after_a_restart() -> Result<()> {
     ensure!(second < third, "the grant after the resumption has token {third} after {second}");
     ensure!(resumed.stop(Signal::TERM).await?.success());
 
-    // The cluster stays the one that it is: neither smaller nor elsewhere.
+    // An existing cluster cannot be restarted with fewer nodes or on other ports.
     let smaller = dev_command(base_port, &["--nodes", "1", args[0], args[1]])?.output()?;
     let message = String::from_utf8_lossy(&smaller.stderr);
     ensure!(smaller.status.code() == Some(2) && message.contains("--nodes 3"), "{message}");
@@ -249,7 +249,7 @@ async fn a_busy_port_is_reported_before_anything_is_written() -> Result<()> {
     let scratch = Scratch::new()?;
     let data = scratch.path().join("data");
     let base_port = free_base_port()?;
-    // The last of all: nothing may have begun by then.
+    // Occupy the last port: nothing may be written before all ports are bound.
     let busy = base_port + PORTS[PORTS.len() - 1];
     let busy_socket = TcpListener::bind((Ipv4Addr::LOCALHOST, busy));
     let args = ["--data-dir", data.to_str().context("a path in UTF-8")?];
@@ -257,7 +257,7 @@ async fn a_busy_port_is_reported_before_anything_is_written() -> Result<()> {
     let message = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(ADDRESS_IN_USE), "{}: {message}", output.status);
     ensure!(message.contains("n1") || message.contains("n2") || message.contains("n3"), "{message}");
-    // Where another process took the port first, it is as busy.
+    // If another process took the port first, it is in use all the same.
     ensure!(busy_socket.is_err() || message.contains(&busy.to_string()), "{message} names not {busy}");
     ensure!(!data.exists(), "{} was made", data.display());
     Ok(())

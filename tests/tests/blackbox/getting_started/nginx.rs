@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::dev::{curl_lines, run_tour};
 use super::readme::{BackgroundProcess, GETTING_STARTED, cli_tour, page, readme_tour};
 
-/// Bound on the start of nginx on a loaded machine.
+/// Timeout for the start of nginx on a loaded machine.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Nginx {

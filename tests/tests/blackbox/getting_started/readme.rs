@@ -1,4 +1,4 @@
-//! The README and the manual against the program: their blocks for the shell are run as they stand there.
+//! Runs the shell blocks of the README and the manual as they are written.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -11,13 +11,13 @@ use holdfast_tests::harness::{Binary, Cluster, Polled, PortReservation, Scratch,
 
 /// The page with the tours.
 pub(super) const GETTING_STARTED: &str = "docs/getting-started.md";
-/// Where the README's nodes listen: this, then the node's digit, then the port's.
+/// The address prefix of the documented nodes. One digit for the node and one for the port follow it.
 const README_PORTS: &str = "127.0.0.1:77";
-/// Ranges of ports tried, should another process take one in between.
+/// Port ranges to try, in case another process takes a port first.
 const START_ATTEMPTS: usize = 5;
-/// Bound on the way of a change to a watch on a loaded machine.
+/// Timeout for a change to reach a watch on a loaded machine.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// What a node says whose address is taken.
+/// The exit reason of a node whose address is in use.
 const ADDRESS_IN_USE: &str = "address-in-use";
 
 /// A page, by its path from the root of the repository.
@@ -26,7 +26,7 @@ pub(super) fn page(path: &str) -> Result<String> {
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 
-/// The one block of a page for the shell with this text in it.
+/// Returns the only shell block of a page that contains `part`.
 fn block_with(path: &str, part: &str) -> Result<String> {
     let page = page(path)?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
@@ -35,7 +35,7 @@ fn block_with(path: &str, part: &str) -> Result<String> {
     Ok(block.to_owned())
 }
 
-/// The first three digits of a hundred ports that are free, as far as the block of nodes uses them.
+/// Returns the first three digits of a range of 100 ports in which those that the block uses are free.
 fn free_hundred() -> Result<String> {
     for _ in 0..100 {
         let [start] = PortReservation::take(1)?.release()?[..] else { bail!("asked for one port") };
@@ -48,7 +48,7 @@ fn free_hundred() -> Result<String> {
     bail!("no free hundred of ports")
 }
 
-/// A shell that is to run this script, with `holdfast` in its path and this endpoint in its environment.
+/// Builds a `bash` command for `script`, with `holdfast` in its path and `endpoint` in its environment.
 fn bash(script: &str, endpoint: &str) -> Result<Command> {
     let binary = Binary::locate()?;
     let folder = binary.path().parent().context("the binary is in a folder")?.to_owned();
@@ -64,7 +64,7 @@ fn bash(script: &str, endpoint: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// Runs a block whose nodes get other ports. What it leaves in the background is stopped at its end.
+/// Runs a block with its ports remapped, and stops its background jobs at the end.
 fn run_nodes(block: &str, hundred: &str, endpoint: &str, scratch: &Scratch) -> Result<Output> {
     let block = block.replace(README_PORTS, &format!("127.0.0.1:{hundred}"));
     ensure!(!block.contains(":77"), "a port of the README is left: {block}");
@@ -139,12 +139,12 @@ pub(super) fn readme_tour(endpoint: &str) -> Result<()> {
     Ok(())
 }
 
-/// A command that goes on until it is dropped.
+/// A child process that is killed on drop.
 pub(super) struct BackgroundProcess(pub(super) Child);
 
 impl Drop for BackgroundProcess {
     fn drop(&mut self) {
-        // Both fail only when the process is gone already.
+        // Both fail only when the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -165,7 +165,7 @@ pub(super) async fn cli_tour(endpoint: &str) -> Result<()> {
     let scratch = Scratch::new()?;
     let seen = scratch.path().join("seen");
     Shell::at(&[endpoint.to_owned()])?.text(&["config", "put", "app/first", "here"])?;
-    // The shell becomes the command, so that the end of the one is the end of the other.
+    // `exec`, so that killing the child kills the watch and not just its shell.
     let watching = bash(&format!("exec {watch}"), endpoint)?.stdout(File::create(&seen)?).spawn();
     let _watching = BackgroundProcess(watching.context("run bash")?);
     shown(&seen, &["state   app/first  here"]).await?;
@@ -183,7 +183,7 @@ pub(super) async fn cli_tour(endpoint: &str) -> Result<()> {
     shown(&seen, &["put     app/color  blue", "put     app/color  green", "put     app/color  blue"]).await
 }
 
-/// Waits until a file has lines that end in this way, in this order.
+/// Waits until `file` has lines with these suffixes, in this order.
 async fn shown(file: &Path, ends: &[&str]) -> Result<()> {
     poll("the watch to show the changes", DELIVERY_TIMEOUT, async || {
         let text = std::fs::read_to_string(file).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Who has another key, who has none where strangers could hear it, and who was removed.
+//! Gossip with a wrong key, without a key on a public address, and after a removal.
 
 use std::net::{Ipv4Addr, UdpSocket};
 
@@ -10,7 +10,7 @@ use super::{KEY, TIMEOUT, wait_gossip_status, with_key};
 
 const OTHER_KEY: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
 
-/// How many messages a node did not listen to for their key.
+/// The number of messages that a node dropped for a wrong key.
 async fn wrong_key_drops(cluster: &Cluster, index: usize) -> Result<f64> {
     let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[index].ops_url()).await?;
     Ok(metrics.value("holdfast_gossip_dropped_total", &[("reason", "wrong-key")]).unwrap_or_default())
@@ -38,7 +38,7 @@ async fn a_member_is_in_the_gossip_view_only_with_the_right_key_and_until_remove
     wait_gossip_status(&cluster, 0, &[("n0", Alive)]).await?;
     wait_gossip_status(&cluster, outsider, &[("n1", Alive)]).await?;
 
-    // It needs no restart.
+    // The key is reloaded without a restart.
     std::fs::write(&wrong, KEY)?;
     for index in [0, outsider] {
         let gossip_view = wait_gossip_status(&cluster, index, &[("n0", Alive), ("n1", Alive)]).await;
@@ -62,7 +62,7 @@ async fn a_node_without_a_key_on_a_public_address_warns_once_and_disables_gossip
     cluster.wait_serving().await?;
 
     let node = &cluster.nodes()[0];
-    // On loopback, before it moved, it had nothing to say.
+    // Its first start, on loopback, logged no warning.
     let warnings = std::fs::read_to_string(node.log())?.matches("gossip is disabled").count();
     ensure!(warnings == 1, "{warnings} warnings of {}", node.describe());
     UdpSocket::bind(node.addresses().gossip).context("bind the gossip port, which the node must not use")?;

@@ -1,4 +1,4 @@
-//! A node that is killed and comes back, as the others see it.
+//! The gossip status of a node that is killed and restarted, as the others see it.
 
 use anyhow::{Context as _, Result, ensure};
 use holdfast_api::gossip::NodeStatus::{Alive, Dead};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{KEY, TIMEOUT, gossip_view, wait_gossip_status, with_key};
 
-/// What a node has held another one for, one after the other, by its log.
+/// The statuses that node `by` has logged for node `name`, in order.
 fn logged_statuses(by: &Node, name: &str) -> Result<Vec<String>> {
     let log = std::fs::read_to_string(by.log())?;
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -19,7 +19,7 @@ fn logged_statuses(by: &Node, name: &str) -> Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_node_is_suspected_then_dead_for_all_others_and_alive_once_it_is_back() -> Result<()> {
-    // Who is not heard for seconds is suspected: nothing else may keep the processors busy.
+    // A node that is silent for seconds is suspected, so other load on the CPUs can disturb this test.
     let scratch = Scratch::new()?;
     let file = scratch.path().join("gossip.key");
     std::fs::write(&file, KEY)?;

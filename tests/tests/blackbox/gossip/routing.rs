@@ -1,4 +1,4 @@
-//! The way to the leader for a node that does not hear it.
+//! A node that receives nothing from the leader finds it through gossip.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Relay, Shell, poll};
 
 use super::{TIMEOUT, wait_gossip_status};
 
-/// Where the leader reaches the other node. All of 127.0.0.0/8 is this machine.
+/// The address at which the leader reaches the other node. All of 127.0.0.0/8 is loopback.
 const OTHER_HOST: &str = "127.0.0.2";
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Nodes that moved all at once: what they know of each other leads nowhere, and one of them knows a seed.
+//! All nodes move at once, so every address that they know is stale. One of them has a gossip seed.
 
 use std::net::Ipv4Addr;
 
@@ -8,9 +8,9 @@ use holdfast_tests::harness::{Cluster, NodeOptions};
 
 use super::wait_gossip_status;
 
-/// The name of both nodes. It leads to 127.0.0.1, wherever they are.
+/// The advertised host of both nodes. It resolves to 127.0.0.1 wherever they listen.
 const NAME: &str = "localhost";
-/// Where they go. All of 127.0.0.0/8 is this machine.
+/// Their new addresses. All of 127.0.0.0/8 is loopback.
 const ELSEWHERE: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3)];
 
 #[tokio::test]
@@ -32,6 +32,6 @@ async fn move_all(cluster: &mut Cluster) -> Result<()> {
     for index in 0..2 {
         wait_gossip_status(cluster, index, &[("n0", Alive), ("n1", Alive)]).await?;
     }
-    // Neither leads without the other.
+    // Neither can be elected without the other.
     cluster.wait_serving().await
 }

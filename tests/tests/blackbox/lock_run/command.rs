@@ -1,4 +1,4 @@
-//! What the command gets: its arguments, its standard streams, its environment.
+//! The arguments, standard streams and environment of the command.
 
 use std::ffi::OsString;
 use std::io::{Seek, SeekFrom, Write};
@@ -46,7 +46,7 @@ async fn the_command_inherits_standard_input() -> Result<()> {
     let output = child.wait_with_output().await?;
     ensure!(texts(&output).0 == "got one\ngot two\n", "{output:?}");
 
-    // A file with its position: what the command leaves unread is left for the next reader.
+    // A file keeps its offset: the input that the command leaves unread is left for the next reader.
     let mut file = tempfile::tempfile()?;
     file.write_all(b"header\nfirst\nsecond\n")?;
     file.seek(SeekFrom::Start(7))?;

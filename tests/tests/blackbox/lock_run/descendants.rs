@@ -16,7 +16,7 @@ fn is_running(pid: &str) -> Result<bool> {
 #[tokio::test]
 async fn a_process_that_outlives_the_command_finishes_under_the_lock() -> Result<()> {
     let (_cluster, program) = one_node().await?;
-    // The child reads to the end of its input, as `tee` does, and then tries to take the lock.
+    // The child reads to the end of its input, as `tee` does, and then tries to acquire the lock.
     let script =
         r#"exec > >(cat; "$0" lock run log --wait 0 -- true 2>/dev/null; echo $?); echo last line; exit 3"#;
     let binary = program.path().to_string_lossy();

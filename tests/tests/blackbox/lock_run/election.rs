@@ -1,4 +1,4 @@
-//! `holdfast elect run`: the same on an election, whose name space is its own.
+//! `holdfast elect run` works like `lock run`. Elections have a separate name space.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::Client;
@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use crate::lock_run::process_watch::WatchedProcess;
 use crate::lock_run::program::{one_node, texts};
 
-/// Names the election and its token, and stays.
+/// Prints its process id, election and token, and keeps running.
 const LEADER: &str =
     "echo $$ $HOLDFAST_ELECTION $HOLDFAST_FENCING_TOKEN ${HOLDFAST_LOCK-unset}; exec sleep 1000";
 
@@ -36,7 +36,7 @@ async fn candidates_lead_in_turn_independently_of_a_lock_of_the_same_name() -> R
     ensure!(rejected.status.code() == Some(120) && out.is_empty(), "{rejected:?}");
     ensure!(stderr.contains("election boss is held by first"), "{stderr}");
 
-    // Killed, the first takes its command along, and the stand-by takes over when the session has run out.
+    // Killing the first run kills its command, and the standby takes over when the session has expired.
     let mut command = WatchedProcess::new(pid)?;
     let mut second = program.start(["boss", "--wait", "forever", "--", "sh", "-c", LEADER])?;
     second.stderr_line("waiting for election boss: position 1, held by first").await?;

@@ -1,4 +1,4 @@
-//! Every documented exit code, with what is said beside it.
+//! Every documented exit code, with its message.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::Client;
@@ -116,7 +116,8 @@ async fn an_unavailable_cluster_is_122() -> Result<()> {
     Ok(())
 }
 
-/// Nodes do not refuse anybody yet, so something in front of one does: it gives every request this answer.
+/// Starts a mock server that responds to every request with `code`, as an authenticating proxy might. Nodes do not
+/// restrict lock requests.
 async fn refusing(code: ErrorCode) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let endpoint = format!("http://{}", listener.local_addr()?);
@@ -193,7 +194,7 @@ async fn a_signal_that_comes_while_waiting_ends_the_wait_and_leaves_the_queue() 
     waiter.stderr_line("waiting for lock busy: position 1").await?;
     waiter.signal(Signal::TERM)?;
     ensure!(waiter.exit_code().await? == 143);
-    // The next one is first in the queue at once: it does not wait for a session to run out.
+    // The next waiter is first in the queue at once: it does not wait for a session to expire.
     let mut next = program.start(["busy", "--wait", "forever", "--", "echo", "ran"])?;
     next.stderr_line("waiting for lock busy: position 1").await?;
     holder.signal(Signal::TERM)?;

@@ -1,4 +1,4 @@
-//! When the service granted a claim, as the nodes' logs have it.
+//! Reads from the nodes' logs when a claim was granted.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
 use serde_json::Value;
 
-/// Bound on a grant that must come.
+/// Timeout for an expected grant.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Makes nodes log every grant.
@@ -18,7 +18,7 @@ pub(super) fn logging_grants() -> NodeOptions {
     }
 }
 
-/// Waits until a claim is granted; the earliest time that any node's log has for it.
+/// Waits until a claim is granted, and returns the earliest time that any node logged for it.
 pub(super) async fn granted_at(cluster: &Cluster, claim: &str) -> Result<SystemTime> {
     poll(&format!("the grant of claim {claim}"), TIMEOUT, async || {
         let each = cluster.nodes().iter().map(|node| in_log(node.log(), claim));
@@ -36,7 +36,7 @@ pub(super) async fn granted_at(cluster: &Cluster, claim: &str) -> Result<SystemT
 /// The first grant of a claim in a log.
 fn in_log(log: &Path, claim: &str) -> Result<Option<SystemTime>> {
     let text = std::fs::read_to_string(log).with_context(|| format!("read {}", log.display()))?;
-    // A line that is being written has no end yet, and what is not JSON is a panic's message.
+    // Skip a line that is still being written, and lines that are not JSON, such as a panic message.
     let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n') && line.contains(claim));
     let grant = lines.find_map(|line| {
         let line: Value = serde_json::from_str(line).ok()?;
@@ -45,7 +45,7 @@ fn in_log(log: &Path, claim: &str) -> Result<Option<SystemTime>> {
     grant.map(|timestamp| system_time(timestamp.as_str().unwrap_or_default())).transpose()
 }
 
-/// A time as logs have it: `2026-11-25T14:35:28.123456Z`.
+/// Parses a log timestamp such as `2026-11-25T14:35:28.123456Z`.
 fn system_time(text: &str) -> Result<SystemTime> {
     parsed(text).with_context(|| format!("no time: {text:?}"))
 }

@@ -1,10 +1,10 @@
-//! The promise, measured: the command is dead before the service grants the lock to the next one.
+//! Measures that the command is dead before the service grants its lock to the next claim.
 //!
-//! A trial is one lock that is held by a run whose command ignores TERM and has a child. The next claim is queued. Then the
-//! harm is done. The grant of the next claim is read from the nodes' logs, the deaths are seen by this process, and both are
-//! on the same clock. A death is seen after it happened, so an error of the measurement counts against the program.
+//! In each case, a run holds one lock, its command ignores TERM and has children, and the next claim is queued. Then
+//! the fault is injected. The time of the next grant comes from the nodes' logs and the times of death from this
+//! process, on the same clock. A death is observed after it happens, so measurement error counts against the program.
 //!
-//! Harm comes to all locks of a round at once, at whatever point of its own renewals each of them is.
+//! The fault hits all locks of a round at once, each at a different point of its renewal cycle.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,13 +21,13 @@ use crate::lock_run::process_watch::WatchedProcess;
 use crate::lock_run::program::{LockRunCli, LockRunProcess};
 use crate::lock_run::proxy::BlackholeProxy;
 
-/// Runs that are started together: each is three programs, and they must not take the time from those that renew.
+/// Runs to start together. Each is three processes, and their startup must not starve the runs that are renewing.
 const STARTED_AT_ONCE: usize = 5;
-/// The TTL of the runs: short, so that a scenario is soon over, and long enough for a busy machine to renew in time.
+/// The TTL of the runs: short for a quick test, but long enough for a busy machine to renew in time.
 const TTL: Duration = Duration::from_secs(5);
-/// The TTL of those who wait: they live through a round without keepalives.
+/// The TTL of the waiters, which survive a round without keepalives.
 const WAITER_TTL_MS: u64 = 600_000;
-/// What the runs are told: the command ignores TERM, so KILL is what ends it.
+/// The flags of the runs. The command ignores TERM, so it ends by KILL.
 const FLAGS: [&str; 4] = ["--ttl", "5s", "--kill-after", "500ms"];
 /// Prints its process id and those of a child in its group and one in another session, and keeps running.
 const IGNORES_TERM: &str = "trap '' TERM; sleep 1000 & first=$!; setsid sleep 1000 & echo $$ $first $!; wait";
@@ -83,10 +83,10 @@ impl LockCase {
     }
 }
 
-/// Takes `count` locks by runs and queues the next claim for each.
+/// Starts runs that hold `count` locks, and queues the next claim for each.
 ///
-/// On a machine that is too busy for a run to renew its lease, that run ends its command by itself, as it should. Such a
-/// trial proves nothing about the harm to come, and another one takes its place.
+/// If the machine is too busy for a run to renew its lease, the run correctly stops its command. That case proves
+/// nothing about the fault, so it is replaced by a new one.
 async fn start(cluster: &Cluster, program: &LockRunCli, round: &str, count: usize) -> Result<Vec<LockCase>> {
     let client = Client::new(cluster.endpoints())?;
     let waiter = format!("waiter-{round}");
@@ -112,8 +112,8 @@ async fn start(cluster: &Cluster, program: &LockRunCli, round: &str, count: usiz
     Ok(cases)
 }
 
-/// Waits for the grants and the deaths, and compares them: an account of each trial in which something of the command was
-/// alive when the next claim was granted.
+/// Waits for the grants and compares them with the deaths. Returns a line for each case in which a process of the
+/// command was alive at the next grant.
 async fn find_violations(cluster: &Cluster, cases: &mut [LockCase]) -> Result<Vec<String>> {
     let mut violations = Vec::new();
     for (lock, case) in cases.iter_mut().enumerate() {
@@ -131,7 +131,7 @@ async fn find_violations(cluster: &Cluster, cases: &mut [LockCase]) -> Result<Ve
     Ok(violations)
 }
 
-/// All trials of a scenario on a cluster of three, none of which may be a breach.
+/// Runs all rounds of a scenario on three nodes, and fails on any violation.
 async fn run_scenario(
     scenario: &str,
     inject: impl AsyncFn(&mut Cluster, &[LockCase]) -> Result<()>,
@@ -185,7 +185,7 @@ async fn the_command_is_dead_before_its_lease_ends_when_the_cluster_is_lost() ->
     for round in 0..rounds() {
         let mut cases = start(&cluster, &program, &format!("lost-{round}"), locks()).await?;
         cluster.kill_all()?;
-        // No keepalive can have been sent after this and answered.
+        // No keepalive sent after this moment can have been acknowledged.
         let last_lease_end = SystemTime::now() + TTL;
         for (lock, case) in cases.iter_mut().enumerate() {
             let late = case.died_at().await?.duration_since(last_lease_end);
@@ -206,7 +206,7 @@ async fn the_command_is_dead_before_the_next_grant_when_the_network_is_partition
     let _cpu = cpu::half().await;
     let cluster = Cluster::start_with(3, &logging_grants()).await?;
     for round in 0..rounds() {
-        // Each through another node, so that leaders and followers have their turns.
+        // Each round uses another node, so that both leaders and followers are covered.
         let node = cluster.nodes()[round % cluster.nodes().len()].addresses().api;
         let proxy = BlackholeProxy::start(node).await?;
         let program = LockRunCli::with_endpoints(&[proxy.endpoint()])?;
@@ -221,7 +221,7 @@ async fn the_command_is_dead_before_the_next_grant_when_the_network_is_partition
     Ok(())
 }
 
-/// The measurement can fail: with a guard that ignores the end of the lease it does.
+/// Shows that the measurement can fail, with a guard process that ignores the end of the lease.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guard_that_ignores_the_end_of_the_lease_is_caught() -> Result<()> {
     let _cpu = cpu::half().await;

@@ -1,4 +1,4 @@
-//! A process that is watched for its death, by a descriptor that no reused process id can confuse.
+//! Observes the death of a process through a pidfd, which is immune to reused process ids.
 
 use std::os::fd::OwnedFd;
 use std::sync::LazyLock;
@@ -10,30 +10,30 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
-/// Bound on a death that must come.
+/// Timeout for an expected death.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A thread that does nothing else, so that it sees a death at once, whatever the test does meanwhile.
+/// A dedicated thread, so that a death is observed at once whatever the test is doing.
 static EXIT_RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(1).enable_io().build().expect("a thread can be started")
 });
 
-/// A process, and the time at which its death was seen: never before it died.
+/// A process and the time at which its death was observed, which is never before it died.
 #[derive(Debug)]
 pub(super) struct WatchedProcess {
     pidfd: OwnedFd,
     death: JoinHandle<Result<SystemTime>>,
-    /// What came of waiting for it before.
+    /// The result of an earlier wait.
     died_at: Option<SystemTime>,
 }
 
 impl WatchedProcess {
-    /// Watches a process that a command printed the id of.
+    /// Watches the process whose id a command has printed.
     pub(super) fn new(pid: &str) -> Result<Self> {
         let pid = Pid::from_raw(pid.trim().parse().with_context(|| format!("process id {pid:?}"))?);
         let pid = pid.context("process id 0")?;
         let pidfd = pidfd_open(pid, PidfdFlags::NONBLOCK).with_context(|| format!("watch {pid:?}"))?;
-        // The runtime's reader of pipes waits for whatever polls as a pipe does, and this becomes readable by the death.
+        // Tokio's pipe receiver works with any pollable descriptor, and a pidfd becomes readable when its process dies.
         let _within = EXIT_RUNTIME.enter();
         let death = Receiver::from_owned_fd_unchecked(pidfd.try_clone()?)?;
         let death = EXIT_RUNTIME.spawn(async move {
@@ -63,7 +63,7 @@ impl WatchedProcess {
 impl Drop for WatchedProcess {
     fn drop(&mut self) {
         self.death.abort();
-        // It is gone already, as it should be, or a test has failed.
+        // The process is normally dead already, unless the test has failed.
         let _: rustix::io::Result<()> = pidfd_send_signal(&self.pidfd, Signal::KILL);
     }
 }

@@ -1,4 +1,4 @@
-//! `holdfast lock run` as a user calls it.
+//! Runs `holdfast lock run` as a user does.
 
 use std::ffi::OsStr;
 use std::process::{Output, Stdio};
@@ -11,10 +11,10 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, Lines};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// Bound on everything that a test waits for; far above what it takes on a loaded machine.
+/// Timeout of every wait, generous enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The program, and the cluster that it asks.
+/// The binary, and the endpoints that it uses.
 #[derive(Debug, Clone)]
 pub(super) struct LockRunCli {
     binary: Binary,
@@ -39,13 +39,13 @@ impl LockRunCli {
         self
     }
 
-    /// The same for elections: `holdfast elect run`.
+    /// Runs `holdfast elect run` instead.
     pub(super) fn for_elections(mut self) -> Self {
         self.group = "elect";
         self
     }
 
-    /// `holdfast lock run` with these arguments, to be started.
+    /// Builds the command with these arguments.
     pub(super) fn command<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Command {
         let mut command = Command::new(self.binary.path());
         command.args([self.group, "run"]).args(args).env("HOLDFAST_ENDPOINT", &self.endpoints);
@@ -64,7 +64,7 @@ impl LockRunCli {
         &self.endpoints
     }
 
-    /// Runs it to its end.
+    /// Runs it to completion.
     pub(super) async fn output<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Result<Output> {
         let ended = timeout(TIMEOUT, self.command(args).output()).await;
         Ok(ended.context("it does not end")??)
@@ -76,7 +76,7 @@ impl LockRunCli {
     }
 }
 
-/// One run under way. Dropping it kills it, and the guard then kills its command.
+/// A running `lock run`. Dropping it kills the process, and its guard process then kills the command.
 #[derive(Debug)]
 pub(super) struct LockRunProcess {
     child: Child,
@@ -111,7 +111,7 @@ impl LockRunProcess {
         }
     }
 
-    /// The next line on standard error that contains this.
+    /// The next line on standard error that contains `with`.
     pub(super) async fn stderr_line(&mut self, with: &str) -> Result<String> {
         while let Some(line) = next_line(&mut self.errors).await? {
             if line.contains(with) {
@@ -121,7 +121,7 @@ impl LockRunProcess {
         bail!("standard error ended without {with:?}")
     }
 
-    /// Its exit code, once it has ended.
+    /// Waits for it to exit, and returns its exit code.
     pub(super) async fn exit_code(&mut self) -> Result<i32> {
         let status = timeout(TIMEOUT, self.child.wait()).await.context("it does not end")??;
         status.code().with_context(|| format!("it has no exit code: {status}"))
@@ -140,14 +140,14 @@ async fn next_line<R: AsyncRead + Unpin>(lines: &mut Lines<BufReader<R>>) -> Res
     Ok(timeout(TIMEOUT, lines.next_line()).await.context("no further line")??)
 }
 
-/// One node and the program that asks it.
+/// Starts one node, and returns it with a CLI that uses it.
 pub(super) async fn one_node() -> Result<(Cluster, LockRunCli)> {
     let cluster = Cluster::start_with(1, &NodeOptions::default()).await?;
     let program = LockRunCli::with_endpoints(&cluster.endpoints())?;
     Ok((cluster, program))
 }
 
-/// What a finished run printed.
+/// Standard output and standard error of a finished run.
 pub(super) fn texts(output: &Output) -> (String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr))

@@ -1,4 +1,4 @@
-//! A TCP proxy that can be cut like a network: nothing passes any more, and no connection is closed.
+//! A TCP proxy that can simulate a partition: it stops forwarding, but closes no connection.
 
 use std::net::SocketAddr;
 
@@ -18,14 +18,14 @@ pub(super) struct BlackholeProxy {
 }
 
 impl BlackholeProxy {
-    /// Passes everything on to `target` until it is cut.
+    /// Forwards to `target` until it is cut.
     pub(super) async fn start(target: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen for the proxy")?;
         let address = listener.local_addr()?;
         let cut = watch::Sender::new(false);
         let state = cut.subscribe();
         let accepting = tokio::spawn(async move {
-            // Dropped with this task, and with them their connections.
+            // Dropped with this task, which closes the connections.
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
                 connections.spawn(connection(client, target, state.clone()));
@@ -39,7 +39,7 @@ impl BlackholeProxy {
         format!("http://{}", self.address)
     }
 
-    /// From here on nothing passes. Connections stay open, and further ones are accepted and lead nowhere.
+    /// Stops forwarding. Connections stay open, and new ones are accepted but carry no data.
     pub(super) fn cut(&self) {
         self.cut.send_replace(true);
     }
@@ -57,13 +57,13 @@ async fn connection(client: TcpStream, target: SocketAddr, cut: watch::Receiver<
     tokio::join!(pass(from_client, to_server, cut.clone()), pass(from_server, to_client, cut));
 }
 
-/// Passes bytes on in one direction until one side closes. When the network is cut, never ends.
+/// Copies bytes in one direction until one side closes. After a cut it never returns.
 async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut cut: watch::Receiver<bool>) {
     let mut bytes = vec![0; 16 << 10];
     loop {
         let read = tokio::select! {
             biased;
-            // The guard of the state must not outlive the look: this task moves between threads.
+            // Drop the borrow at once: it is not `Send`, and this task moves between threads.
             () = async { drop(cut.wait_for(|cut| *cut).await) } => None,
             read = from.read(&mut bytes) => Some(read),
         };
@@ -77,6 +77,6 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut cut: watch::R
             }
         }
     }
-    // The other side has gone away; it may have done so before this.
+    // The other side may have closed already.
     let _ = to.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! Waiting: in order, and with a view of who is in the way.
+//! Waiters are granted in order, and print their position and the holder.
 
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
@@ -54,7 +54,7 @@ async fn a_waiter_that_is_stopped_leaves_the_queue_and_does_not_get_the_lock() -
     holder.signal(Signal::TERM)?;
     ensure!(next.line().await? == "ran");
     ensure!(next.exit_code().await? == 0);
-    // Awake again, it finds out that the queue has forgotten it.
+    // Once resumed, it finds that its claim has left the queue.
     stopped.signal(Signal::CONT)?;
     let code = stopped.exit_code().await?;
     ensure!(code == 122 || code == 120, "{code}");

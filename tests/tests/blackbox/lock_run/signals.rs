@@ -1,4 +1,4 @@
-//! Signals go through to the command.
+//! Signals are forwarded to the command.
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -16,11 +16,11 @@ const RELAYED: [(&str, Signal); 7] = [
     ("TERM", Signal::TERM),
 ];
 
-/// Says which signals it gets; TERM ends it.
+/// Prints each signal that it receives, and exits on TERM.
 const LISTENER: &str = "for name in HUP INT QUIT USR1 USR2 WINCH; do trap \"echo got $name\" $name; done; \
     trap 'echo got TERM; exit 42' TERM; echo up; while :; do sleep 0.05 & wait $!; done";
 
-/// Whether this test, and so everything that it starts, ignores a signal. A shell cannot trap such a one either.
+/// Whether this process, and so each of its children, ignores a signal. A shell cannot trap such a signal.
 fn is_ignored_here(signal: Signal) -> Result<bool> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).context("no mask")?;
@@ -34,7 +34,7 @@ async fn each_signal_reaches_the_command_which_decides_the_exit_code() -> Result
     ensure!(run.line().await? == "up");
     for (name, signal) in RELAYED {
         if is_ignored_here(signal)? {
-            // Whoever runs these tests in the background of a shell: only these three can be like that.
+            // The tests may run as a background job, which can ignore only these three.
             ensure!(["HUP", "INT", "QUIT"].contains(&name), "{name} is ignored");
             continue;
         }
@@ -49,7 +49,7 @@ async fn each_signal_reaches_the_command_which_decides_the_exit_code() -> Result
 #[tokio::test]
 async fn a_signal_also_reaches_the_children_of_the_command() -> Result<()> {
     let (_cluster, program) = one_node().await?;
-    // The outer one listens before the inner one says that it is up.
+    // The outer shell sets its trap before the inner one prints that it is up.
     let script = "trap 'wait; echo outer; exit 5' USR1; \
                   sh -c 'trap \"echo inner; exit\" USR1; echo up; while :; do sleep 0.05 & wait $!; done' & wait";
     let mut run = program.start(["tree", "--", "sh", "-c", script])?;

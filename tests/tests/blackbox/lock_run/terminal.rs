@@ -1,6 +1,6 @@
-//! The terminal: the command may read from it, Ctrl-Z stops the job, and it comes back to whoever had it before.
+//! The terminal: the command may read from it, Ctrl-Z stops the job, and the previous foreground process gets it back.
 //!
-//! `script` gives the session a terminal; what it reads from its input it types there.
+//! `script` provides the terminal, and types its own standard input into it.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -13,18 +13,18 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::lock_run::program::{LockRunCli, one_node};
 
-/// Bound on what must appear on the terminal.
+/// Timeout for expected output on the terminal.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Ctrl-C and Ctrl-Z as they are typed.
 const CTRL_C: &str = "\u{3}";
 const CTRL_Z: &str = "\u{1a}";
 
-/// A shell with jobs on a terminal.
+/// A shell with job control on a terminal.
 struct TerminalSession {
     child: Child,
     keyboard: ChildStdin,
     screen: ChildStdout,
-    /// What has appeared and was not waited for yet.
+    /// Output that no wait has consumed yet.
     unread: String,
     _scratch: Scratch,
 }
@@ -35,7 +35,7 @@ impl TerminalSession {
         let scratch = Scratch::new()?;
         let file = scratch.path().join("session.sh");
         std::fs::write(&file, format!("set -m\n{script}\n"))?;
-        // Whoever runs the tests in the background may have them ignore these signals, and what they start with them.
+        // If the tests run as a background job, they and their children may ignore these signals.
         let mut command = Command::new("env");
         command
             .args(["--default-signal=INT,QUIT", "script", "--quiet", "--return", "--command", &shell(&file)?])
@@ -54,7 +54,7 @@ impl TerminalSession {
         Ok(self.keyboard.flush().await?)
     }
 
-    /// Waits until this appears after what was waited for before.
+    /// Waits until `text` appears in the unconsumed output, and consumes up to its end.
     async fn wait_for_text(&mut self, text: &str) -> Result<()> {
         let seen = tokio::time::timeout(TIMEOUT, async {
             loop {
@@ -104,7 +104,7 @@ async fn the_command_reads_from_the_terminal_and_gives_it_back() -> Result<()> {
 #[tokio::test]
 async fn a_shell_without_job_control_gets_the_terminal_back() -> Result<()> {
     let (_cluster, program) = one_node().await?;
-    // Without jobs nobody but the program itself can put this shell in the foreground again.
+    // Without job control, only `lock run` itself can put this shell back in the foreground.
     let script = r#"
         set +m
         sh -c '$RUN tty -- sh -c "echo up; read line; echo command has \$line"; echo "ended $?"; read line; echo "shell has $line"'"#;
@@ -135,8 +135,8 @@ async fn in_a_pipeline_the_command_gets_the_terminal_only_when_it_reads_from_it(
 #[tokio::test]
 async fn ctrl_c_ends_the_command_whichever_process_is_in_the_foreground() -> Result<()> {
     let (_cluster, program) = one_node().await?;
-    // With output that goes elsewhere the terminal stays with the program, which then passes the signal on. `exec`, because
-    // some shells lose a signal that comes while they start a program.
+    // With redirected output, `lock run` stays in the foreground and forwards the signal. `exec`, because some shells
+    // lose a signal that arrives while they start a program.
     let script = r#"
         $RUN tty -- sh -c 'echo up; exec sleep 1000'
         echo "ended $?"

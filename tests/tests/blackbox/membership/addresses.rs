@@ -12,7 +12,7 @@ use holdfast_tests::harness::{Cluster, Node, NodeOptions, Polled, Scratch, Shell
 
 use crate::membership::admin::{MembershipAdmin, address_request};
 
-/// Bound on a node's start.
+/// Timeout for a node to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The exit code for a node that is not a member.
 const NOT_FOUND: i32 = 3;
@@ -48,7 +48,7 @@ async fn move_members(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Restarts nodes on 127.0.0.`host`, and runs the command that they ask for.
+/// Restarts nodes on 127.0.0.`host`, and runs the command that their logs recommend.
 async fn move_to(cluster: &mut Cluster, moved: &[usize], host: u8) -> Result<()> {
     for index in moved {
         let node = cluster.node_mut(*index);

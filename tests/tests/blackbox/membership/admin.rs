@@ -1,4 +1,4 @@
-//! Membership steps over plain HTTP, each given again until the cluster is as it should be.
+//! Membership changes over plain HTTP, each retried until the cluster has the desired state.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use holdfast_tests::harness::openapi::{BufferedResponse, send};
 use holdfast_tests::harness::{Cluster, Polled, poll};
 use reqwest::RequestBuilder;
 
-/// Bound on a look at one node, which may be paused.
+/// Timeout of a status request to one node, which may be paused.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bound on one step, kills and restarts included.
+/// Timeout of one change, kills and restarts included.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a node is to be.
+/// The desired role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TargetRole {
     Learner,
@@ -26,7 +26,7 @@ pub(super) enum TargetRole {
     Removed,
 }
 
-/// Somebody who changes the membership, through whichever node leads.
+/// A client that changes the membership through the current leader.
 #[derive(Clone, Debug)]
 pub(super) struct MembershipAdmin {
     http: reqwest::Client,
@@ -46,12 +46,12 @@ impl MembershipAdmin {
         serde_json::from_slice(&response.body).with_context(|| format!("{url} returned {}", response.text()))
     }
 
-    /// The leader's index and view: that of the highest term, if several say that they lead.
+    /// The leader's index and view. If several nodes claim to lead, the highest term wins.
     pub(super) async fn leader(&self) -> Result<(usize, ClusterView)> {
         let mut leader: Option<(usize, ClusterView)> = None;
         let views = join_all((0..self.endpoints.len()).map(|index| self.view(index))).await;
         for (index, view) in views.into_iter().enumerate() {
-            // A node that is down does not answer; the others may still have a leader.
+            // A node that is down does not respond; the others may still have a leader.
             let Ok(view) = view else { continue };
             let leads = view.leader == Some(view.node_id) && view.phase == Phase::Serving;
             if leads && leader.as_ref().is_none_or(|(_, other)| other.term < view.term) {
@@ -71,9 +71,9 @@ impl MembershipAdmin {
         Ok(send(request(&self.http, &url)).await?)
     }
 
-    /// Makes the node with this index what it is to be, whatever gets lost on the way.
+    /// Gives the node with this index the role `goal`, retrying lost requests.
     pub(super) async fn make(&self, index: usize, goal: TargetRole) -> Result<()> {
-        // Its id is read once: a node that is wiped meanwhile is another one.
+        // Read its id only once: a node that is wiped meanwhile has another id.
         let own = poll("the node to report its id", STEP_TIMEOUT, async || match self.view(index).await {
             Ok(view) => Polled::Ready(view),
             Err(error) => Polled::NotYet(format!("{error:#}")),
@@ -81,7 +81,7 @@ impl MembershipAdmin {
         self.converge(&own.await?, goal).await
     }
 
-    /// The same of a node that may be gone, as it presented itself.
+    /// Like [`Self::make`] for a node that may be down, given the view that it reported earlier.
     pub(super) async fn converge(&self, own: &ClusterView, goal: TargetRole) -> Result<()> {
         let what = format!("{} to be {goal:?}", own.name);
         poll(&what, STEP_TIMEOUT, async || match self.step(own, goal).await {
@@ -92,7 +92,7 @@ impl MembershipAdmin {
         .await
     }
 
-    /// One look, and one request if something is to be done. Whether nothing is.
+    /// Reads the membership and sends at most one change. Returns whether the goal was already reached.
     async fn step(&self, own: &ClusterView, goal: TargetRole) -> Result<bool> {
         let (leader, view) = self.leader().await?;
         ensure!(view.joint.is_none(), "a change is half done");
@@ -123,7 +123,7 @@ impl MembershipAdmin {
                 bail!("it is a {role:?} for good")
             }
         };
-        // 409 and 412: another look tells what is to be done. 503 and 504: it may have happened.
+        // After 409 and 412 the next read decides what to do. After 503 and 504 the change may have been applied.
         if response.status.is_success() { Ok(false) } else { Err(anyhow!("returned {}", response.text())) }
     }
 
@@ -145,14 +145,14 @@ impl MembershipAdmin {
         Ok(())
     }
 
-    /// Hands the leadership over, to the best voter when none is named.
+    /// Transfers leadership to `to`, or to the best voter if that is `None`.
     pub(super) async fn transfer(&self, to: Option<NodeId>) -> Result<BufferedResponse> {
         let (leader, _) = self.leader().await?;
         let request = TransferRequest { to };
         self.send_to(leader, |http, url| http.post(format!("{url}/transfer-leader")).json(&request)).await
     }
 
-    /// Hands the leadership to the node with this index.
+    /// Transfers leadership to the node with this index.
     pub(super) async fn make_lead(&self, index: usize) -> Result<()> {
         let id = self.view(index).await?.node_id;
         poll("the node to lead", STEP_TIMEOUT, async || match self.transfer(Some(id)).await {
@@ -163,7 +163,7 @@ impl MembershipAdmin {
         .await
     }
 
-    /// Waits until the leader sees that many voters, and all of them well.
+    /// Waits until the leader reports this many voters, no joint configuration, and all members healthy.
     pub(super) async fn wait_settled(&self, voters: usize) -> Result<ClusterView> {
         let well = |member: &MemberView| member.health == Some(holdfast_api::cluster::Health::Ok);
         poll("all members to be well", STEP_TIMEOUT, async || match self.leader().await {
@@ -193,7 +193,7 @@ pub(super) fn address_request(own: &ClusterView, expected: Option<String>) -> Se
     }
 }
 
-/// The request that adds a node as it presents itself.
+/// The request that adds a node with the identity and addresses that it reports.
 pub(super) fn join_request(own: &ClusterView, goal: TargetRole, expected: String) -> AddMemberRequest {
     let node = &own.this_node;
     AddMemberRequest {

@@ -1,4 +1,4 @@
-//! A leader that dies between the two entries of a change of the voters.
+//! A leader dies between the two entries of a joint-consensus membership change.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use serde_json::json;
 
 use crate::membership::admin::{MembershipAdmin, TargetRole};
 
-/// Bound on the end of a process that kills itself.
+/// Timeout for the exit of a process that kills itself.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
-/// Bound on an election and one entry.
+/// Timeout for an election and one commit.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,7 +43,7 @@ async fn die_halfway(cluster: &mut Cluster) -> Result<()> {
     ensure!(response.is_err(), "the leader lived on: {response:?}");
     cluster.node_mut(victim).wait_exit(END_TIMEOUT).await?;
 
-    // Nobody asks again, and the dead one does not come back.
+    // No client retries the change, and the old leader stays down.
     let finished = poll("the change to be finished", FINISH_TIMEOUT, async || match admin.leader().await {
         Ok((_, view)) if view.joint.is_none() => Polled::Ready(view),
         other => Polled::NotYet(format!("{other:?}")),

@@ -1,5 +1,5 @@
-//! A voter comes back on an older copy of its disk, as after a snapshot of its volume was restored: under its old id, and without
-//! what it has promised since.
+//! Log regression: a voter restarts on an older copy of its disk, as after the restore of a volume snapshot. It has its
+//! old id, but lacks entries that it has acknowledged since.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,9 +12,9 @@ use holdfast_tests::harness::{Cluster, Node, Scratch};
 use crate::membership::admin::{MembershipAdmin, TargetRole};
 use crate::membership::scaling::wait_responding;
 
-/// Bound on what takes a second; far above that on a loaded machine.
+/// Timeout for an exit that takes a second, generous enough for a loaded machine.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
-/// The exit code by which whoever replaces nodes knows that this disk is of no more use.
+/// The exit code that signals to an operator that the node must be replaced.
 const DATA_DAMAGED: i32 = 14;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +37,7 @@ async fn revert_one(cluster: &mut Cluster) -> Result<()> {
     node.start()?;
     cluster.wait_serving().await?;
 
-    // Without the third one, what is acknowledged was acknowledged by the other two.
+    // With the third node down, a commit needs the acknowledgements of both others.
     cluster.node_mut(third).kill()?;
     write(cluster, leader, "promised").await?;
     cluster.node_mut(third).start()?;
@@ -47,12 +47,12 @@ async fn revert_one(cluster: &mut Cluster) -> Result<()> {
     node.kill()?;
     node.wipe()?;
     copy(&older, node.data_dir())?;
-    // Entries wait for the node beside the heartbeats.
+    // The leader then has entries for the node as well as heartbeats.
     write(cluster, leader, "meanwhile").await?;
     exits_as_damaged(cluster.node_mut(reverted), "node stopped on a fatal error").await?;
     write(cluster, leader, "after").await?;
 
-    // The only one who could tell it has forgotten.
+    // A restart makes the leader forget the node's match index, so the node itself must remember the regression.
     cluster.node_mut(leader).restart()?;
     exits_as_damaged(cluster.node_mut(reverted), "cannot start with data directory").await?;
 
@@ -71,7 +71,7 @@ async fn revert_one(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Starts a node, which must end by itself, and say what is wrong and what to do.
+/// Starts a node, which must exit by itself and log the cause and the remedy.
 async fn exits_as_damaged(node: &mut Node, when: &str) -> Result<()> {
     node.start()?;
     let ended = node.wait_exit(END_TIMEOUT).await?;

@@ -1,4 +1,4 @@
-//! The memberships that a cluster goes through, as its nodes tell them: each change is one voter, and ends before the next one.
+//! Monitors the memberships that the nodes report: each change affects one voter, and completes before the next starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,13 +10,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::membership::admin::MembershipAdmin;
 
-/// Between two looks at a node.
+/// Pause between two reads of a node's view.
 const PERIOD: Duration = Duration::from_millis(40);
 
-/// The sets of voters of a membership: one, or two while a change is under way.
+/// The voter sets of a membership: one, or two in a joint configuration.
 type VoterSets = Vec<BTreeSet<NodeId>>;
 
-/// Looks at all nodes until it is finished. One that is down keeps nobody from looking at the others.
+/// Polls all nodes until it is finished. A node that is down does not delay the polling of the others.
 #[derive(Debug)]
 pub(super) struct MembershipMonitor {
     polling: JoinSet<BTreeMap<u64, VoterSets>>,
@@ -31,7 +31,7 @@ impl MembershipMonitor {
             polling.spawn(async move {
                 let mut seen = BTreeMap::new();
                 while stopped.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
-                    // A node that is down tells nothing.
+                    // Skip a node that is down.
                     if let Ok(view) = admin.view(index).await {
                         seen.extend(voter_sets(&view));
                     }
@@ -42,7 +42,7 @@ impl MembershipMonitor {
         Self { polling, stop }
     }
 
-    /// Judges what was seen. How many memberships that were.
+    /// Stops polling and checks the observed memberships. Returns their number.
     pub(super) async fn finish(mut self) -> Result<usize> {
         self.stop.cancel();
         let mut seen = BTreeMap::new();
@@ -54,7 +54,7 @@ impl MembershipMonitor {
     }
 }
 
-/// The membership that a node tells, by the index of its entry.
+/// The membership in a node's view, with the log index of its entry.
 fn voter_sets(view: &ClusterView) -> Option<(u64, VoterSets)> {
     let index = view.membership_log_id.as_ref()?.rsplit('-').next()?.parse().ok()?;
     let voters = view.members.iter().filter(|member| member.role == MemberRole::Voter);
@@ -73,7 +73,8 @@ fn check_changes(seen: &BTreeMap<u64, VoterSets>) -> Result<()> {
     }
     for (before, after) in seen.values().zip(seen.values().skip(1)) {
         let (Some(after_first), Some(left)) = (after.first(), before.last()) else { continue };
-        // What another leader overwrote left the set from before it. A look may miss the two entries of one change.
+        // If a new leader overwrote a change, its old set applies again. Polling may also miss both entries of one
+        // change.
         let follows = before.contains(after_first) || differ(left, after_first) <= 1;
         ensure!(follows, "{after:?} follows {before:?}: two changes at once");
     }

@@ -1,4 +1,4 @@
-//! Nodes that come back at other addresses, as pods do, while their names still lead to the old ones.
+//! Nodes restart at new addresses, as pods do, while their names still resolve to the old ones.
 
 use std::net::Ipv4Addr;
 
@@ -7,7 +7,7 @@ use holdfast_tests::harness::{Cluster, NodeOptions};
 
 use crate::membership::admin::MembershipAdmin;
 
-/// The name of every node. It leads to 127.0.0.1, wherever they are.
+/// The advertised host of every node. It resolves to 127.0.0.1 wherever they listen.
 const NAME: &str = "localhost";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -21,13 +21,13 @@ async fn nodes_with_stale_dns_names_find_each_other_follow_and_lead() -> Result<
 async fn move_followers(cluster: &mut Cluster) -> Result<()> {
     let stays = cluster.wait_leader().await?;
     let [first, second] = [(stays + 1) % 3, (stays + 2) % 3];
-    // All of 127.0.0.0/8 is this machine.
+    // All of 127.0.0.0/8 is loopback.
     for (moved, host) in [(first, 2), (second, 3)] {
         let node = cluster.node_mut(moved);
         node.kill()?;
         node.move_to(Ipv4Addr::new(127, 0, 0, host).into());
         node.start()?;
-        // It serves once it hears its leader, which has to find it for that.
+        // It serves once the leader has found its new address and reached it.
         cluster.wait_serving().await?;
     }
 

@@ -1,4 +1,4 @@
-//! A member that only watches: it serves reads and streams, and has no vote whoever else is gone.
+//! An observer serves reads and streams, and never votes, however many voters are down.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +11,11 @@ use reqwest::StatusCode;
 
 use crate::membership::admin::{MembershipAdmin, TargetRole, join_request};
 
-/// The observer's index; the nodes before it vote.
+/// The observer's index; the nodes before it are voters.
 const OBSERVER: usize = 3;
-/// Bound on the way of a change to the observer.
+/// Timeout for a change to reach the observer.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
-/// For how long nobody must lead: several times what an election takes.
+/// How long there must be no leader: several election timeouts.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,7 +50,7 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
     ensure!(table.lines().any(|line| line.contains(" observer ") && line.contains(" ok ")), "{table}");
     has_no_way_to_vote(&admin).await?;
 
-    // It shows what the others write, in its own state and in a stream.
+    // Writes through the voters appear in its local state and in its streams.
     let voters = Client::new(&cluster.endpoints()[..OBSERVER])?;
     let here = Client::new([&cluster.endpoints()[OBSERVER]])?;
     let url = format!("{}/v1/namespaces/default/watch?prefix=seen", cluster.endpoints()[OBSERVER]);
@@ -67,11 +67,11 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
     );
     ensure!(stream.next_non_progress(DELIVERY_TIMEOUT).await?.data.contains("early"));
 
-    // One voter is left, and the observer does not make a majority with it.
+    // Leave one voter. The observer must not form a quorum with it.
     let leader = cluster.wait_leader().await?;
     let survivor = (leader + 1) % OBSERVER;
     let term = admin.view(survivor).await?.term;
-    // The leader last: the others could elect another one meanwhile.
+    // Kill the leader last, or the other two could elect a new one in between.
     let gone = [(leader + 2) % OBSERVER, leader];
     for index in gone {
         cluster.node_mut(index).kill()?;
@@ -102,7 +102,7 @@ async fn observe(cluster: &mut Cluster) -> Result<()> {
     admin.make(OBSERVER, TargetRole::Removed).await
 }
 
-/// Every way to a vote or to the leadership is refused, with the reason.
+/// Checks that every request to make the observer a voter or the leader is rejected with the reason.
 async fn has_no_way_to_vote(admin: &MembershipAdmin) -> Result<()> {
     let (leader, view) = admin.leader().await?;
     let own = admin.view(OBSERVER).await?;

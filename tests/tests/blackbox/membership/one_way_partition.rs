@@ -1,4 +1,4 @@
-//! One direction of a node's connections is cut: whoever hears nobody must not disturb those who hear each other.
+//! A node's inbound peer connections are cut. It must not disrupt the nodes that still reach each other.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -9,9 +9,9 @@ use holdfast_tests::harness::{Cluster, NodeOptions, Relay};
 
 use crate::membership::admin::MembershipAdmin;
 
-/// Where the nodes reach each other. All of 127.0.0.0/8 is this machine.
+/// The address at which the nodes reach each other. All of 127.0.0.0/8 is loopback.
 const HOST: &str = "127.0.0.2";
-/// How long a cut lasts: several times what an election takes.
+/// The length of a partition: several election timeouts.
 const CUT: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -22,7 +22,7 @@ async fn a_node_without_inbound_connections_causes_no_election() -> Result<()> {
     result.map_err(|error| cluster.explain(error))
 }
 
-/// The way to one port of a node, through the address that others know.
+/// Starts a relay from the advertised host to one port of a node.
 async fn relay_to(address: SocketAddr) -> Result<Relay> {
     Relay::start(SocketAddr::new(HOST.parse()?, address.port()), address).await
 }
@@ -53,7 +53,7 @@ async fn cut_each(cluster: &Cluster) -> Result<()> {
         }
         to_peers[cut] = Some(relay_to(addresses[cut].peer).await?);
         cluster.wait_serving().await?;
-        // One election may be the machine's; a node that stands for them all the time makes many.
+        // A busy machine may cause one election; a node that keeps campaigning causes many.
         let (_, after) = admin.leader().await?;
         ensure!(after.term <= before.term + 1, "n{cut} was cut off and came back: {after:?}");
     }

@@ -1,4 +1,4 @@
-//! A write every 50 ms through one node after the other, and what the gaps between the acknowledged ones say.
+//! Writes every 50 ms through the nodes in turn, and checks the gaps between the acknowledgements.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-/// Between two writes.
+/// The interval between two writes.
 const PERIOD: Duration = Duration::from_millis(50);
-/// The longest gap while a majority of the voters runs.
+/// The longest allowed gap while a quorum of the voters runs.
 const GAP_MAX: Duration = Duration::from_millis(2_500);
-/// A gap that somebody would notice. An election without a killed leader takes as long; two busy cores alone do not.
+/// A gap that users would notice. An election without a killed leader takes this long; two busy cores alone do not.
 const NOTICEABLE: Duration = Duration::from_secs(1);
 
 /// Writes until it is finished.
@@ -25,7 +25,7 @@ pub(super) struct WriteProbe {
 }
 
 impl WriteProbe {
-    /// Begins to write. A node that serves nobody answers at once, and costs one turn.
+    /// Starts writing. A node that does not serve responds at once, and costs one interval.
     pub(super) fn start(http: &reqwest::Client, endpoints: &[String]) -> Result<Self> {
         let (acknowledged, stop) = (Arc::<Mutex<Vec<Instant>>>::default(), CancellationToken::new());
         let count = u32::try_from(endpoints.len())?;
@@ -48,7 +48,7 @@ impl WriteProbe {
         Ok(Self { acknowledged, writers, stop })
     }
 
-    /// Ends all writers, each after its last answer. When writes were acknowledged, in order.
+    /// Stops all writers after their current requests. Returns the times of the acknowledgements, in order.
     pub(super) async fn finish(mut self) -> Result<Vec<Instant>> {
         self.stop.cancel();
         while let Some(ended) = self.writers.join_next().await {
@@ -61,7 +61,7 @@ impl WriteProbe {
     }
 }
 
-/// What was done to the cluster meanwhile.
+/// One step of the scenario that ran during the probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ScenarioStep {
     pub(super) name: String,
@@ -69,12 +69,12 @@ pub(super) struct ScenarioStep {
     pub(super) until: Instant,
     /// Whether a node was killed in it.
     pub(super) has_kill: bool,
-    /// The time within it without a majority that runs: nobody can write then.
+    /// The interval in which no quorum was running, so that no write could succeed.
     pub(super) quorum_loss: Option<(Instant, Instant)>,
 }
 
-/// Judges the gaps between acknowledged writes: none is too long, and none that anybody notices begins in a step without a
-/// kill, unless it lasts into one with a kill. The longest one.
+/// Checks the gaps between acknowledged writes, and returns the longest. None may exceed [`GAP_MAX`]. A noticeable gap
+/// may start in a step without a kill only if it lasts into a step with one.
 pub(super) fn check_gaps(acknowledged: &[Instant], steps: &[ScenarioStep]) -> Result<Duration> {
     let mut longest = Duration::ZERO;
     for pair in acknowledged.windows(2) {

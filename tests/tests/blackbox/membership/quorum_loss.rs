@@ -1,4 +1,4 @@
-//! A leader whose followers do not answer: it refuses at once what it cannot do, and goes on by itself.
+//! A leader whose followers do not respond rejects requests at once, and recovers by itself when they return.
 
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,9 @@ use reqwest::{RequestBuilder, StatusCode};
 
 use crate::membership::admin::MembershipAdmin;
 
-/// Bound on the time until the leader says that it is alone, and until it is not any more.
+/// Timeout for the leader to notice the loss of its quorum, and to recover.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(20);
-/// What "at once" may take on a busy machine; a request that waits for a leader takes five times as long.
+/// The limit for an immediate error on a busy machine. A request that waits for a leader takes five times as long.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -22,7 +22,7 @@ async fn a_leader_without_a_quorum_fails_fast_and_recovers() -> Result<()> {
     result.map_err(|error| cluster.explain(error))
 }
 
-/// The answer to a request, and how long it took.
+/// Sends a request, and returns the response with its latency.
 async fn timed(request: RequestBuilder) -> Result<(BufferedResponse, Duration)> {
     let sent = Instant::now();
     Ok((send(request).await?, sent.elapsed()))

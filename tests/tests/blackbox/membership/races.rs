@@ -1,4 +1,5 @@
-//! Steps that meet: two changes at once, a learner that lags, and a successor that dies while it takes over.
+//! Races: two concurrent changes, the promotion of a lagging learner, and a transfer target that dies during the
+//! transfer.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -18,12 +19,13 @@ use crate::membership::probe::{ScenarioStep, WriteProbe, check_gaps};
 
 /// Pairs of changes.
 const PAIRS: u64 = 5;
-/// More than a learner may lack.
+/// More entries than a learner may lag at its promotion.
 const ENTRIES: u32 = 1_100;
 const WRITERS: u32 = 10;
-/// Successors that are killed.
+/// Transfer targets to kill.
 const SUCCESSORS: usize = 3;
-/// When, after the leader is asked to hand over: it hears its successor first, which takes over soon after that.
+/// The delay from the transfer request to the kill. The leader first hears from the target, which takes over soon
+/// after.
 const KILL_AFTER_MS: RangeInclusive<u64> = 20..=80;
 const SEED: u64 = 20_260_302;
 
@@ -58,12 +60,12 @@ async fn race(cluster: &mut Cluster) -> Result<()> {
     admin.make(2, TargetRole::Voter).await
 }
 
-/// Two nodes are asked for two changes of the same membership.
+/// Sends two changes of the same membership to two nodes at once.
 async fn two_at_once(admin: &MembershipAdmin, pair: u64) -> Result<()> {
     let (_, view) = admin.leader().await?;
     let expected = view.membership_log_id.clone().context("there is a membership")?;
     let members = view.members.len();
-    // Nobody lives there: a learner need not answer to be added.
+    // No node listens there: a learner need not respond to be added.
     let absent = |number: u64| {
         let mut own = view.clone();
         own.this_node.id = NodeId(0xa000 + 2 * pair + number);
@@ -131,11 +133,12 @@ async fn kill_successors(cluster: &mut Cluster) -> Result<()> {
             cluster.node_mut(successor).kill()
         });
         killed?;
-        // It took over and died then, or another one did, or nobody knows: what counts is that somebody leads.
+        // The target may have taken over before it died, another node may have, or the outcome is unknown. There must
+        // be a leader in each case.
         let (transferred, led) = (transferred?, cluster.wait_leader().await?);
         ensure!(led != successor, "the dead one leads: {}", transferred.text());
         cluster.node_mut(successor).start()?;
-        // If the transfer was refused, the leader has not noticed the restart and still reports the node as healthy.
+        // If the transfer was rejected, the leader has not noticed the restart and still reports the node as healthy.
         cluster.wait_node_serving(successor).await?;
         admin.wait_settled(3).await?;
         let name = format!("n{successor} killed {after:?} after it was asked to lead");

@@ -1,4 +1,4 @@
-//! A node that was removed is told so, however it missed it, and is no trouble to the others.
+//! A removed node learns of its removal even if it was down, and does not disrupt the others.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::membership::admin::{MembershipAdmin, TargetRole};
 use crate::membership::scaling::wait_removed;
 
-/// Bound on the end of a stream.
+/// Timeout for a stream to end.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -30,14 +30,14 @@ async fn remove_while_down(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(gone).kill()?;
     admin.converge(&own, TargetRole::Removed).await?;
 
-    // It learns it again whenever it is started.
+    // It learns of the removal again at every start.
     for _ in 0..2 {
         cluster.node_mut(gone).restart()?;
         let view = wait_removed(&admin, gone).await?;
         ensure!(view.node_id == own.node_id, "{view:?}");
     }
     rejects_everything(cluster, &admin, gone).await?;
-    // One election may be the machine's; a node that stands for them all the time makes many.
+    // A busy machine may cause one election; a node that keeps campaigning causes many.
     let (_, after) = admin.leader().await?;
     ensure!(after.term <= before.term + 1, "from term {} to {}", before.term, after.term);
     ensure!(after.removed == [own.node_id], "{after:?}");
@@ -91,7 +91,7 @@ async fn end_streams(cluster: &Cluster) -> Result<()> {
     ensure!(last.kind == "error" && last.data.contains("shutting-down"), "{last:?}");
     ensure!(last.data.contains("resume"), "{last:?}");
     ensure!(wait_removed(&admin, 1).await?.phase == Phase::Removed);
-    // The one that is left is a cluster by itself, and stays one.
+    // The remaining node is a cluster by itself, and still leads.
     ensure!(admin.leader().await?.0 == 0);
     Ok(())
 }

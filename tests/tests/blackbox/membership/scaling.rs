@@ -1,4 +1,5 @@
-//! From one voter to five and back to one, with a wiped node replaced in between: under load, and with a kill in each change.
+//! Scales from one voter to five and back to one, and replaces a wiped node in between. All under load, with a kill
+//! during each change of the voters.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -20,20 +21,20 @@ use crate::membership::probe::{ScenarioStep, WriteProbe, check_gaps};
 
 const SEED_DEFAULT: u64 = 20_260_301;
 const NODES: usize = 5;
-/// When a node is killed after its step began, at most: most steps take less than a second.
+/// The maximum delay from the start of a step to its kill. Most steps take less than a second.
 const KILL_AFTER_MS_MAX: u64 = 400;
-/// How long it stays down before it is started again, at most.
+/// The maximum time until a killed node is restarted.
 const DOWN_MS_MAX: u64 = 300;
-/// Bound on the start of a process.
+/// Timeout for a process to start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bound on the time until a removed node knows it.
+/// Timeout for a removed node to learn of its removal.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
-/// What the history must have, without what no node served.
+/// The minimum number of informative operations in the history.
 const OPERATIONS_MIN: usize = 300;
-/// Bound on the time until the clients have done as many.
+/// Timeout for the clients to reach that number.
 const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Few enough for five debug builds on two cores.
+/// A workload light enough for five debug builds on two cores.
 fn load(seed: u64) -> WorkloadOptions {
     WorkloadOptions {
         seed,
@@ -45,7 +46,7 @@ fn load(seed: u64) -> WorkloadOptions {
     }
 }
 
-/// A cluster in the course of its life.
+/// The cluster and the steps taken so far.
 struct ScalingScenario {
     cluster: Cluster,
     admin: MembershipAdmin,
@@ -57,7 +58,7 @@ struct ScalingScenario {
 }
 
 impl ScalingScenario {
-    /// Makes a node what it is to be, and kills nobody.
+    /// Gives a node the role `goal`, without a kill.
     async fn undisturbed(&mut self, index: usize, goal: TargetRole) -> Result<()> {
         let from = Instant::now();
         self.admin.make(index, goal).await?;
@@ -65,7 +66,7 @@ impl ScalingScenario {
         Ok(())
     }
 
-    /// Makes a node what it is to be, while one of those concerned is killed and started again.
+    /// Gives a node the role `goal` while it or one of the voters is killed and restarted.
     async fn with_a_kill(&mut self, index: usize, goal: TargetRole) -> Result<()> {
         let mut concerned = self.voters.clone();
         concerned.extend((!concerned.contains(&index)).then_some(index));
@@ -83,7 +84,7 @@ impl ScalingScenario {
             TargetRole::Removed => self.voters.retain(|voter| *voter != index),
             TargetRole::Learner | TargetRole::Observer => {}
         }
-        // Until the change is done, it takes a majority of those before it and of those after it.
+        // Until the change completes, it needs a quorum of both the old and the new voters.
         let stops = needs(&before, victim) || needs(&self.voters, victim);
         let quorum_loss = killed.map(|outage| stops.then_some(outage))?;
         self.kills += 1;
@@ -104,7 +105,7 @@ impl ScalingScenario {
         Ok(())
     }
 
-    /// Removes the last node, which leads, until so many are left.
+    /// Makes the last voter the leader and removes it, until `to` voters are left.
     async fn shrink(&mut self, to: usize) -> Result<()> {
         while to < self.voters.len() {
             let last = *self.voters.iter().max().context("there are voters")?;
@@ -116,7 +117,7 @@ impl ScalingScenario {
         Ok(())
     }
 
-    /// A node loses its disk: the old one goes, and a new one comes under the same name and addresses.
+    /// Wipes a node's disk, removes its old id, and adds the new node, which has the same name and addresses.
     async fn replace(&mut self, index: usize) -> Result<()> {
         let lost = self.admin.view(index).await?;
         let from = Instant::now();
@@ -134,12 +135,12 @@ impl ScalingScenario {
     }
 }
 
-/// Whether these voters have no majority without one node.
+/// Whether these voters have no quorum without `node`.
 fn needs(voters: &[usize], node: usize) -> bool {
     voters.iter().filter(|voter| **voter != node).count() < voters.len() / 2 + 1
 }
 
-/// Waits until a node answers: its id.
+/// Waits until a node responds, and returns its id.
 pub(super) async fn wait_responding(cluster: &Cluster, index: usize) -> Result<String> {
     poll("the node to respond", START_TIMEOUT, async || match cluster.status(index).await {
         Ok(status) => Polled::Ready(status.this.id),
@@ -148,7 +149,7 @@ pub(super) async fn wait_responding(cluster: &Cluster, index: usize) -> Result<S
     .await
 }
 
-/// Kills a node after a while and starts it again after another one: when it was dead, and when it answered again.
+/// Kills a node after `after` and restarts it `down` later. Returns when it was killed and when it responded again.
 async fn kill(
     cluster: &mut Cluster,
     victim: usize,
@@ -219,7 +220,7 @@ async fn run_scenario(scenario: &mut ScalingScenario, seed: u64) -> Result<()> {
         recording.history.operations.iter().filter(|operation| operation.is_informative()).count();
     let longest = check_gaps(&acknowledged, &scenario.steps)?;
     let with_quorum_loss = acknowledged.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "scaling: seed {seed}, {} steps, {} kills, {seen} memberships seen, {} probes acknowledged, {} ms between two at worst, \
@@ -239,7 +240,7 @@ async fn run_scenario(scenario: &mut ScalingScenario, seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a removed node says that it was.
+/// Waits until a removed node reports the phase `removed`.
 pub(super) async fn wait_removed(admin: &MembershipAdmin, index: usize) -> Result<ClusterView> {
     poll("the removed node to know", REMOVAL_TIMEOUT, async || match admin.view(index).await {
         Ok(view) if view.phase == Phase::Removed => Polled::Ready(view),
@@ -260,7 +261,7 @@ async fn a_change_that_stops_writes_is_noticed_by_the_probe() -> Result<()> {
     let from = Instant::now();
     // A write is acknowledged before the change begins.
     tokio::time::sleep(Duration::from_millis(500)).await;
-    // Nobody lives there: a learner need not answer to be added.
+    // No node listens there: a learner need not respond to be added.
     let mut absent = admin.view(0).await?;
     absent.this_node.id = holdfast_api::cluster::NodeId(0xab);
     absent.node_id = absent.this_node.id;
@@ -273,7 +274,7 @@ async fn a_change_that_stops_writes_is_noticed_by_the_probe() -> Result<()> {
         has_kill: false,
         quorum_loss: None,
     };
-    // The gap is one only when there is a write after it.
+    // The probe sees the gap only if a write follows it.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let checked = check_gaps(&probe.finish().await?, &[step]);
     ensure!(checked.is_err(), "nothing was noticed: {checked:?}");

@@ -1,4 +1,4 @@
-//! Leadership goes to a voter that reaches all the others.
+//! Leadership is transferred only to a voter that reaches all the others.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::SetAddressRequest;
@@ -16,7 +16,7 @@ async fn a_voter_that_cannot_reach_another_is_not_chosen_as_transfer_target() ->
 async fn pass_over(cluster: &Cluster) -> Result<()> {
     cluster.bootstrap().await?;
     let admin = MembershipAdmin::of(cluster);
-    // Among equals the highest id is chosen, so that is the voter to pass over.
+    // Among equals the highest id is chosen, so that is the voter that must be skipped.
     let mut views = [admin.view(1).await?, admin.view(2).await?];
     views.sort_by_key(|view| view.node_id);
     let [connected, partial] = views;

@@ -1,5 +1,5 @@
-//! A voter that loses its disk comes back under its old name and addresses, as another node. While the old one is still a voter,
-//! all that is meant for that one arrives at the new one.
+//! A voter loses its disk and restarts with its old name and addresses, but a new id. While the old id is still a
+//! voter, the new node receives all messages meant for it.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use holdfast_tests::harness::{Cluster, Metrics, Polled, poll};
 
 use crate::membership::admin::{MembershipAdmin, TargetRole};
 
-/// Bound on what takes seconds; far above that on a loaded machine.
+/// Timeout for steps that take seconds, generous enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// So many refused connections are several rounds of votes or heartbeats.
+/// This many rejected connections are several rounds of votes or heartbeats.
 const REJECTIONS: f64 = 3.0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,7 +28,7 @@ async fn wipe_one(cluster: &mut Cluster) -> Result<()> {
     let (wiped, third) = ((leader + 1) % 3, (leader + 2) % 3);
     let admin = MembershipAdmin::of(cluster);
     let lost = admin.view(wiped).await?;
-    // Of whom nobody ever heard, nobody can say that he is dead.
+    // Gossip can declare a node dead only if it has seen it before.
     wait_gossip_status(&admin, leader, lost.node_id, NodeStatus::Alive).await?;
     let node = cluster.node_mut(wiped);
     node.kill()?;
@@ -37,11 +37,11 @@ async fn wipe_one(cluster: &mut Cluster) -> Result<()> {
     let new = waiting(&admin, wiped).await?;
     ensure!(new.node_id != lost.node_id, "a wiped node came back as itself");
     wait_more_rejections(cluster, wiped).await.context("heartbeats and entries for the old node")?;
-    // Although another one listens where it was.
+    // The old id is declared dead although another node listens at its address.
     wait_gossip_status(&admin, leader, lost.node_id, NodeStatus::Dead).await?;
 
-    // Two of three voters are gone. If the new node confirmed or elected anybody in the place of the old one, there would be a
-    // majority.
+    // Two of three voters are gone. If the new node acknowledged or voted in place of the old one, there would be a
+    // quorum.
     cluster.node_mut(third).kill()?;
     let alone = poll("the leader to lose its quorum", TIMEOUT, async || match admin.view(leader).await {
         Ok(view) if view.phase != Phase::Serving => Polled::Ready(()),
@@ -65,7 +65,7 @@ async fn wipe_one(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a node answers, which must belong to no cluster.
+/// Waits until a node responds, and checks that it belongs to no cluster.
 async fn waiting(admin: &MembershipAdmin, index: usize) -> Result<ClusterView> {
     let view = poll("the node to respond", TIMEOUT, async || match admin.view(index).await {
         Ok(view) => Polled::Ready(view),
@@ -76,7 +76,7 @@ async fn waiting(admin: &MembershipAdmin, index: usize) -> Result<ClusterView> {
     Ok(view)
 }
 
-/// Waits until a node has refused more peers that mean another one.
+/// Waits until a node has rejected more connections that were meant for another id.
 async fn wait_more_rejections(cluster: &Cluster, index: usize) -> Result<()> {
     let before = rejected(cluster, index).await?;
     poll("more peers to mean another node", TIMEOUT, async || match rejected(cluster, index).await {
@@ -92,7 +92,7 @@ async fn rejected(cluster: &Cluster, index: usize) -> Result<f64> {
     metrics.value("holdfast_raft_peer_refusals", &labels).context("the metric is there")
 }
 
-/// Waits until gossip says this of a node.
+/// Waits until the gossip view of `observer` has this status for `node`.
 async fn wait_gossip_status(
     admin: &MembershipAdmin,
     observer: usize,

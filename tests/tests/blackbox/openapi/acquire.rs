@@ -1,5 +1,5 @@
-//! Whatever takes locks goes through the same things: taken, refused, waited for, given up, replayed, ended. Each route that
-//! does is taken through all of them.
+//! Takes every route that acquires locks through all outcomes: granted, held by another claim, queued, timed out,
+//! replayed and ended.
 
 use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest};
 use holdfast_tests::harness::{Cluster, NodeOptions};
@@ -9,20 +9,20 @@ use super::{request, routes_with_error};
 use crate::rest::fixture::{NodeClient, RestFixture};
 use crate::rest::wire::{RawResponse, exchange, raw_request};
 
-/// A route that takes locks.
+/// A route that acquires locks.
 struct AcquireRoute<'a> {
     operation: &'a ApiOperation,
-    /// Sets this run apart from others.
+    /// The prefix of all names in this run.
     prefix: String,
 }
 
 impl AcquireRoute<'_> {
-    /// Whether the caller names the claim, or the server does.
+    /// Whether the client chooses the claim id, and not the server.
     fn names_claims(&self) -> bool {
         self.operation.method == "PUT"
     }
 
-    /// Whether one leads, which is the only way to hold an election.
+    /// Whether the route is for an election, which is always exclusive.
     fn is_election(&self) -> bool {
         self.operation.path.contains("/elections/")
     }
@@ -31,7 +31,8 @@ impl AcquireRoute<'_> {
         format!("{}-{name}", self.prefix)
     }
 
-    /// The sample that claims a lock for a session. A claim that the server names is told by its idempotency key.
+    /// Builds the request that claims a lock for a session. If the server chooses the id, the idempotency key
+    /// identifies the claim.
     fn claim(&self, lock: &str, claim: &str, session: &str, more: &Value) -> SampleRequest<'_> {
         let mut sample = SampleRequest::of(self.operation);
         let lock = format!("{}-{lock}", self.prefix);
@@ -113,7 +114,7 @@ async fn check_outcomes(route: &AcquireRoute<'_>, node: &NodeClient) {
         route.acquire(node, "a", "fourth", "two", semaphore).await.rejected(409, "lock-mode-conflict");
     }
 
-    // The second session holds what the first one asks for, and waits for what the first one holds.
+    // The second session holds one lock and waits for the other, so a wait of the first session would deadlock.
     route.acquire(node, "b", "fifth", "two", none()).await.expect(201);
     let queueing = json!({ "wait_ms": 50, "keep_waiting": true });
     route.acquire(node, "a", "sixth", "two", queueing.clone()).await.expect(202);

@@ -1,4 +1,4 @@
-//! Every route that reads the past says when it is dropped.
+//! Every route that reads history reports when that history is compacted.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{request, routes_with_error};
 use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request};
 
-/// A cluster that keeps next to nothing, and looks often.
+/// Flags for minimal retention and frequent compaction.
 const MINIMAL_RETENTION: [&str; 10] = [
     "--compaction-period-ms",
     "100",
@@ -32,7 +32,7 @@ async fn every_route_rejects_a_compacted_revision() {
         let response = exchange(api, &request.bytes()).await;
         response.unwrap_or_else(|error| panic!("{} {}: {error}", request.method, request.target))
     };
-    // What the samples name: an item, a session, a lock and an election, each with a past.
+    // Create the objects that the samples name, each with some history: an item, a session, a lock and an election.
     send(raw_request("PUT", "/v1/sessions/worker-7").json(&json!({ "ttl_ms": 600_000 }))).await.expect(201);
     let item = "/v1/namespaces/default/config/app%2Fsettings";
     let first = send(raw_request("PUT", item).body("0")).await.expect(201).etag();

@@ -1,4 +1,4 @@
-//! Every route that adds data says that there is no room for it, and what frees something goes on.
+//! On a full disk, every route that adds data fails with `disk-reserve`, and requests that free data succeed.
 
 use holdfast_tests::harness::{Cluster, Metrics, NodeOptions};
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{all_rejected, routes_with_error};
 use crate::rest::wire::{RawRequest, exchange, raw_request};
 
-/// More than any disk has, so that everything that is free is kept back. Such a reserve takes no room: it is never made.
+/// Larger than any disk, so that all free space counts as reserved. A reserve of this size is never allocated.
 const HUGE_RESERVE: &str = "1125899906842624";
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Every route refuses bad input as its description says: what the description shows is sent, spoilt in one place.
+//! Every route rejects bad input as documented. Each request is the route's example with one defect.
 
 use holdfast_tests::harness::openapi::SampleRequest;
 use serde_json::{Value, json};
@@ -7,14 +7,14 @@ use super::{request, routes_with_error};
 use crate::rest::fixture::{NodeClient, RestFixture};
 use crate::rest::wire::{raw_request, response_to_head};
 
-/// Above every revision that there is.
+/// Higher than any existing revision.
 const FUTURE: u64 = (1 << 53) - 1;
-/// A namespace for what these requests change.
+/// A namespace for the changes that these requests make.
 const NAMESPACE: &str = "described";
-/// More than any body may have.
+/// Larger than any allowed body.
 const OVERSIZED_BYTES: usize = 8 << 20;
 
-/// A refusal, and what makes a request deserve it.
+/// An error, and the change to a request that provokes it.
 struct InputDefect {
     status: u16,
     code: &'static str,
@@ -120,7 +120,7 @@ fn break_name(sample: &mut SampleRequest<'_>) {
     match sample.path.values_mut().next() {
         // Not UTF-8 once it is decoded.
         Some(parameter) => "%FF".clone_into(parameter),
-        // A list goes on after a name.
+        // A list cursor ends with a name.
         None => sample.query.push("cursor=1.%20".to_owned()),
     }
 }
@@ -131,7 +131,7 @@ fn break_header(sample: &mut SampleRequest<'_>) {
             return set_header(sample, name, value);
         }
     }
-    // Twice is once too often, whichever counts.
+    // A duplicate header is invalid, whichever of the two would count.
     let name = if sample.body.is_some() { "Content-Type" } else { "If-None-Match" };
     sample.headers.extend([(name.to_owned(), "*".to_owned()), (name.to_owned(), "*".to_owned())]);
 }
@@ -146,7 +146,7 @@ fn set_future_revision(sample: &mut SampleRequest<'_>) {
     set_json(sample, &json!({ "to_revision": FUTURE }));
 }
 
-/// Names a session wherever a route takes one.
+/// Sets the session wherever the route accepts one.
 fn name_session(sample: &mut SampleRequest<'_>, session: &str) {
     let path = sample.operation.path.as_str();
     if sample.path.contains_key("session") {
@@ -159,7 +159,7 @@ fn name_session(sample: &mut SampleRequest<'_>, session: &str) {
     } else if path.contains("/lock-sets/") {
         set_json(sample, &json!({ "session": session, "locks": [{ "name": "a" }] }));
     } else if path == "/v1/sessions" {
-        // The same key means the same session, which is over.
+        // The same idempotency key means the same session, which has ended.
         set_header(sample, "Idempotency-Key", session);
     } else {
         set_json(sample, &json!({ "session": session }));
@@ -167,7 +167,7 @@ fn name_session(sample: &mut SampleRequest<'_>, session: &str) {
 }
 
 fn set_stale_guard(sample: &mut SampleRequest<'_>) {
-    // What only a leader may do is shown with the token of one that is not there.
+    // If the example has a guard, it already has the token of an election leader that does not exist.
     if !sample.headers.iter().any(|(name, _)| name == "Holdfast-Guard") {
         set_header(sample, "Holdfast-Guard", "lock=never-taken; token=1");
     }
@@ -187,7 +187,8 @@ fn set_out_of_range(sample: &mut SampleRequest<'_>) {
     }
 }
 
-/// What the requests refer to: a namespace, an item that can be read, and a session that is over, made in both ways.
+/// Creates the objects that the requests refer to: a namespace, a readable item, and an ended session for both PUT and
+/// POST.
 async fn prepare(node: &NodeClient) {
     let made = node.send(raw_request("PUT", format!("/v1/namespaces/{NAMESPACE}"))).await;
     assert!([200, 201].contains(&made.status), "{}", made.shown());
@@ -246,7 +247,7 @@ async fn an_idempotency_key_reused_for_another_request_is_rejected() {
                 set_path(&mut sample, "election", &format!("reused-{}-{number}", node.via));
             }
             set_header(&mut sample, "Idempotency-Key", &format!("reused-{}-{number}", node.via));
-            // Whatever became of it, the key belongs to it.
+            // Whatever its outcome, this request binds the key.
             node.send(request(&sample)).await;
             set_header(&mut sample, "Holdfast-Managed-By", "somebody-else");
             let body = sample.body.as_ref().and_then(|(_, body)| serde_json::from_slice::<Value>(body).ok());
@@ -274,7 +275,7 @@ async fn a_read_of_a_revision_that_is_never_reached_fails() {
     for operation in routes_with_error("revision-not-reached") {
         let mut sample = SampleRequest::of(operation);
         if !sample.takes("query", "min_revision") {
-            // A stream waits for what the leader has, not for what the caller names.
+            // A stream waits for the leader's revision, not for one that the client names.
             continue;
         }
         sample.query.push(format!("min_revision={FUTURE}"));

@@ -1,4 +1,4 @@
-//! Every route says what it says when there is no cluster, no leader, no answer, or no time left.
+//! The errors of every route when there is no cluster, no leader or no response, and during shutdown.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -29,15 +29,15 @@ async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
     let leader = cluster.wait_leader().await.unwrap_or_else(|error| panic!("{error:#}"));
     let (asked, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
-    // The leader takes what is passed on to it, and never answers: nobody knows what it did before.
+    // The paused leader accepts forwarded requests and never responds, so their outcome is unknown.
     cluster.node_mut(leader).pause().unwrap_or_else(|error| panic!("{error:#}"));
     all_rejected(api(&cluster, asked), routes_with_error("outcome-unknown"), 504, "outcome-unknown").await;
-    // Nobody takes anything from here on, and that is certain.
+    // With the leader dead, no node accepts a request, so each is definitely not applied.
     cluster.node_mut(leader).kill().unwrap_or_else(|error| panic!("{error:#}"));
     all_rejected(api(&cluster, asked), routes_with_error("no-leader"), 503, "no-leader").await;
 }
 
-/// Connections to an address, and the bytes on them that their server has not read, as proc_net_tcp(5) tells them.
+/// The number of connections to an address and the bytes on them that the server has not read, from proc_net_tcp(5).
 fn unread(address: SocketAddr) -> (usize, u64) {
     let table = std::fs::read_to_string("/proc/net/tcp").expect("read /proc/net/tcp");
     let port = format!(":{:04X}", address.port());
@@ -54,7 +54,7 @@ fn unread(address: SocketAddr) -> (usize, u64) {
 async fn a_node_that_shuts_down_rejects_new_requests_on_every_route() {
     let mut cluster = Cluster::start(1).await.unwrap_or_else(|error| panic!("{error:#}"));
     let api = api(&cluster, 0);
-    // Their heads have begun, so the node answers them; it has not seen what they want.
+    // Send only the first bytes of each request: the node must respond to it, but does not know its route yet.
     let mut begun = Vec::new();
     for operation in routes_with_error("shutting-down") {
         let bytes = request(&SampleRequest::of(operation)).bytes();
@@ -87,7 +87,7 @@ async fn a_node_that_shuts_down_rejects_new_requests_on_every_route() {
     assert!(ended.unwrap_or_else(|error| panic!("{error:#}")).success());
 }
 
-/// Where others reach the node that they lose sight of. All of 127.0.0.0/8 is this machine.
+/// The relay address at which the leader reaches the node. All of 127.0.0.0/8 is loopback.
 const OTHER_HOST: &str = "127.0.0.2";
 
 async fn sent(address: SocketAddr, request: RawRequest) -> RawResponse {
@@ -134,7 +134,7 @@ async fn a_stream_does_not_start_on_a_node_that_cannot_catch_up() {
     });
     joined.await.unwrap_or_else(|error| panic!("{error:#}"));
 
-    // The leader no longer reaches the node; the node still reaches the leader, and learns that there is more.
+    // Cut only the leader's connection to the node. The node still reaches the leader, and learns that it is behind.
     drop(relay);
     sent(leader, raw_request("PUT", "/v1/namespaces/default/config/news").body("x")).await.expect(201);
     let streams = routes_with_error("revision-not-reached").into_iter();

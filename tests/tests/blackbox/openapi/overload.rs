@@ -1,4 +1,4 @@
-//! Every route says early that a node has too much to do.
+//! Every route fails fast when a node is overloaded.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,28 +12,28 @@ use tokio::task::JoinSet;
 use super::{all_rejected, request, routes_with_error};
 use crate::rest::wire::{connect, exchange, raw_request};
 
-/// The places of a node for new work, and for administrative requests.
+/// A node's permits for new work, and for administrative requests.
 const WORK_PERMITS: usize = 512;
 const URGENT_PERMITS: usize = 512;
-/// More requests than there are places, of each kind: one that gives up leaves its place to the next.
+/// Extra requests of each kind, so that a permit that is released after a timeout is acquired again at once.
 const SPARE: usize = 128;
 
 fn is_stream(operation: &ApiOperation) -> bool {
     operation.path.ends_with("/events") || operation.path.ends_with("/watch")
 }
 
-/// Repeats a request on a connection of its own, whatever is answered.
+/// Repeats a request on its own connection, whatever the response.
 async fn repeat_forever(mut stream: tokio::net::TcpStream, request: Vec<u8>) {
     let mut response = [0; 4_096];
     while stream.write_all(&request).await.is_ok() {
-        // All of these answers are short, and nobody wants to know them.
+        // All of these responses are short, and their content does not matter.
         if stream.read(&mut response).await.is_ok_and(|count| count == 0) {
             return;
         }
     }
 }
 
-/// Asks until it is refused for being too much: when places become free, this request may be the one that gets one.
+/// Retries until the request is rejected as overloaded, because an attempt may get a permit that was just released.
 async fn wait_overloaded(api: SocketAddr, operation: &'static ApiOperation) {
     let rejected = poll("it to be refused", Duration::from_secs(40), async || {
         match exchange(api, &request(&SampleRequest::of(operation)).bytes()).await {
@@ -49,7 +49,7 @@ async fn wait_overloaded(api: SocketAddr, operation: &'static ApiOperation) {
 async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_releases() {
     raise_open_files();
     let _cpu = cpu::half().await;
-    // A leader that misses its followers stays in office for three of these: long enough to ask it everything.
+    // A leader without its followers stays leader for three of these timeouts: long enough to try every route.
     let args =
         ["--raft-election-ms-min", "10000", "--raft-election-ms-max", "30000"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with(2, &NodeOptions { args, env: vec![] })
@@ -71,7 +71,7 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
         };
         connections.push((connect(api).await, keep_alive(request.bytes())));
     }
-    // No majority answers, so nothing that is written gets out of the way.
+    // Without a quorum no write completes, so none releases its permit.
     cluster.node_mut(1 - leader).pause().unwrap_or_else(|error| panic!("{error:#}"));
     let mut flood = JoinSet::new();
     for (connection, request) in connections {

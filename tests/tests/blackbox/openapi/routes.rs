@@ -1,4 +1,4 @@
-//! The description and the router have the same routes, and every node serves the description and the page that shows it.
+//! The OpenAPI document and the router have the same routes, and every node serves the document and its explorer page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Seek as _, Write as _};
@@ -79,13 +79,13 @@ async fn every_stream_starts_with_a_documented_event() {
     }
 }
 
-/// What a page loads: the values of its `href` and `src`.
+/// The resources that a page loads: the values of its `href` and `src` attributes.
 fn loaded(page: &str) -> Vec<&str> {
     let values = |name| page.split(name).skip(1).filter_map(|rest| rest.split('"').next());
     values("href=\"").chain(values("src=\"")).collect()
 }
 
-/// What a file of the page says, which is sent compressed.
+/// The text of a response, decompressed if necessary.
 fn unpacked(response: &RawResponse) -> String {
     if response.header("Content-Encoding") != Some("gzip") {
         return response.text();

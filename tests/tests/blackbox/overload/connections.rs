@@ -1,4 +1,4 @@
-//! A node with few files: connections have a bound, and locks can be kept beyond it.
+//! A node with a low file limit: connections are limited, and clients can keep their locks beyond that limit.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use crate::rest::wire::{connect, exchange, raw_request};
 
 /// Files that the node may open.
 const FILES: usize = 400;
-/// Its connections: a quarter of the files.
+/// Its connection limit: a quarter of the files.
 const CONNECTIONS: usize = FILES / 4;
-/// And those for one request each: a quarter of that.
+/// Its overflow connections, which serve one request each: a quarter of that limit.
 const SPARE: usize = CONNECTIONS / 4;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -30,7 +30,7 @@ async fn at_the_connection_limit_keepalives_work_and_the_node_recovers() -> Resu
 
     let read = raw_request("GET", "/v1/namespaces/default");
     let mut busy = Vec::new();
-    // The harness has connections of its own, so the first refusal comes a little earlier.
+    // The harness has connections of its own, so the first rejection comes a little earlier.
     let rejected = loop {
         busy.push(half_sent(api, busy.len()).await?);
         ensure!(busy.len() <= CONNECTIONS, "a node takes more connections than it may");
@@ -83,7 +83,7 @@ async fn idle_connections_are_closed_to_admit_active_clients() -> Result<()> {
     Ok(())
 }
 
-/// Waits until a new client gets what it asks for.
+/// Waits until a request on a new connection succeeds.
 async fn wait_served(api: SocketAddr) -> Result<()> {
     let read = raw_request("GET", "/v1/namespaces/default");
     poll("a new client to be served", SETTLE_TIMEOUT, async || match exchange(api, &read.bytes()).await {
@@ -94,7 +94,7 @@ async fn wait_served(api: SocketAddr) -> Result<()> {
     .await
 }
 
-/// A connection that is in the middle of a request, so that the node does not close it for silence.
+/// Opens a connection and stops in the middle of a request, so that the node does not close it as idle.
 async fn half_sent(api: SocketAddr, number: usize) -> Result<TcpStream> {
     let mut stream = connect(api).await;
     let request = raw_request("PUT", format!("/v1/namespaces/default/config/half/{number}"));

@@ -1,4 +1,4 @@
-//! Writers who never rest. Each write has a key of its own, so that the store tells afterwards which were carried out.
+//! Writers without pauses. Each write has its own key, so the store shows afterwards which writes were applied.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -9,20 +9,20 @@ use reqwest::{Client, StatusCode, header};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-/// Where the keys are.
+/// The prefix of their keys.
 const PREFIX: &str = "crowd/";
 const CONFIG: &str = "/v1/namespaces/default/config";
 
-/// What became of the writes.
+/// The outcomes of the writes.
 #[derive(Debug, Default)]
 pub(super) struct WriteOutcomes {
-    /// The keys of those that were carried out.
+    /// The keys of the acknowledged writes.
     pub(super) written: BTreeSet<String>,
-    /// The keys of those that were refused.
+    /// The keys of the rejected writes.
     pub(super) rejected: BTreeSet<String>,
 }
 
-/// Lets `writers` write for a while, one request at a time each.
+/// Runs `writers` clients for `length`, with one request in flight each.
 pub(super) async fn write(endpoints: &[String], writers: usize, length: Duration) -> Result<WriteOutcomes> {
     let http = Client::builder().no_proxy().timeout(Duration::from_secs(30)).build()?;
     let until = Instant::now() + length;
@@ -52,7 +52,8 @@ pub(super) async fn write(endpoints: &[String], writers: usize, length: Duration
     Ok(all)
 }
 
-/// Writes a key. Whether that was done; fails unless a refusal says that nothing was changed, and when to come back.
+/// Writes a key, and returns whether the write was applied. A rejection must state that nothing was applied, and when
+/// to retry.
 pub(super) async fn put(http: &Client, endpoint: &str, key: &str, value: Vec<u8>) -> Result<bool> {
     let response = send(http.put(format!("{endpoint}{CONFIG}/{key}")).body(value)).await;
     let response = response.with_context(|| format!("write {key}"))?;
@@ -71,7 +72,7 @@ pub(super) async fn put(http: &Client, endpoint: &str, key: &str, value: Vec<u8>
     Ok(false)
 }
 
-/// All keys of the crowd that the store has.
+/// All keys below [`PREFIX`] in the store.
 pub(super) async fn stored(http: &Client, endpoint: &str) -> Result<BTreeSet<String>> {
     let (mut keys, mut cursor) = (BTreeSet::new(), String::new());
     loop {

@@ -1,4 +1,4 @@
-//! Sessions that are kept alive whatever else this program does.
+//! Sessions that are kept alive however busy the test process is.
 
 use std::time::Duration;
 
@@ -13,15 +13,14 @@ use tokio::time::MissedTickBehavior;
 const TTL_MS: u64 = 10_000;
 const RENEWAL: Duration = Duration::from_secs(2);
 
-/// Sessions with a lock each. They are renewed on a thread of their own, because the crowd takes all of this program's
-/// others.
+/// Sessions that hold one lock each. A dedicated thread renews them, because the flood of writes saturates all others.
 pub(super) struct RenewedSessions {
     stop: oneshot::Sender<()>,
     thread: std::thread::JoinHandle<Result<usize>>,
 }
 
 impl RenewedSessions {
-    /// Opens sessions and takes their locks; each is kept through one of the endpoints.
+    /// Opens sessions and acquires their locks. Each session is renewed through one of the endpoints.
     pub(super) async fn open(endpoints: Vec<String>, number: usize) -> Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let (ready, all_open) = oneshot::channel();
@@ -35,7 +34,7 @@ impl RenewedSessions {
                     open_and_acquire(&http, &endpoint, session).await?;
                     kept.spawn(renew(http.clone(), endpoint, session));
                 }
-                // Whoever waits may have given up.
+                // The caller may have stopped waiting.
                 let _ = ready.send(());
                 tokio::select! {
                     _ = stopped => {}
@@ -54,9 +53,9 @@ impl RenewedSessions {
         Ok(Self { stop, thread })
     }
 
-    /// Ends the renewals; fails if a session was lost, or its lock.
+    /// Stops the renewals. Fails if a session or its lock was lost.
     pub(super) async fn all_alive(self) -> Result<usize> {
-        // The thread ends by itself when a session is lost.
+        // The thread exits by itself when a session is lost.
         let _ = self.stop.send(());
         ended(self.thread).await
     }
@@ -77,8 +76,8 @@ async fn open_and_acquire(http: &Client, endpoint: &str, session: usize) -> Resu
     Ok(())
 }
 
-/// Renews a session until it is lost. A keepalive that was not answered, or with a 503 or 504, is repeated, as by any
-/// client; 429 is for others.
+/// Renews a session until it is lost. Like any client, it retries after no response, 503 or 504. A keepalive must never
+/// get 429.
 async fn renew(http: Client, endpoint: String, session: usize) -> Result<()> {
     let mut ticks = tokio::time::interval(RENEWAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

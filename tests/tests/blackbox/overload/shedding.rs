@@ -1,4 +1,4 @@
-//! Far more writers than the cluster can serve, and half-sent bodies that take all the room for large ones.
+//! Far more writers than the cluster can serve, and half-sent requests that use up the memory for large bodies.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::rest::wire::{connect, raw_request};
 const SESSIONS: usize = 60;
 const WRITERS: usize = 1_500;
 const LENGTH: Duration = Duration::from_secs(8);
-/// As many megabytes as a node receives at a time.
+/// Requests of 1 MiB that together fill a node's memory for bodies.
 pub(super) const HALF_SENT: usize = 32;
 pub(super) const LARGE_BYTES: usize = 1 << 20;
-/// Far above what a node takes, far below what all those requests would take if they were let in.
+/// Far above a node's normal use, and far below what admitting all requests would need.
 const MEMORY_MIB_MAX: u64 = 700;
-/// For one request afterwards, on a machine that does other things too.
+/// Timeout of one request after the overload, on a shared machine.
 const SERVED_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,7 +49,7 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     let (outcomes, memory) = (outcomes?, memory?);
     large?;
 
-    // Not a moment to recover: what was refused is over, and what was let in is little.
+    // Allow no time to recover: rejected requests are finished, and few were admitted.
     let http = Client::builder().no_proxy().timeout(SERVED_WITHIN).build()?;
     for (number, endpoint) in endpoints.iter().enumerate() {
         let written = flood::put(&http, endpoint, &format!("after/{number}"), vec![b'x'; 100]).await?;
@@ -87,7 +87,7 @@ async fn overload(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Begins writes that take all the room for large bodies, and ends none of them.
+/// Starts writes that use up the memory for large bodies, and completes none of them.
 pub(super) async fn send_halves(api: SocketAddr) -> Result<Vec<TcpStream>> {
     let mut streams = Vec::new();
     for number in 0..HALF_SENT {
@@ -102,7 +102,7 @@ pub(super) async fn send_halves(api: SocketAddr) -> Result<Vec<TcpStream>> {
 
 const LARGE_WRITES: usize = 3;
 
-/// Large writes, none of which finds room.
+/// Sends large writes, all of which must be rejected.
 async fn large_writes(endpoint: &str) -> Result<()> {
     let http = Client::builder().no_proxy().timeout(Duration::from_secs(30)).build()?;
     for number in 0..LARGE_WRITES {
@@ -113,7 +113,7 @@ async fn large_writes(endpoint: &str) -> Result<()> {
     Ok(())
 }
 
-/// The memory of the largest node, looked at until the load is over.
+/// The peak resident memory of any node, sampled until the load ends.
 async fn largest_memory_mib(cluster: &Cluster) -> Result<u64> {
     let until = tokio::time::Instant::now() + LENGTH;
     let mut largest = 0;

@@ -1,8 +1,8 @@
-//! A leader that is cut off from all others, and a client that reaches no other node and holds a lock.
+//! A leader is partitioned from all other nodes, together with a client that holds a lock.
 //!
 //! ```text
 //!   holder ─▶ old leader  ╳  new leader ◀─ rival
-//!             refuses         grants, once the holder's lease is over
+//!             rejects        grants, once the holder's lease has expired
 //! ```
 
 use std::time::{Duration, Instant};
@@ -26,11 +26,11 @@ const RIVAL: &str = "rival";
 const TTL_MS: u64 = 2_000;
 /// Pause between two keepalives.
 const KEEPALIVE_PAUSE: Duration = Duration::from_millis(100);
-/// The rival's session lives longer than the scenario, without any.
+/// The rival's session outlives the scenario without keepalives.
 const RIVAL_TTL_MS: u64 = 120_000;
-/// Bound on every change that is waited for.
+/// Timeout for every expected change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// What "at once" may take on a busy machine; a request that waits for a leader takes five times as long.
+/// The limit for an immediate error on a busy machine. A request that waits for a leader takes five times as long.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 #[test]
@@ -50,7 +50,7 @@ fn a_leader_that_does_not_confirm_its_leadership_is_caught() -> Result<()> {
     run_seeded("leadership-unconfirmed", 3, scenario, |recording: &Recording| -> Result<()> {
         let report = check(recording, Budget::default());
         let broken = report.broken_rules();
-        // It read what others had overwritten, and told a client that it holds what another one was granted.
+        // The old leader served a stale read, and reported a holder for a lock that another client had been granted.
         for rule in [Rule::Linearizable, Rule::L1] {
             ensure!(broken.contains(&rule), "{rule:?} is not among the rules found broken: {broken:?}");
         }
@@ -62,19 +62,19 @@ fn lock() -> LockName {
     LockName::new("contested")
 }
 
-/// A leader on its own with the client of a lock, and two nodes that have another leader.
+/// A partitioned leader with the lock's holder, while the other two nodes have a new leader.
 struct IsolatedLeader {
     old: usize,
-    /// One of the others.
+    /// One of the other two nodes.
     other: usize,
-    /// Keeps the lock's session alive through the old leader, until it is told that it is over.
+    /// Renews the holder's session through the old leader, until it is reported as expired.
     holder: JoinSet<Result<()>>,
 }
 
-/// Lets a client take a lock, cuts the leader off, and waits until the others serve.
+/// Acquires a lock, partitions the leader, and waits until the others serve.
 async fn isolate_leader(fixture: &PartitionedCluster) -> Result<IsolatedLeader> {
     let old = fixture.cluster.wait_leader().await?;
-    // The old leader has something to show later.
+    // Give the old leader a value for the later stale read.
     fixture.probe.wait_write(Instant::now(), CHANGE_TIMEOUT).await?;
     let api = fixture.cluster.nodes()[old].api_url();
     let client = fixture.client(0)?;
@@ -98,7 +98,7 @@ async fn keep_alive(client: CallClient, api: String) -> Result<()> {
     }
 }
 
-/// Sends a call until it ends in a way that is enough.
+/// Repeats a call until its outcome satisfies `is_enough`.
 async fn retry_until(
     client: &CallClient,
     api: &str,
@@ -120,7 +120,7 @@ fn is_known(outcome: &Outcome) -> bool {
     *outcome != Outcome::Unknown
 }
 
-/// Opens a session, and asks for the lock until it is granted.
+/// Opens a session, and retries the claim until it is granted.
 async fn acquire(client: &CallClient, api: &str, name: &str, ttl_ms: u64) -> Result<()> {
     let session = SessionName::new(name);
     let open = Call::OpenSession { session: session.clone(), ttl_ms };
@@ -130,7 +130,8 @@ async fn acquire(client: &CallClient, api: &str, name: &str, ttl_ms: u64) -> Res
 }
 
 impl IsolatedLeader {
-    /// Lets a rival take the lock from the others, asks the old leader about what it does not know, and brings all together.
+    /// Acquires the lock for a rival through the new leader, reads the new state from the old leader, and heals the
+    /// network.
     async fn take_over(mut self, fixture: &PartitionedCluster) -> Result<()> {
         let [old, other] = [self.old, self.other].map(|index| fixture.cluster.nodes()[index].api_url());
         let client = fixture.client(1)?;
@@ -143,7 +144,7 @@ impl IsolatedLeader {
             Call::Write { key, value, condition: Condition::Always, guard: None }
         };
         retry_until(&client, &other, write, is_done).await?;
-        // Whatever it answers is judged with all else.
+        // The checkers verify these results together with the rest of the history.
         retry_until(&client, &old, || Call::Read { key: key.clone() }, is_known).await?;
         retry_until(&client, &old, || Call::LookAtLock { lock: lock() }, is_known).await?;
 
@@ -153,7 +154,7 @@ impl IsolatedLeader {
     }
 }
 
-/// A leader without a majority says so, answers no more than what it has, and takes no write.
+/// Checks that a leader without a quorum reports that, serves only stale reads, and accepts no write.
 async fn rejects_at_once(fixture: &PartitionedCluster, old: usize) -> Result<()> {
     let alone =
         poll("the leader to notice", CHANGE_TIMEOUT, async || match fixture.cluster.status(old).await {

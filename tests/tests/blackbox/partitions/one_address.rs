@@ -33,7 +33,7 @@ const CLIENTS_PER_KIND: usize = 3;
 const CONTINUE_WITHIN: Duration = Duration::from_secs(5);
 /// With a TTL of 10 s, `lock run` stops its command 6.06 s after it sent the last successful keepalive.
 const HOLDER_STOPS_AFTER: Duration = Duration::from_millis(6_200);
-/// Bound on everything that is not measured.
+/// Timeout of every step that is not measured.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]

@@ -1,5 +1,5 @@
-//! One direction is cut: whoever does not hear somebody must not disturb those who hear each other, and a leader that is of no
-//! use to anybody must not stay in the way of another one.
+//! One-way partitions. A node that misses messages must not disrupt the nodes that still reach each other, and a leader
+//! that cannot make progress must not block the election of another.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use holdfast_tests::harness::soak::amount;
 
 use crate::partitions::scenario::{FAILOVER_MAX, PartitionedCluster, run_scenario};
 
-/// How long a harmless cut lasts at least: longer than a lease and an election timeout.
+/// The minimum length of a harmless partition: longer than a lease and an election timeout.
 const CUT: Duration = Duration::from_secs(2);
-/// The directions between three nodes, each followed by the opposite one. Places are counted from the leader's.
+/// The directions between three nodes, each followed by its reverse. The leader has position 0.
 const DIRECTIONS: [LinkDirection; 6] = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
-/// Sets of cuts that one cluster suffers: more would make its history long to judge.
+/// Partitions per cluster; with more, its history would take long to check.
 const SETS_PER_CLUSTER: usize = 6;
 
-/// From one place to another.
+/// The positions of a sender and a receiver.
 type LinkDirection = (usize, usize);
 
 #[test]
@@ -30,7 +30,7 @@ fn a_leader_that_cannot_send_or_cannot_receive_is_replaced() -> Result<()> {
             fixture.probe.wait_rejected_by(leader, cut).await?;
             fixture.heal().await?;
 
-            // It calls itself leader until its lease ends, and the others wait from then on.
+            // It keeps sending heartbeats until its lease ends, and the others' election timeouts start only then.
             let leader = fixture.cluster.wait_leader().await?;
             let cut = fixture.cut(|_, to| to == leader)?;
             fixture.probe.wait_write(cut, FAILOVER_MAX).await?;
@@ -63,14 +63,14 @@ fn a_partition_that_leaves_the_leader_a_quorum_causes_no_disruption() -> Result<
         for gap in [between_followers, to_a_follower, around_a_follower] {
             ensure!(gap <= FAILOVER_MAX, "no write was acknowledged for {gap:?}");
         }
-        // One election may be the machine's; a node that stands for them all the time makes many.
+        // A busy machine may cause one election; a node that keeps campaigning causes many.
         let after = fixture.term().await?;
         ensure!(after <= term + 1, "harmless cuts led from term {term} to {after}");
         Ok(())
     })
 }
 
-/// All sets of directions that can be cut so that two of three nodes still hear each other.
+/// All sets of directions whose loss leaves two of three nodes connected both ways.
 fn tolerable_partitions() -> Vec<Vec<LinkDirection>> {
     let leaves_a_pair = |bits: &u8| [0b11, 0b11 << 2, 0b11 << 4].iter().any(|pair| bits & pair == 0);
     let directions = |bits: u8| {
@@ -100,7 +100,7 @@ async fn check_partition(fixture: &PartitionedCluster, directions: &[LinkDirecti
     let leader = fixture.cluster.wait_leader().await?;
     let position = |node: usize| (node + 3 - leader) % 3;
     let cut = fixture.cut(|from, to| directions.contains(&(position(from), position(to))))?;
-    // A leader may lose its place only after a while, and the cut must outlast the bound for that to show.
+    // A leader may step down only after a while, so the partition must outlast the bound for that to show.
     tokio::time::sleep(CUT + FAILOVER_MAX).await;
     let gap = fixture.probe.longest_gap(cut);
     ensure!(gap <= FAILOVER_MAX, "no write was acknowledged for {gap:?}");

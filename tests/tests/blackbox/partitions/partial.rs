@@ -1,10 +1,10 @@
-//! Five nodes of which each sees only some of the others. As long as one sees a majority, there is a leader that serves.
+//! Partial connectivity between five nodes. As long as one node reaches a quorum, there is a serving leader.
 //!
 //! ```text
-//!   split   0 1 │ 2 3 4    the leader keeps one follower, and no majority
+//!   split   0 1 │ 2 3 4    the leader keeps one follower, and no quorum
 //!   bridge  0 1 │2│ 3 4    two halves that only node 2 connects
-//!   ring    0─1─2─3─4─0    every node sees another majority
-//!   star    0,1,3,4 ─ 2    only node 2 sees a majority, and it hears a leader that sees none
+//!   ring    0─1─2─3─4─0    every node reaches a different quorum
+//!   star    0,1,3,4 ─ 2    only node 2 reaches a quorum, and it follows a leader that reaches none
 //! ```
 
 use std::time::Duration;
@@ -14,17 +14,17 @@ use anyhow::{Context, Result, ensure};
 use crate::partitions::scenario::{FAILOVER_MAX, LEASE, PartitionedCluster, run_scenario};
 
 const NODES: usize = 5;
-/// The place that connects the others in a bridge and in a star.
+/// The position that connects the others in a bridge and in a star.
 const MIDDLE: usize = 2;
 
-/// What the nodes see of each other. Their places are counted from the leader's.
+/// The links between the nodes. The leader has position 0.
 struct Topology {
     name: &'static str,
-    /// Whether the nodes at two places see each other.
+    /// Whether the nodes at two positions are connected.
     connects: fn(usize, usize) -> bool,
-    /// The longest time without a leader that serves.
+    /// The longest allowed time without a serving leader.
     outage_max: Duration,
-    /// The places of those that see no leader with a majority: they must refuse.
+    /// The positions that reach no leader with a quorum, and so must reject writes.
     leaderless: &'static [usize],
 }
 
@@ -32,7 +32,7 @@ const TOPOLOGIES: [Topology; 4] = [
     Topology { name: "split", connects: are_on_one_side, outage_max: FAILOVER_MAX, leaderless: &[0, 1] },
     Topology { name: "bridge", connects: is_bridged, outage_max: FAILOVER_MAX, leaderless: &[3, 4] },
     Topology { name: "ring", connects: are_neighbours, outage_max: FAILOVER_MAX, leaderless: &[2, 3] },
-    // The one in the middle hears the old leader until that one's lease ends, and waits from then on.
+    // The middle node receives heartbeats until the old leader's lease ends, and its election timeout starts only then.
     Topology {
         name: "star",
         connects: is_middle,

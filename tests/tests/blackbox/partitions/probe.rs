@@ -1,5 +1,5 @@
-//! Writes at a steady rate through one node after the other, whatever became of those before: one that nobody answers must not
-//! hide that others are.
+//! Writes at a fixed rate through the nodes in turn. It does not wait for earlier writes, so that one that hangs cannot
+//! hide that others succeed.
 
 use std::io::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,14 +12,14 @@ use reqwest::StatusCode;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-/// Between two writes.
+/// The interval between two writes.
 const PERIOD: Duration = Duration::from_millis(40);
-/// How long a write may take: a node without a leader waits for one for 5 s before it refuses.
+/// Timeout of a write. A node without a leader waits 5 s for one before it rejects a request.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
-/// For how long an answer is waited for, before the scenario fails for another reason than slowness.
+/// Timeout for an expected response. A longer wait is reported as a missing response, not as a slow one.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A write that was answered.
+/// A write that got a response.
 #[derive(Clone, Copy, Debug)]
 struct ProbeWrite {
     node: usize,
@@ -28,7 +28,7 @@ struct ProbeWrite {
     status: StatusCode,
 }
 
-/// Writes until it is ended.
+/// Writes until it is stopped.
 #[derive(Debug)]
 pub(super) struct AvailabilityProbe {
     results: Arc<Mutex<Vec<ProbeWrite>>>,
@@ -36,7 +36,7 @@ pub(super) struct AvailabilityProbe {
 }
 
 impl AvailabilityProbe {
-    /// Begins to write.
+    /// Starts writing.
     pub(super) fn start(endpoints: Vec<String>) -> Result<Self> {
         let http = reqwest::Client::builder().no_proxy().timeout(WRITE_TIMEOUT).build()?;
         let results = Arc::<Mutex<Vec<ProbeWrite>>>::default();
@@ -45,18 +45,18 @@ impl AvailabilityProbe {
         Ok(Self { results, writer })
     }
 
-    /// Ends it, and gives up what is not answered yet.
+    /// Stops writing, and aborts the writes in flight.
     pub(super) async fn end(&mut self) {
         self.writer.shutdown().await;
     }
 
-    /// Waits until a write is acknowledged that was sent after `since`, and fails if that took longer than `limit`.
+    /// Waits until a write sent after `since` is acknowledged, and fails if that took longer than `limit`.
     pub(super) async fn wait_write(&self, since: Instant, limit: Duration) -> Result<()> {
         let first = self.first_matching("a write to be acknowledged", |write| {
             since < write.sent && write.status.is_success()
         });
         let took = first.await?.completed.duration_since(since);
-        // Not through `println!`, which the test runner keeps to itself.
+        // Not through `println!`, which the test runner captures.
         writeln!(
             std::io::stdout(),
             "partition: a write was acknowledged {} ms after the cut",
@@ -66,7 +66,7 @@ impl AvailabilityProbe {
         Ok(())
     }
 
-    /// Waits until a node has refused a write that was sent after `since`, as certainly not carried out.
+    /// Waits until a node has rejected a write sent after `since` as definitely not applied.
     pub(super) async fn wait_rejected_by(&self, node: usize, since: Instant) -> Result<()> {
         let what = format!("n{node} to refuse a write");
         let refusal = StatusCode::SERVICE_UNAVAILABLE;
@@ -107,14 +107,14 @@ async fn write_forever(http: reqwest::Client, endpoints: Vec<String>, results: A
     let mut writes = JoinSet::new();
     for (node, endpoint) in endpoints.iter().enumerate().cycle() {
         turns.tick().await;
-        // Those that have ended are not kept.
+        // Reap finished writes.
         while writes.try_join_next().is_some() {}
         let url = format!("{endpoint}/v1/namespaces/default/config/pulse");
         let (http, results) = (http.clone(), Arc::clone(&results));
         writes.spawn(async move {
             let sent = Instant::now();
             let response = send(http.put(&url).header("Content-Type", "text/plain").body("beat")).await;
-            // Without an answer nothing is known.
+            // A write without a response is not recorded.
             if let Ok(response) = response {
                 let write = ProbeWrite { node, sent, completed: Instant::now(), status: response.status };
                 results.lock().unwrap_or_else(PoisonError::into_inner).push(write);

@@ -1,5 +1,5 @@
-//! What all scenarios have in common: a cluster whose nodes have a host each, clients that work through all of them, and the
-//! judgement of everything that they were answered.
+//! The setup of the partition scenarios: a cluster with one host per node, clients that use all nodes, and the check of
+//! their history.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -16,40 +16,41 @@ use crate::gossip::{KEY, with_key};
 use crate::partitions::probe::AvailabilityProbe;
 
 const SEED_DEFAULT: u64 = 20_260_601;
-/// How long a call of a client may take: one that a lost node holds must not keep its client from the others for long.
+/// Timeout of a client's call, so that a partitioned node does not keep the client from the others for long.
 const CALL_TIMEOUT: Duration = Duration::from_millis(700);
-/// Operations that the history must have, without what no node served.
+/// The minimum number of informative operations in the history.
 const OPERATIONS_MIN: usize = 150;
-/// Bound on the time until all nodes have the same state, once nobody writes.
+/// Timeout for all nodes to converge once the writes have stopped.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The first id of the clients that belong to a scenario itself.
+/// The first id of the clients that a scenario creates itself.
 const OWN_CLIENTS: u32 = 100;
 
-/// A lease of a leader, by the defaults of a node: the longest election timeout.
+/// The default leader lease, which is the maximum election timeout.
 pub(super) const LEASE: Duration = Duration::from_millis(800);
-/// The longest time without a leader that serves, after one that nobody hears any more: its lease, an election timeout and an
-/// election, and room for a busy machine.
+/// The longest allowed outage after the leader is partitioned: its lease, an election timeout, an election, and a
+/// margin for a busy machine.
 pub(super) const FAILOVER_MAX: Duration = Duration::from_millis(2_500);
 
-/// A cluster under load, and what connects its nodes.
+/// A cluster under load, and its network.
 #[derive(Debug)]
 pub(super) struct PartitionedCluster {
     pub(super) cluster: Cluster,
-    /// The writes whose gaps are judged.
+    /// The writes whose gaps are checked.
     pub(super) probe: AvailabilityProbe,
     recorder: Recorder,
     network: Network,
 }
 
 impl PartitionedCluster {
-    /// Cuts the directions that `is_cut` says, from one node to another, and makes all others whole. When that was done.
+    /// Cuts the directions for which `is_cut(from, to)` is true, and restores all others. Returns the time of the
+    /// change.
     pub(super) fn cut(&self, is_cut: impl Fn(usize, usize) -> bool) -> Result<Instant> {
         self.network.cut(is_cut)?;
         Ok(Instant::now())
     }
 
-    /// Makes the network whole, and waits until all nodes follow one leader. Those that were away must not have driven their term
-    /// beyond that of the leader meanwhile: one election is the most that their return may cost.
+    /// Heals the network, and waits until all nodes follow one leader. The partitioned nodes must not have raised their
+    /// terms above the leader's: their return may cost at most one election.
     pub(super) async fn heal(&self) -> Result<()> {
         let leader = self.cluster.wait_leader().await?;
         let before = self.cluster.status(leader).await?.term.context("a leader has a term")?;
@@ -69,13 +70,13 @@ impl PartitionedCluster {
         highest.context("a cluster has a term")
     }
 
-    /// A client whose calls are judged with those of all others. Each has a number of its own.
+    /// A client whose calls are checked together with all others. Each needs its own `number`.
     pub(super) fn client(&self, number: u32) -> Result<CallClient> {
         let http = reqwest::Client::builder().no_proxy().timeout(CALL_TIMEOUT).build()?;
         Ok(CallClient::new(http, self.recorder.clone(), ClientId(OWN_CLIENTS + number)))
     }
 
-    /// Waits until all nodes have applied the same.
+    /// Waits until all nodes have the same applied index and revision.
     async fn wait_equal(&self) -> Result<()> {
         poll("all nodes to have the same state", CONVERGENCE_TIMEOUT, async || {
             let mut states = Vec::new();
@@ -94,7 +95,7 @@ impl PartitionedCluster {
     }
 }
 
-/// Plays a scenario on so many nodes under load, and fails when its clients were answered what no single store answers.
+/// Runs a scenario on `nodes` nodes under load, and fails if the checkers reject the history.
 pub(super) fn run_scenario(
     about: &'static str,
     nodes: usize,
@@ -105,7 +106,8 @@ pub(super) fn run_scenario(
     }
     Network::new(nodes)?.run(async move |network: Network| -> Result<()> {
         let _cpu = cpu::half().await;
-        // Nodes gossip around what is cut, and name leaders that others do not reach: no client may notice.
+        // Gossip crosses the partition indirectly, and can name a leader that a node cannot reach. Clients must not be
+        // affected.
         let scratch = Scratch::new()?;
         let key = scratch.path().join("gossip.key");
         std::fs::write(&key, KEY)?;
@@ -117,8 +119,8 @@ pub(super) fn run_scenario(
     })
 }
 
-/// Plays a scenario on nodes with a known bug, and shows `verdict` what the scenario's own clients were answered. Those that
-/// only make load are left out: to find no order among all that they did may take for ever.
+/// Runs a scenario on nodes with a seeded bug, and passes the operations of the scenario's own clients to `verdict`.
+/// The background load is left out, because proving that its operations have no order could take forever.
 pub(super) fn run_seeded(
     bug: &'static str,
     nodes: usize,
@@ -137,12 +139,12 @@ pub(super) fn run_seeded(
     })
 }
 
-/// What every node with a known bug is started with.
+/// The node options that enable a seeded bug.
 fn options(bug: &str) -> NodeOptions {
     NodeOptions { args: Vec::new(), env: vec![("HOLDFAST_SEEDED_BUG".to_owned(), bug.to_owned())] }
 }
 
-/// Small enough for five debug builds on two cores.
+/// A workload light enough for five debug builds on two cores.
 fn load(seed: u64) -> WorkloadOptions {
     WorkloadOptions {
         seed,
@@ -156,7 +158,7 @@ fn load(seed: u64) -> WorkloadOptions {
     }
 }
 
-/// Plays a scenario, and gathers what all clients were answered.
+/// Runs a scenario, and records the operations of all clients.
 async fn record(
     about: &str,
     network: Network,
@@ -175,7 +177,7 @@ async fn record(
             Ok(()) => fixture.recorder.wait_informative(OPERATIONS_MIN, CONVERGENCE_TIMEOUT).await,
             Err(error) => Err(error),
         };
-        // Also after a failure: the clients end with their last calls answered.
+        // Heal after a failure too, so that the clients' last calls complete.
         let healed = fixture.network.heal();
         stop.cancel();
         result.and(healed)
@@ -194,7 +196,7 @@ async fn record(
 fn check_recording(recording: &Recording) -> Result<()> {
     let Recording { header, history, .. } = recording;
     let informative = history.operations.iter().filter(|operation| operation.is_informative()).count();
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "partition: {}, seed {:?}, {informative} informative operations, {:?}",

@@ -1,4 +1,4 @@
-//! Data directories that are not this node's to use: each refused with its path, and left as it was.
+//! Data directories that a node must not use: each is rejected with its path, and left unchanged.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,16 +9,16 @@ use serde_json::json;
 
 use super::process::{ProcessExit, addresses, assert_unchanged, run, serve, tree};
 
-/// The directory of a node that founded a cluster, wrote a few values and stopped in order.
+/// The directory of a node that bootstrapped a cluster, wrote a few values and shut down cleanly.
 struct UsedDirectory {
     cluster: Cluster,
     cluster_id: String,
 }
 
-/// Values that a used directory holds.
+/// The number of values in a used directory.
 const VALUES: usize = 40;
 
-/// Values that do not compress away.
+/// Generates a value that does not compress well.
 fn value(index: usize) -> String {
     (0..125).map(|part: usize| format!("{:04x}", (index * 7_919 + part * part * 104_729) % 65_521)).collect()
 }
@@ -40,7 +40,7 @@ impl UsedDirectory {
         Self { cluster, cluster_id }
     }
 
-    /// How many of the values are read back; fails when another value comes.
+    /// Returns how many values can be read back. Panics on a wrong value.
     async fn right_values(&self) -> usize {
         let url = self.cluster.nodes()[0].api_url();
         let mut right = 0;
@@ -65,14 +65,15 @@ impl UsedDirectory {
         self.cluster.nodes()[0].data_dir().to_owned()
     }
 
-    /// Starts a node on the directory, with its own name and these further arguments.
+    /// Starts a node on the directory, with its own name and these extra arguments.
     async fn start(&self, more: &[&str]) -> ProcessExit {
         let mut args = serve("n0", &self.dir(), addresses());
         args.extend(more.iter().map(|arg| (*arg).to_owned()));
         run(&args, &[]).await
     }
 
-    /// Fails unless it is refused in this way, with the path named and nothing changed.
+    /// Checks that the start fails with this exit code and reason, names the path, and changes nothing. Returns the
+    /// message.
     async fn rejected(&self, more: &[&str], code: i32, exit_reason: &str, named: &Path) -> String {
         let before = tree(&self.dir());
         let message = self.start(more).await.rejected(code, exit_reason);
@@ -158,7 +159,7 @@ async fn a_newer_older_or_damaged_identity_is_rejected_by_name() {
     let used = UsedDirectory::new().await;
     let identity = used.dir().join("identity");
     let good = std::fs::read(&identity).expect("the identity");
-    // Version, checksum over name, version and payload, payload.
+    // The file is a version byte, a checksum over name, version and payload, and the payload.
     let own = crc32c(&[b"identity".as_slice(), &good[..1], &good[5..]].concat());
     assert_eq!(good[1..5], own.to_le_bytes(), "the format of the identity is another one");
     for (version, code, exit_reason, reported) in [
@@ -175,7 +176,7 @@ async fn a_newer_older_or_damaged_identity_is_rejected_by_name() {
     }
 
     for at in 0..good.len() {
-        // Each start costs some time; the first bytes are the envelope, and all others are alike.
+        // Each start takes time, so test every byte of the envelope but only a sample of the payload.
         if 8 < at && !at.is_multiple_of(7) {
             continue;
         }
@@ -219,7 +220,7 @@ async fn an_unreadable_state_is_not_reported_as_damaged() {
     let used = UsedDirectory::new().await;
     let mut states = std::fs::read_dir(used.dir().join("state")).expect("the states");
     let current = states.next().expect("there is one").expect("an entry").path().join("CURRENT");
-    // Not even root reads a directory as a file.
+    // Even root cannot read a directory as a file.
     std::fs::remove_file(&current).expect("the file is removed");
     std::fs::create_dir(&current).expect("the directory is made");
     let message = used.start(&[]).await.rejected(20, "storage-failed");
@@ -238,14 +239,14 @@ async fn a_state_whose_files_are_gone_is_damaged_data() {
     used.start(&[]).await.rejected(14, "data-damaged");
 }
 
-/// The files below a directory that hold something.
+/// The non-empty files below a directory.
 fn files_with_bytes(dir: &Path) -> Vec<PathBuf> {
     let files =
         tree(dir).into_iter().filter(|(_, bytes)| bytes.as_ref().is_some_and(|bytes| !bytes.is_empty()));
     files.map(|(name, _)| dir.join(name)).collect()
 }
 
-/// Small snapshots, soon.
+/// Options for small, frequent snapshots.
 fn with_snapshots() -> NodeOptions {
     NodeOptions {
         args: ["--raft-snapshot-entries", "10", "--raft-keep-entries", "2"].map(str::to_owned).into(),
@@ -261,7 +262,7 @@ fn newest_snapshot(snapshots: &Path) -> Option<PathBuf> {
 }
 
 impl UsedDirectory {
-    /// Runs the node until it has made a snapshot after `before`, and kills it.
+    /// Runs the node until it has built a snapshot newer than `before`, and kills it.
     async fn make_snapshot(&mut self, before: Option<&Path>) -> PathBuf {
         if !self.cluster.node_mut(0).is_running().expect("check whether the process runs") {
             self.cluster.node_mut(0).start().unwrap_or_else(|error| panic!("{error:#}"));
@@ -293,7 +294,7 @@ async fn a_flipped_bit_in_a_snapshot_is_named_and_the_snapshot_is_not_used() {
         let files = files_with_bytes(&snapshot);
         // The last is the manifest; later snapshots may have more files, so it is counted from the end.
         let file = &files[files.len() - 1 - index % files.len()];
-        // A file of its own: a checkpoint shares its files with the live state.
+        // Write a new file, because a checkpoint's files are hard links to the live state.
         let mut bytes = std::fs::read(file).expect("the file is read");
         let middle = bytes.len() / 2;
         bytes[middle] ^= 0x10;
@@ -337,7 +338,7 @@ async fn a_flipped_bit_in_the_state_is_never_read_as_a_value() {
                 other => Polled::NotYet(format!("{other:?}")),
             }
         });
-        // Each value is right or not answered; a wrong one fails in here.
+        // Each value is either correct or unavailable; a wrong one panics in `right_values`.
         let serves = ended_or_serves.await.unwrap_or_else(|error| panic!("{error:#}"));
         unreadable += if serves { VALUES - used.right_values().await } else { VALUES };
         if used.cluster.node_mut(0).is_running().expect("check whether the process runs") {

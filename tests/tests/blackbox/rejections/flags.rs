@@ -1,10 +1,10 @@
-//! Flags, environment and configuration file: what is wrong is named, exit code 2, and nothing is made.
+//! Invalid flags, environment and configuration files: the cause is named, the exit code is 2, and nothing is created.
 
 use std::net::{TcpListener, UdpSocket};
 
 use super::process::{addresses, run, serve};
 
-/// The usable arguments with these instead of, or after, their like.
+/// Returns `args` with `flag` set to `value`, replacing or appending it.
 fn with(args: &[String], flag: &str, value: &str) -> Vec<String> {
     let mut args = args.to_vec();
     match args.iter().position(|arg| arg == flag) {

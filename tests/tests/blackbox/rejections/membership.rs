@@ -1,4 +1,4 @@
-//! Steps of a cluster's life that are refused because they are not safe, or not what the caller thinks.
+//! Membership changes that are rejected because they are unsafe or their precondition is stale.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl MembershipFixture {
         self.send(index, raw_request("POST", "/v1/cluster/bootstrap").json(&body)).await
     }
 
-    /// The request that adds a node as it presents itself.
+    /// The request that adds a node with the identity and addresses that it reports.
     async fn add(&self, index: usize, expected: &str) -> RawRequest {
         let own = self.view(index).await["self"].clone();
         let body = json!({
@@ -138,7 +138,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
             let is_noop = request.target.ends_with("/promote");
             let response = nodes.send(0, request).await;
             if is_noop {
-                // It is a voter already: nothing to change, whatever was seen.
+                // It is already a voter, so nothing changes and the precondition does not matter.
                 response.expect(200);
             } else {
                 let problem = response.rejected(412, "membership-changed");
@@ -148,7 +148,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     }
     assert_eq!(nodes.membership(0).await, first, "refused steps changed the membership");
 
-    // A member that does not answer: it is added, and never promoted.
+    // A member that does not respond can be added, but never promoted.
     let absent = json!({
         "id": absent_id, "name": "absent", "api": "127.0.0.1:1", "peer": "127.0.0.1:1", "gossip": "127.0.0.1:1",
         "role": "voter", "expected_membership_log_id": first,
@@ -165,7 +165,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     let second = nodes.membership(0).await;
     assert_ne!(first, second);
     nodes.send(0, promote(absent_id, &first)).await.rejected(412, "membership-changed");
-    // The membership counts as changed once its entry is known to be committed, a moment after the answer.
+    // The change completes once its entry is known to be committed, a moment after the response.
     let rejected = poll("the change to be finished", Duration::from_secs(5), async || {
         let response = nodes.send(0, promote(absent_id, &second)).await;
         match response.value()["code"].as_str() {
@@ -183,7 +183,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
         .rejected(412, "membership-changed");
     nodes.send(0, remove(absent_id, &second)).await.expect(200);
 
-    // A removed id is refused for ever.
+    // A removed id can never be added again.
     let mut back = absent.clone();
     back["expected_membership_log_id"] = json!(nodes.membership(0).await);
     nodes
@@ -204,7 +204,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     let [down, up] = others.as_slice() else { panic!("two followers expected: {others:?}") };
     nodes.cluster.node_mut(*down).kill().unwrap_or_else(|error| panic!("{error:#}"));
-    // The leader must have noticed: until then the silent one counts as live.
+    // Wait until the leader has noticed; until then the dead node counts as live.
     let noticed = poll("the leader to notice", Duration::from_secs(20), async || {
         let view = nodes.view(leader).await;
         let member =
@@ -219,7 +219,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     nodes.send(leader, transfer(&ids[*down])).await.rejected(409, "not-caught-up");
     nodes.send(leader, transfer(absent_id)).await.rejected(404, "member-not-found");
     assert_eq!(nodes.membership(leader).await, before);
-    // The one that is down may go: the two that are left are enough.
+    // The dead node can be removed, because the remaining two are a quorum.
     nodes.send(*up, remove(&ids[*down], &before)).await.expect(200);
     let view = nodes.view(leader).await;
     assert_eq!(view["removed"], json!(sorted(&[absent_id, ids[*down].as_str()])), "{view}");
@@ -228,7 +228,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
 
 #[tokio::test]
 async fn a_leader_without_a_quorum_completes_no_membership_change() {
-    // A leader that misses its followers stays in office for three of these: long enough to ask it everything.
+    // A leader without its followers stays leader for three of these timeouts: long enough for all requests.
     let args =
         ["--raft-election-ms-min", "4000", "--raft-election-ms-max", "8000"].map(str::to_owned).to_vec();
     let cluster = Cluster::launch(4, &NodeOptions { args, env: vec![] }).await;
@@ -267,7 +267,7 @@ async fn a_leader_without_a_quorum_completes_no_membership_change() {
 
     let before = nodes.membership(0).await;
     nodes.send(0, promote(&learner, &before)).await.rejected(409, "would-lose-quorum");
-    // A step that needs no majority of those that are left is begun, and not finished.
+    // Removing a learner passes the quorum check, so it starts, but it cannot commit.
     let api = nodes.api(0);
     let begun = tokio::spawn({
         let remove = remove(&learner, &before).bytes();
@@ -291,7 +291,7 @@ async fn a_leader_without_a_quorum_completes_no_membership_change() {
         let response = nodes.send(0, request).await;
         assert_eq!(response.value()["code"], "change-in-flight", "{shown}: {}", response.shown());
     }
-    // Nobody knows whether it will be done: another leader may finish it.
+    // The outcome is unknown, because another leader may complete the change.
     let open = begun.await.expect("the request task completes").unwrap_or_else(|error| panic!("{error}"));
     assert_eq!((open.status, &open.value()["code"]), (504, &json!("outcome-unknown")), "{}", open.shown());
 }

@@ -1,4 +1,4 @@
-//! One run of the binary that must end by itself, and what it leaves behind.
+//! Runs the binary in a way that must make it exit, and inspects the files that it leaves.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use std::time::Duration;
 use holdfast_tests::harness::{Addresses, Binary, Polled, PortReservation, poll};
 use serde_json::Value;
 
-/// A refusal is immediate; a process that still runs was not refused.
+/// A rejection is immediate; a process that still runs after this has accepted its input.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How a process ended.
+/// The exit code and standard error of a process.
 #[derive(Debug)]
 pub(crate) struct ProcessExit {
     pub(crate) code: Option<i32>,
@@ -19,7 +19,7 @@ pub(crate) struct ProcessExit {
 }
 
 impl ProcessExit {
-    /// The message of the one JSON line that says why, with its exit code and ending.
+    /// Checks that exactly one JSON log line has this exit code and reason, and returns its message.
     #[track_caller]
     pub(crate) fn rejected(&self, code: i32, exit_reason: &str) -> String {
         assert_eq!(self.code, Some(code), "{exit_reason} expected: {}", self.stderr);
@@ -41,13 +41,13 @@ impl ProcessExit {
     }
 }
 
-/// Four addresses that nobody uses.
+/// Four free addresses.
 pub(crate) fn addresses() -> Addresses {
     let ports = PortReservation::take(4).and_then(PortReservation::release).expect("free ports");
     Addresses { api: ports[0], peer: ports[1], gossip: ports[2], ops: ports[3] }
 }
 
-/// The arguments of a node that could run.
+/// Valid arguments of `holdfast serve`.
 pub(crate) fn serve(name: &str, data_dir: &Path, addresses: Addresses) -> Vec<String> {
     let flag = |flag: &str, value: String| [format!("--{flag}"), value];
     let mut args = vec!["serve".to_owned()];
@@ -61,7 +61,7 @@ pub(crate) fn serve(name: &str, data_dir: &Path, addresses: Addresses) -> Vec<St
     args
 }
 
-/// Runs the binary until it ends by itself.
+/// Runs the binary until it exits by itself.
 pub(crate) async fn run(args: &[String], env: &[(&str, &str)]) -> ProcessExit {
     let binary = Binary::locate().unwrap_or_else(|error| panic!("{error:#}"));
     let mut stderr = tempfile::tempfile().expect("a file for its output");
@@ -87,7 +87,7 @@ pub(crate) async fn run(args: &[String], env: &[(&str, &str)]) -> ProcessExit {
     ProcessExit { code: status.code(), stderr }
 }
 
-/// Every file below a directory with its bytes, every directory without.
+/// Every path below a directory, with its content if it is a file.
 pub(crate) fn tree(root: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     let mut found = BTreeMap::new();
     let mut open = vec![root.to_owned()];
@@ -106,7 +106,7 @@ pub(crate) fn tree(root: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     found
 }
 
-/// Fails if two trees differ, with the names that do.
+/// Panics with the differing paths if the tree at `root` is not `before`.
 #[track_caller]
 pub(crate) fn assert_unchanged(before: &BTreeMap<PathBuf, Option<Vec<u8>>>, root: &Path, what: &str) {
     let after = tree(root);

@@ -1,4 +1,4 @@
-//! Bodies that are refused, each with the reason and the place, and nothing is changed by any of them.
+//! Invalid bodies: each is rejected with the reason and the location, and changes nothing.
 
 use serde_json::{Value, json};
 
@@ -35,7 +35,7 @@ async fn a_body_that_is_not_json_is_rejected_everywhere() {
             for text in ["{", "{\"ttl_ms\":}", "nul", "{} {}", "{}x", "{\u{feff}}", "'", deep.as_str()] {
                 let response = node.send(raw_request(method, &target).json_text(text)).await;
                 let problem = response.value();
-                // What follows a complete value, and depth, may be found before or after the types are wrong.
+                // Trailing input and excessive nesting may be detected before or after a type error.
                 let code = problem["code"].as_str().unwrap_or_default().to_owned();
                 assert!(["invalid-json", "invalid-field"].contains(&code.as_str()), "{text:.20}: {problem}");
                 response.rejected(400, &code);

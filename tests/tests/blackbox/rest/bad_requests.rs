@@ -1,4 +1,4 @@
-//! Paths, queries, headers and methods that are refused, and nothing is changed by any of them.
+//! Invalid paths, queries, headers and methods: each is rejected, and changes nothing.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use super::wire::{RawRequest, raw_request};
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 
-/// Sends what must be refused, and fails if the store's revision moved.
+/// Sends a request that must be rejected, and checks that the store's revision is unchanged.
 async fn rejected(node: &NodeClient, request: RawRequest, status: u16, code: &str) {
     let before = node.revision().await;
     let shown = format!("{} {} {:?}", request.method, request.target, request.headers);

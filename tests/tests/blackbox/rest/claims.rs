@@ -51,7 +51,7 @@ async fn a_free_lock_is_granted_and_a_replay_has_the_same_token() {
         let conflict = json!({ "ttl_ms": 60_000 });
         node.send(raw_request("PUT", &claim).json(&conflict)).await.rejected(409, "claim-conflict");
 
-        // A refused try leaves nothing, so its id may be tried again.
+        // A rejected attempt leaves no state, so its id can be used again.
         let rival = format!("{}/claims/rival", lock("free", node));
         let rival_body = json!({ "ttl_ms": 60_000 });
         for _ in 0..2 {
@@ -77,7 +77,7 @@ async fn a_free_lock_is_granted_and_a_replay_has_the_same_token() {
         assert!(token < next["fencing_token"].as_u64().expect("a token"), "{next}");
         assert_eq!(next["session"], format!("c-{}", next["fencing_token"]));
         node.send(raw_request("DELETE", &rival)).await.expect(204);
-        // The session that the claim made ended with it.
+        // The claim's implicit session ended with it.
         let session = format!("/v1/sessions/{}", next["session"].as_str().expect("a session"));
         assert_eq!(
             node.send(raw_request("GET", session)).await.rejected(410, "session-expired")["reason"],
@@ -133,7 +133,7 @@ async fn a_wait_ends_with_a_grant_or_a_timeout() {
         let last = format!("{lock}/claims/last");
         let long = json!({ "ttl_ms": 600_000, "wait_ms": 20_000 });
         let (granted, ()) = tokio::join!(put(&node, &last, &long), async {
-            // Once the last one waits, both before it go.
+            // Once the last claim is queued, release the two ahead of it.
             while node.send(raw_request("GET", &lock)).await.value()["queue"].as_array().map_or(0, Vec::len)
                 < 2
             {}

@@ -1,4 +1,4 @@
-//! What is dropped of the past, and what reads say then. Each test has a cluster of its own that keeps little.
+//! Compaction of history, and the errors of reads below it. Each test has its own cluster with a short retention.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -29,7 +29,7 @@ async fn put(api: SocketAddr, key: &str, value: &str) -> u64 {
     reply.etag()
 }
 
-/// The revisions of a key's versions, the oldest first; none when it has no past.
+/// The revisions of a key's versions, the oldest first; empty if it has no history.
 async fn versions_of(api: SocketAddr, key: &str) -> Vec<u64> {
     let reply = send(api, raw_request("GET", format!("{NAMESPACE}/history/{key}"))).await;
     if reply.status == 404 {
@@ -65,7 +65,7 @@ async fn compacted_reads_report_the_oldest_revision_and_retained_versions_stay_r
         busy.push(put(api, "busy", &format!("v{n}")).await);
     }
     send(api, raw_request("DELETE", format!("{NAMESPACE}/config/gone"))).await.expect(204);
-    // The newest two are kept for their number; of a deleted key only its age keeps anything.
+    // The newest two versions are retained by count; those of a deleted key only by age.
     wait_versions(api, "busy", &busy[4..]).await;
     wait_versions(api, "gone", &[]).await;
     let compacted =
@@ -81,7 +81,8 @@ async fn compacted_reads_report_the_oldest_revision_and_retained_versions_stay_r
             gone(send(api, at("busy", revision)).await);
         }
         gone(send(api, at("gone", busy[0])).await);
-        // Whether a key without a version at a revision existed then is not known, but a version that is there is right.
+        // Below the compacted revision, the absence of a key cannot be confirmed, but a retained version can still be
+        // read.
         gone(send(api, at("never", busy[0])).await);
         send(api, at("never", compacted)).await.rejected(404, "key-not-found");
         for (key, revision, value) in

@@ -1,4 +1,4 @@
-//! Elections: exclusive locks in a name space of their own.
+//! Elections: exclusive locks in a separate name space.
 
 use serde_json::{Value, json};
 

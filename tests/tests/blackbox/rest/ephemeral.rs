@@ -1,4 +1,4 @@
-//! Keys that a session owns: they end with it.
+//! Ephemeral keys, which are deleted when their session ends.
 
 use std::time::Duration;
 
@@ -139,7 +139,7 @@ async fn the_keys_per_session_are_limited() {
         .await;
     assert!(one_more.rejected(429, "overloaded")["retry_after_ms"].is_u64());
     leader.send(txn(vec![put(0), put(OWNED_MAX)])).await.rejected(429, "overloaded");
-    // What it owns already it may write again.
+    // A session at the limit may still overwrite its own keys.
     leader.send(txn(vec![put(0)])).await.expect(200);
     // An idempotency key stores the rejection, so the response must not invite a retry with that key.
     let more = raw_request("PUT", format!("{namespace}/config/more?session=owner-of-many")).body("x");

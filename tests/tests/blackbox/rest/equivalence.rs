@@ -47,7 +47,7 @@ const KEY_SEGMENTS: [&str; 30] = [
     "a%",
     "a;b=c",
 ];
-/// Endings that leave the path, or break the request line.
+/// Suffixes that end the path or break the request line.
 const SUFFIXES: [&str; 5] = ["?", "#a", "?a#b", "/", " a"];
 const LOCKS: [&str; 10] = ["a", "b", "a%2Fb", "a%2fb", "a/b", "%61", "a:b", "a%2Fclaims", "a\\b", "a/../b"];
 const PREFIXES: [&str; 8] = ["", "a", "a+b", "a%2Bb", "a\\", "{a}", "a'b", "%C3%A9"];

@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::wire::{NoResponse, RawRequest, RawResponse, exchange, raw_request};
 
-/// The cluster of the tests that run now; it ends with the last of them.
+/// The cluster of the running tests. It is dropped with the last of them.
 static SHARED: Mutex<Weak<SharedCluster>> = Mutex::const_new(Weak::new());
 
 #[derive(Debug)]
@@ -20,10 +20,11 @@ struct SharedCluster {
     changes: Arc<RwLock<()>>,
 }
 
-/// One node of the shared cluster, as a client sees it.
+/// A client of one node of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeClient {
-    /// What it is at the moment: `leader` or `follower`. Names of a test carry it, so that the two never meet.
+    /// The node's current role: `leader` or `follower`. Tests put it in their names, so that the two runs do not
+    /// collide.
     pub(crate) via: &'static str,
     pub(crate) addresses: Addresses,
     node_id: String,
@@ -31,7 +32,7 @@ pub(crate) struct NodeClient {
     cluster_id: String,
 }
 
-/// The shared cluster, as long as a test needs it.
+/// A test's handle on the cluster.
 #[derive(Debug)]
 pub(crate) struct RestFixture {
     shared: Arc<SharedCluster>,
@@ -45,14 +46,14 @@ enum StoreAccess {
 }
 
 impl RestFixture {
-    /// The cluster, for a test that changes the store beside others.
+    /// The shared cluster, for a test that changes the store concurrently with others.
     pub(crate) async fn shared() -> Self {
         let shared = shared().await;
         let guard = Arc::clone(&shared.changes).read_owned().await;
         Self { shared, _changes: StoreAccess::Concurrent { _guard: guard } }
     }
 
-    /// The cluster, while nobody else changes the store.
+    /// The shared cluster, with no other test changing the store.
     pub(crate) async fn alone() -> Self {
         let shared = shared().await;
         let guard = Arc::clone(&shared.changes).write_owned().await;
@@ -90,7 +91,7 @@ impl RestFixture {
         [nodes[1].clone(), nodes[0].clone()]
     }
 
-    /// What all nodes have logged.
+    /// The logs of all nodes.
     pub(crate) fn logs(&self) -> Vec<String> {
         let nodes = self.shared.cluster.nodes().iter();
         nodes
@@ -98,7 +99,7 @@ impl RestFixture {
             .collect()
     }
 
-    /// Fails if a node has panicked, or ends, or is not ready.
+    /// Fails if a node has panicked, has exited or is not ready.
     pub(crate) async fn assert_healthy(&self) {
         for log in self.logs() {
             let panic = log.lines().find(|line| line.contains("panicked at"));
@@ -147,12 +148,12 @@ async fn start() -> Arc<SharedCluster> {
 }
 
 impl NodeClient {
-    /// Where the API listens.
+    /// The address of the API.
     pub(crate) fn api(&self) -> SocketAddr {
         self.addresses.api
     }
 
-    /// Sends a request and checks the headers that every answer has.
+    /// Sends a request and checks the headers that every response has.
     pub(crate) async fn send(&self, request: RawRequest) -> RawResponse {
         match self.try_send(&request).await {
             Ok(reply) => reply,
@@ -160,14 +161,14 @@ impl NodeClient {
         }
     }
 
-    /// The same where no answer is an answer, too.
+    /// Like [`Self::send`], but returns a missing response as an error.
     pub(crate) async fn try_send(&self, request: &RawRequest) -> Result<RawResponse, NoResponse> {
         let reply = exchange(self.api(), &request.bytes()).await?;
         self.check_headers(&reply);
         Ok(reply)
     }
 
-    /// Every answer says who gave it and what it reflects.
+    /// Checks that a response identifies its cluster, node, revision and request, and forbids caching.
     pub(crate) fn check_headers(&self, reply: &RawResponse) {
         assert!(0 < reply.revision(), "{}", reply.shown());
         assert_eq!(reply.header("Cluster-Id"), Some(self.cluster_id.as_str()), "{}", reply.shown());

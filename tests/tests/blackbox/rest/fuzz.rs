@@ -1,4 +1,4 @@
-//! Random requests, seeded: no node dies, hangs, or answers what the API does not have.
+//! Seeded random requests: no node crashes, hangs or returns an undocumented response.
 
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,9 @@ use super::fixture::{NodeClient, RestFixture};
 use super::wire::{NoResponse, RawRequest, RawResponse, raw_request};
 
 const SEED: u64 = 0x0001_dfa5;
-/// Requests in all; fewer prove little.
+/// The total number of requests; fewer prove little.
 const REQUESTS: usize = 3_000;
-/// The end of it on a slow machine.
+/// The time after which the test stops on a slow machine.
 const TIME_MAX: Duration = Duration::from_secs(12);
 /// Requests that must have been made by then.
 const REQUESTS_MIN: usize = 600;
@@ -168,7 +168,7 @@ fn random_request(rng: &mut StdRng) -> RawRequest {
     request
 }
 
-/// Fails unless the answer is one that the API has.
+/// Panics unless the API allows this response.
 fn check(request: &RawRequest, reply: &RawResponse, node: &NodeClient) {
     let shown = || format!("{request:?}: {}", reply.shown());
     node.check_headers(reply);
@@ -204,13 +204,13 @@ async fn sender(nodes: Vec<NodeClient>, seed: u64, deadline: Instant) -> usize {
 async fn run(node: &NodeClient, request: &RawRequest) {
     match node.try_send(request).await {
         Ok(reply) => check(request, &reply, node),
-        // What is not HTTP is closed without an answer.
+        // Input that is not HTTP gets its connection closed without a response.
         Err(NoResponse::Closed(got)) => assert!(got.is_empty(), "{request:?}: {got:?}"),
         Err(error) => panic!("{request:?}: {error}"),
     }
 }
 
-/// Ends all sessions, because what expires later would move the revision under the next test.
+/// Ends all sessions, because a later expiry would change the revision during the next test.
 async fn end_sessions(node: &NodeClient) {
     loop {
         let list = node.send(raw_request("GET", "/v1/sessions")).await.expect(200).value();

@@ -1,4 +1,4 @@
-//! The headers of every answer, and the request id that leads from an answer to the log.
+//! The headers of every response, and the request id that links a response to the logs.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ async fn a_request_forwarded_to_another_node_is_not_applied() {
         let write = raw_request("PUT", target).header("Holdfast-Forwarded", follower.node_id());
         write.header("Holdfast-Forwarded-To", node).body("x")
     };
-    // As if the leader's address had been that of another node a moment ago.
+    // As if the leader's address had belonged to another node a moment ago.
     leader.send(pass_on_to("00000000000000ab")).await.rejected(503, "no-leader");
     leader.send(raw_request("GET", target)).await.rejected(404, "key-not-found");
     leader.send(pass_on_to(leader.node_id())).await.expect(201);

@@ -1,4 +1,4 @@
-//! The past of a key: its versions, what differs between two of them, and the way back to one.
+//! The history of a key: its versions, diffs between them, and rollback.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::wire::{RawRequest, RawResponse, raw_request};
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 
-/// A key of this test and node, with its routes.
+/// A key that is unique to a test and a node, with its routes.
 struct TestKey(String);
 
 impl TestKey {
@@ -32,7 +32,7 @@ impl TestKey {
         raw_request("POST", target).json(&json!({ "to_revision": to }))
     }
 
-    /// Writes a value; gives its revision.
+    /// Writes a value, and returns its revision.
     async fn put(&self, node: &NodeClient, value: impl Into<Vec<u8>>) -> u64 {
         let put = raw_request("PUT", self.config()).header("Content-Type", "text/plain").body(value);
         let reply = node.send(put).await;
@@ -90,7 +90,7 @@ async fn the_versions_of_a_key_are_listed_newest_first() {
             reported.iter().map(|version| version["age_ms"].as_u64().expect("an age")).collect();
         assert!(ages.is_sorted(), "{ages:?}");
 
-        // In pages, and read from any node that is new enough.
+        // In pages, from any node that has applied the revision.
         let mut paged = Vec::new();
         let mut cursor = String::new();
         loop {
@@ -149,7 +149,7 @@ async fn two_versions_are_compared_line_by_line() {
         assert_ne!(diff["from_sha256"], diff["to_sha256"]);
         assert_eq!(diff["to_sha256"].as_str().map(str::len), Some(64), "{diff}");
 
-        // Between two writes the key has what the earlier one wrote; without an end the newest value counts.
+        // Between two writes the key has the earlier value. Without `to`, the diff is against the newest value.
         let now = raw_request("GET", format!("{NAMESPACE}/diff/{name}?from={new}"));
         let now = other_node.send(now).await.expect(200);
         assert_eq!((&now.value()["equal"], &now.value()["unified"]), (&json!(true), &json!("")));

@@ -1,4 +1,4 @@
-//! Lists: filtered, paged, and pinned where history allows it.
+//! Lists: filtered, paged, and pinned to one revision where there is history.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ async fn the_pages_of_a_config_list_are_all_of_one_revision() {
             .expect(200);
         let first = first.value();
         let cursor = first["next_cursor"].as_str().expect("more pages").replace('/', "%2F");
-        // What happens between two pages is not in the second.
+        // Changes between two pages do not appear in the second.
         node.send(raw_request("PUT", format!("{config}/{prefix}c")).body("changed")).await.expect(200);
         node.send(raw_request("DELETE", format!("{config}/{prefix}d"))).await.expect(204);
         node.send(raw_request("PUT", format!("{config}/{prefix}bb")).body("new")).await.expect(201);

@@ -1,4 +1,4 @@
-//! Locks as seen from outside, and the administrator's way to end a hold.
+//! Reading locks, and forced releases by an administrator.
 
 use serde_json::{Value, json};
 

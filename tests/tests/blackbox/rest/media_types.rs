@@ -1,4 +1,4 @@
-//! A body that declares a media type other than JSON is refused with a command line that works.
+//! A body that declares a media type other than JSON is rejected with a hint: a command line that works.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use serde_json::json;
 use super::fixture::{NodeClient, RestFixture};
 use super::wire::{RawRequest, raw_request};
 
-/// Runs a hint as a person would paste it, and gives what it printed.
+/// Runs a hint in a shell as if pasted, and returns its output.
 fn run(hint: &str) -> String {
     let output = Command::new("sh").args(["-c", hint]).output().expect("sh runs");
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -73,7 +73,7 @@ async fn the_hint_allows_no_shell_injection() {
             let response = node.send(request.body(body.clone())).await;
             assert!((400..500).contains(&response.status), "{}", response.shown());
             if let Some(hint) = response.value()["hint"].as_str() {
-                // Whatever it does, it is one command.
+                // Whatever its outcome, the hint must run as a single command.
                 let _ = Command::new("sh").args(["-c", hint]).output().expect("sh runs");
                 assert!(!mark.exists(), "the hint ran an injected command: {hint}");
             }

@@ -1,4 +1,4 @@
-//! Shared locks, semaphores, and waits that would never end.
+//! Shared locks, semaphores, lock sets and deadlock detection.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::wire::{RawRequest, RawResponse, raw_request};
 
 const NAMESPACE: &str = "/v1/namespaces/default";
 
-/// Claims of one lock, under names of the door that the test uses.
+/// The claims of one lock, whose name includes the role of the node in use.
 struct TestLock<'d> {
     node: &'d NodeClient,
     path: String,
@@ -82,7 +82,7 @@ async fn shared_holders_share_and_never_pass_an_exclusive_one_that_waits() {
         node.send(lock.put("x", &exclusive())).await.rejected(409, "lock-held");
 
         assert_eq!(lock.enqueue("x", &exclusive()).await["position"], 1);
-        // One that would fit waits behind the exclusive one: a stream of them cannot starve it.
+        // A compatible claim queues behind the exclusive one, so shared claims cannot starve it.
         let rejected = node.send(lock.put("c", &shared())).await.rejected(409, "lock-held");
         assert!(rejected["detail"].as_str().is_some_and(|detail| detail.contains("1 wait")), "{rejected}");
         assert_eq!(lock.enqueue("c", &shared()).await["position"], 2);
@@ -121,7 +121,7 @@ async fn permits_are_counted_and_their_number_is_fixed_while_they_are_used() {
                 "{rejected}"
             );
         }
-        // A large one that waits first is not passed by a small one that would fit.
+        // A small claim that would fit does not overtake a large one that queued first.
         lock.enqueue("large", &permits(3, 3)).await;
         lock.enqueue("small", &permits(1, 3)).await;
         lock.release("c").await;
@@ -133,7 +133,7 @@ async fn permits_are_counted_and_their_number_is_fixed_while_they_are_used() {
         assert_eq!((lock.state("large").await, lock.state("small").await), (json!("held"), json!("queued")));
         lock.release("large").await;
         lock.release("small").await;
-        // Nobody uses it any more, so it forgets what it was.
+        // Once unused, the lock forgets its mode.
         lock.acquire("e", &exclusive()).await;
         lock.release("e").await;
     }
@@ -181,7 +181,7 @@ async fn a_deadlocking_wait_is_rejected_with_the_cycle() {
         let again = json!({ "session": bob, "keep_waiting": true });
         let own = node.send(two.put("again", &again)).await.rejected(409, "would-deadlock");
         assert_eq!(own["stuck"].as_array().map(Vec::len), Some(2));
-        // Nothing is left of the refused claim: when nobody is stuck any more, its id is as good as new.
+        // The rejected claim left no state, so its id works once the cycle is gone.
         one.release("ann").await;
         one.acquire("bob", &of(&bob)).await;
         for session in [&ann, &bob] {
@@ -219,7 +219,7 @@ async fn a_set_gets_all_of_its_locks_at_once_or_waits_without_any() {
         let another = json!({ "session": own, "locks": [{ "name": name_one }] });
         node.send(raw_request("PUT", set("first")).json(&another)).await.rejected(409, "claim-conflict");
 
-        // A part is a claim of its lock, by the set's id.
+        // Each part is a claim of its lock, with the set's id.
         let part = format!("first-{}", node.via);
         assert_eq!(
             (one.state(&part).await, two.view().await["mode"].clone()),
@@ -234,7 +234,7 @@ async fn a_set_gets_all_of_its_locks_at_once_or_waits_without_any() {
             "{rejected}"
         );
 
-        // A set that waits holds nothing, but keeps its places.
+        // A waiting set holds no lock, but keeps its queue positions.
         two.release("beside").await;
         let mut waits = of_other.clone();
         waits["wait_ms"] = json!(60_000);
@@ -256,7 +256,7 @@ async fn a_set_gets_all_of_its_locks_at_once_or_waits_without_any() {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        // Losing one part ends the set, and what waits gets both at once.
+        // Releasing one part ends the set, and the waiting set gets both locks at once.
         one.release(&part).await;
         assert_eq!(two.state(&part).await, "released");
         let over = node.send(raw_request("GET", set("first"))).await.expect(200).value();
@@ -275,7 +275,7 @@ async fn a_set_gets_all_of_its_locks_at_once_or_waits_without_any() {
         let keeps = json!({ "session": own, "locks": locks, "keep_waiting": true });
         let kept = node.send(raw_request("PUT", set("kept")).json(&keeps)).await.expect(202).value();
         assert_eq!(kept["locks"][1], json!({ "name": name_two, "position": 1 }));
-        // The keepalive tells of each part.
+        // The keepalive response lists each part.
         let alive =
             node.send(raw_request("POST", format!("/v1/sessions/{own}/keepalive"))).await.expect(200).value();
         assert_eq!(alive["claims"].as_array().map(Vec::len), Some(2), "{alive}");

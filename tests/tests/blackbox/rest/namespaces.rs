@@ -52,7 +52,7 @@ async fn a_namespace_is_created_found_again_and_deleted_once_it_is_empty() {
             .await
             .rejected(404, "namespace-not-found");
 
-        // A namespace of the same name is another one: the key's history is not its own.
+        // A recreated namespace is a new one, without the key's history.
         let reborn = node.send(raw_request("PUT", &namespace)).await.expect(201);
         assert!(gone.revision() < reborn.revision());
         node.send(raw_request("GET", format!("{key}?at_revision={}", reborn.revision())))
@@ -61,7 +61,7 @@ async fn a_namespace_is_created_found_again_and_deleted_once_it_is_empty() {
         node.send(raw_request("GET", format!("{key}?at_revision={}", created.revision() + 1)))
             .await
             .rejected(404, "key-not-found");
-        // The id of the claim stays used up.
+        // The claim's id still cannot be reused.
         let ended = node.send(raw_request("PUT", &claim).json(&json!({ "ttl_ms": 60_000 }))).await;
         assert_eq!(ended.rejected(410, "claim-ended")["reason"], "released");
     }

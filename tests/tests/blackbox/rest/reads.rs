@@ -1,4 +1,4 @@
-//! How fresh a read is: confirmed, at a revision, at least at a revision, or as it is.
+//! Read consistency: linearizable, at a revision, at a minimum revision, and stale.
 
 use super::fixture::RestFixture;
 use super::wire::raw_request;

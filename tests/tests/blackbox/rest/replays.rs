@@ -1,4 +1,4 @@
-//! `Idempotency-Key`: a replay answers what the first request was answered, whatever happened since.
+//! `Idempotency-Key`: a retry returns the original response, whatever has happened since.
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ fn keyed(request: RawRequest, key: &str) -> RawRequest {
     request.header("Idempotency-Key", key)
 }
 
-/// What a replay must repeat.
+/// The parts of a response that a replay must repeat.
 fn replayed_parts(reply: &RawResponse) -> (u16, Option<&str>, Vec<u8>) {
     (reply.status, reply.header("ETag"), reply.body.clone())
 }
@@ -51,7 +51,7 @@ async fn a_replayed_config_write_returns_the_original_response_and_changes_nothi
             .await
             .rejected(422, "idempotency-key-reused");
         assert_eq!(node.send(raw_request("GET", &key)).await.etag(), reborn);
-        // The same key elsewhere is another key.
+        // An idempotency key is scoped to its resource.
         let elsewhere = format!("{CONFIG}/replayed-elsewhere-{}", node.via);
         node.send(keyed(raw_request("PUT", elsewhere).body("one"), &create)).await.expect(201);
     }

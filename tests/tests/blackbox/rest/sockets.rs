@@ -1,6 +1,6 @@
-//! What a socket may bring: bodies that are too large, bodies that never come, heads that never end, garbage.
+//! Hostile input on a socket: oversized and truncated bodies, slow headers and garbage.
 //!
-//! The checks mostly wait, and none may change the store. So they run concurrently, in one test with a cluster of its own.
+//! The checks mostly wait, and none may change the store. So they run concurrently, in one test with its own cluster.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -108,7 +108,7 @@ async fn an_early_error_keeps_the_connection_after_a_short_body(fixture: &RestFi
     }
 }
 
-/// Sends chunks until the answer comes or the server closes; gives the answer and the bytes that went out before.
+/// Sends chunks until the server responds or closes. Returns the response and the number of bytes sent.
 async fn response_to_chunks(api: SocketAddr, request: &RawRequest, bytes_max: usize) -> (RawResponse, usize) {
     let (mut read, mut write) = connect(api).await.into_split();
     write.write_all(&request.head()).await.expect("the head goes out");
@@ -118,7 +118,7 @@ async fn response_to_chunks(api: SocketAddr, request: &RawRequest, bytes_max: us
         while sent < bytes_max && write.write_all(&chunk).await.is_ok() {
             sent += 0x4000;
         }
-        // Dropping the half would end the body; the answer must not depend on that.
+        // Dropping the write half would end the body, and the response must not depend on that.
         (write, sent)
     });
     let mut bytes = Vec::new();
@@ -217,7 +217,7 @@ async fn slow_request_headers_time_out(fixture: &RestFixture) {
         let mut rest = Vec::new();
         tokio::select! {
             () = drip => {}
-            // An end or a reset: either way the server let go.
+            // EOF or a reset: either way the server closed the connection.
             _ = read.read_to_end(&mut rest) => {}
         }
         (began.elapsed(), rest)
@@ -260,7 +260,7 @@ async fn garbage_on_any_port_is_harmless(fixture: &RestFixture) {
                 let _ = stream.shutdown().await;
                 let mut response = Vec::new();
                 let read = stream.read_to_end(&mut response);
-                // An end or a reset, but not silence.
+                // EOF or a reset, but the connection must not stay open.
                 let ended = tokio::time::timeout(Duration::from_secs(20), read).await;
                 assert!(
                     ended.is_ok(),

@@ -1,4 +1,4 @@
-//! Transactions: conditions, and one of two lists of operations as a whole.
+//! Transactions: comparisons select one of two lists of operations, which is applied atomically.
 
 use serde_json::{Value, json};
 
@@ -55,7 +55,7 @@ async fn all_writes_of_a_transaction_share_one_revision() {
         assert_eq!(read.header("Content-Type"), Some("application/octet-stream"));
         other_node.send(raw_request("GET", config(&c))).await.rejected(404, "key-not-found");
 
-        // A read sees what was there before the transaction, with its owner and all.
+        // A read sees the state from before the transaction, with all metadata of the item.
         let body = json!({ "success": [
             { "get": { "key": a } }, { "get": { "key": b } }, { "delete": { "key": c } },
         ] });
@@ -185,7 +185,7 @@ async fn a_transaction_depends_on_locks_and_elections_by_their_tokens() {
         node.send(guarded(format!("lock={name}; token={token}"))).await.expect(200);
         let rejected = node.send(guarded(format!("lock={name}; token={}", token + 1))).await;
         assert_eq!(rejected.rejected(412, "stale-token")["fencing_token"], token);
-        // The election of that name is another thing.
+        // The election of the same name is independent of the lock.
         node.send(guarded(format!("election={name}; token={token}"))).await.rejected(412, "stale-token");
         let candidate = format!("{NAMESPACE}/elections/{name}/candidates/a");
         let led = node.send(raw_request("PUT", &candidate).json(&own)).await.expect(201).value();
@@ -231,7 +231,7 @@ async fn a_replayed_transaction_returns_the_original_response_and_changes_nothin
     }
 }
 
-/// A list of so many reads of different keys.
+/// A list of `count` reads of different keys.
 fn reads(count: usize) -> Vec<Value> {
     (0..count).map(|n| json!({ "get": { "key": format!("txn-many/{n}") } })).collect()
 }
@@ -313,7 +313,7 @@ async fn an_invalid_transaction_is_rejected_with_a_json_pointer() {
         node.send(nowhere).await.rejected(404, "namespace-not-found");
         let owned = put(json!({ "session": "nobodys" }));
         node.send(txn(&owned)).await.rejected(404, "session-not-found");
-        // The same key in both lists is fine: only one of them is done.
+        // The same key may appear in both lists, because only one of them is applied.
         let body = json!({ "success": reads(128), "failure": reads(128) });
         let done = node.send(txn(&body)).await.expect(200).value();
         assert_eq!(done["results"].as_array().map(Vec::len), Some(128));
@@ -329,7 +329,7 @@ async fn transaction_requests_and_responses_are_limited_in_size() {
         let keys: Vec<String> = (0..5).map(|n| format!("txn-heavy/{}/{n}", node.via)).collect();
         let value = "v".repeat(1_000_000);
         let put = |key: &String| json!({ "put": { "key": key, "value": value } });
-        // Two large values fit into an entry, three do not; the body is allowed for either.
+        // Two large values fit into a log entry and three do not, although both bodies are within the body limit.
         let two: Vec<Value> = keys[..2].iter().map(put).collect();
         node.send(txn(&json!({ "success": two }))).await.expect(200);
         let rejected = json!({ "success": [put(&keys[0]), put(&keys[1])], "failure": [put(&keys[2])] });

@@ -1,4 +1,4 @@
-//! HTTP/1.1 as bytes: a request goes out exactly as it is written here, a client library would correct it.
+//! Raw HTTP/1.1: a request is sent exactly as it is written, where a client library would correct it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// No request of these tests may take longer, waits included: then it hangs.
+/// A request that takes longer than this, waits included, counts as hanging.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request in the making.
+/// A request builder.
 #[derive(Clone, Debug)]
 pub(crate) struct RawRequest {
     pub(crate) method: String,
@@ -32,13 +32,13 @@ impl RawRequest {
         self
     }
 
-    /// Sets the body without saying what it is.
+    /// Sets the body without a `Content-Type`.
     pub(crate) fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.body = Some(body.into());
         self
     }
 
-    /// Sets a body that says it is JSON, whatever it is.
+    /// Sets a body that is declared as JSON, whatever it contains.
     pub(crate) fn json_text(self, text: impl Into<Vec<u8>>) -> Self {
         self.header("Content-Type", "application/json").body(text)
     }
@@ -48,7 +48,7 @@ impl RawRequest {
         self.json_text(value.to_string())
     }
 
-    /// The head, up to and with the empty line.
+    /// The request line and headers, including the empty line.
     pub(crate) fn head(&self) -> Vec<u8> {
         let mut head = format!("{} {} HTTP/1.1\r\n", self.method, self.target);
         let names_host = self.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host"));
@@ -77,7 +77,7 @@ impl RawRequest {
     }
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug)]
 pub(crate) struct RawResponse {
     pub(crate) status: u16,
@@ -117,7 +117,7 @@ impl RawResponse {
         digits.and_then(|digits| digits.parse().ok()).unwrap_or_else(|| panic!("ETag {tag:?}"))
     }
 
-    /// Holds it against the description of the API, as the answer to a request.
+    /// Validates the response to this request against the OpenAPI document.
     #[track_caller]
     pub(crate) fn validate_response(&self, method: &str, target: &str) {
         let Self { status, headers, body } = self;
@@ -131,7 +131,7 @@ impl RawResponse {
         self
     }
 
-    /// The body of a refusal: a problem document of this status and code that says that nothing was applied.
+    /// Checks that the response is a problem document with this status and code and `applied: no`, and returns it.
     #[track_caller]
     pub(crate) fn rejected(&self, status: u16, code: &str) -> Value {
         assert_eq!(self.status, status, "{code} expected: {}", self.shown());
@@ -149,20 +149,20 @@ impl RawResponse {
         problem
     }
 
-    /// Status, headers and the beginning of the body, for a message.
+    /// The status, the headers and the start of the body, for a failure message.
     pub(crate) fn shown(&self) -> String {
         let body: String = self.text().chars().take(600).collect();
         format!("{} {:?} {body}", self.status, self.headers)
     }
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoResponse {
-    /// The connection was closed without a whole answer.
+    /// The connection was closed before a complete response.
     #[error("closed after {0:?}")]
     Closed(String),
-    /// Nothing came in time.
+    /// The response timed out.
     #[error("no response within {HANG_TIMEOUT:?}")]
     Hangs,
     /// The socket failed.
@@ -170,15 +170,15 @@ pub(crate) enum NoResponse {
     Io(#[from] std::io::Error),
 }
 
-/// Connects.
+/// Connects, or panics.
 pub(crate) async fn connect(address: SocketAddr) -> TcpStream {
     TcpStream::connect(address).await.unwrap_or_else(|error| panic!("connect to {address}: {error}"))
 }
 
-/// Sends bytes on a connection of their own and reads one answer, which must be one that the API has.
+/// Sends bytes on a new connection, reads one response and validates it against the OpenAPI document.
 pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Result<RawResponse, NoResponse> {
     let mut stream = TcpStream::connect(address).await?;
-    // A server that refuses early may close its side while we still write: the answer counts, not the write.
+    // A server that rejects early may close while the request is still being written. Only the response matters.
     let _ =
         tokio::time::timeout(HANG_TIMEOUT, stream.write_all(bytes)).await.map_err(|_| NoResponse::Hangs)?;
     let reply = read_response(&mut stream).await?;
@@ -203,7 +203,7 @@ pub(crate) async fn unchecked(address: SocketAddr, request: &RawRequest) -> RawR
     RawResponse { body: bytes.split_off(used), ..reply }
 }
 
-/// Sends the head only and waits for the answer.
+/// Sends only the head, and waits for the response.
 pub(crate) async fn response_to_head(address: SocketAddr, request: &RawRequest) -> RawResponse {
     let mut stream = connect(address).await;
     stream.write_all(&request.head()).await.expect("the head goes out");
@@ -214,7 +214,7 @@ pub(crate) async fn response_to_head(address: SocketAddr, request: &RawRequest) 
     reply
 }
 
-/// Reads one final answer; interim ones (1xx) are skipped.
+/// Reads one final response; interim ones (1xx) are skipped.
 pub(crate) async fn read_response(stream: &mut TcpStream) -> Result<RawResponse, NoResponse> {
     tokio::time::timeout(HANG_TIMEOUT, read_on(stream)).await.unwrap_or(Err(NoResponse::Hangs))
 }
@@ -240,7 +240,7 @@ async fn read_on(stream: &mut TcpStream) -> Result<RawResponse, NoResponse> {
     }
 }
 
-/// The head of an answer, the length of its body and where that begins.
+/// Parses the head of a response. Returns it with the length and the offset of the body.
 fn parse_head(bytes: &[u8]) -> Option<(RawResponse, usize, usize)> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&bytes[..end]).unwrap_or_else(|_| panic!("a head that is not text"));

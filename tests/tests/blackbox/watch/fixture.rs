@@ -1,4 +1,4 @@
-//! Nodes to watch, and the requests that change what they hold.
+//! A cluster to watch, and the requests that change its data.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use holdfast_tests::harness::{Cluster, EventStream, NodeOptions, RejectedStream,
 use reqwest::Method;
 use serde_json::Value;
 
-/// Longer than anything takes that must come soon.
+/// A generous timeout for anything that should happen promptly.
 pub(super) const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The cluster of a test.
 #[derive(Debug)]
 pub(super) struct WatchFixture {
     pub(super) cluster: Cluster,
-    /// Without a limit on time: streams last.
+    /// Has no timeout, because streams are long-lived.
     pub(super) http: reqwest::Client,
 }
 
-/// The answer to a request.
+/// A response with its revision.
 #[derive(Debug)]
 pub(super) struct NodeResponse {
     pub(super) status: u16,
@@ -68,20 +68,20 @@ impl WatchFixture {
         Ok(NodeResponse { status: response.status.as_u16(), revision, body: response.text() })
     }
 
-    /// Sends what must succeed: the revision after it.
+    /// Sends a request that must succeed, and returns the revision after it.
     pub(super) async fn done(&self, method: Method, path: &str, body: impl Into<RequestBody>) -> Result<u64> {
         let response = self.send(method, path, body).await?;
         ensure!(response.status < 300, "{path} returned {response:?}");
         Ok(response.revision)
     }
 
-    /// Writes a key of the default namespace: its revision.
+    /// Writes a key of the default namespace, and returns its revision.
     pub(super) async fn put(&self, key: &str, value: impl Into<Vec<u8>>) -> Result<u64> {
         let path = format!("/v1/namespaces/default/config/{key}");
         self.done(Method::PUT, &path, RequestBody::Bytes(value.into())).await
     }
 
-    /// Opens a stream on the first node, which must be there.
+    /// Opens a stream on the first node, which must succeed.
     pub(super) async fn open(&self, path: &str) -> Result<EventStream> {
         self.open_after(0, path, None).await
     }
@@ -96,7 +96,7 @@ impl WatchFixture {
         opened.map_err(|rejected| anyhow::anyhow!("{path} was refused: {rejected:?}"))
     }
 
-    /// Opens a stream that must be refused: its status and code.
+    /// Requests a stream that must be rejected, and returns the error.
     pub(super) async fn rejected(&self, path: &str, last_event_id: Option<&str>) -> Result<RejectedStream> {
         match EventStream::open(&self.http, &self.url(0, path), last_event_id).await? {
             Ok(_) => anyhow::bail!("{path} was not refused"),
@@ -105,7 +105,7 @@ impl WatchFixture {
     }
 }
 
-/// What a request carries.
+/// The body of a request.
 #[derive(Debug)]
 pub(super) enum RequestBody {
     None,
@@ -125,12 +125,12 @@ impl From<Value> for RequestBody {
     }
 }
 
-/// The status and the code of a refusal.
+/// The status and the code of an error.
 pub(super) fn code(rejected: &RejectedStream) -> (u16, &str) {
     (rejected.status.as_u16(), rejected.problem["code"].as_str().unwrap_or_default())
 }
 
-/// The first event of a stream that does not begin with the state: where it begins.
+/// Reads the first event of a stream without an initial state, and returns its start position.
 pub(super) async fn start_position(stream: &mut EventStream) -> Result<EventId> {
     let event = stream.next_within(EVENT_TIMEOUT).await?;
     ensure!(event.kind == "progress", "a stream begins with {event:?}");
@@ -146,7 +146,7 @@ pub(super) fn id_of(event: &SentEvent) -> Result<EventId> {
     id.parse().with_context(|| format!("{event:?}"))
 }
 
-/// The data of an event of a kind as plain JSON.
+/// Checks that an event has this kind, and returns its data as JSON.
 pub(super) fn data(event: &SentEvent, kind: &str) -> Result<Value> {
     ensure!(event.kind == kind, "{event:?} is no {kind}");
     event.parse()

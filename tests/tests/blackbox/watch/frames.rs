@@ -1,4 +1,4 @@
-//! What the events of a watch on config keys look like.
+//! The format of the events of a watch on config keys.
 
 use std::time::{Duration, Instant};
 
@@ -107,7 +107,7 @@ async fn a_stream_resumes_after_the_last_event_that_its_reader_has() -> Result<(
     let id = event.id.unwrap_or_default();
     drop(stream);
     let missed = [nodes.put("a", "2").await?, nodes.put("b", "1").await?];
-    // The id wins over what else the request says.
+    // `Last-Event-ID` takes precedence over the query.
     for path in [WATCH.to_owned(), format!("{WATCH}?from_revision=1"), format!("{WATCH}?initial=state")] {
         let mut stream = nodes.open_after(0, &path, Some(&id)).await?;
         ensure!(start_position(&mut stream).await?.to_string() == id, "{path} does not begin at {id}");

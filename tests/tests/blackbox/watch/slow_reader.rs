@@ -1,4 +1,4 @@
-//! A reader that does not keep up: it is let go with where to resume, and writers do not notice.
+//! A reader that does not keep up is disconnected with a resume position, and does not slow down writers.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -17,9 +17,10 @@ const WATCH: &str = "/v1/namespaces/default/watch";
 const VALUE_BYTES: usize = 64 << 10;
 /// Writes with and without the slow reader: together far more than the sockets and the queue hold.
 const WRITES: usize = 200;
-/// Bytes that the reader takes at a time while it is slow.
+/// Bytes per read while the reader is slow.
 const SLOW_READ_BYTES: usize = 4 << 10;
-/// Its pause before each read. The node takes a pause below 100 ms for a burst of writes, and lets the reader catch up.
+/// The pause before each read. The node attributes a pause below 100 ms to a burst of writes, and lets the reader catch
+/// up.
 const SLOW_READ_PAUSE: Duration = Duration::from_millis(250);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,10 +34,10 @@ async fn a_slow_reader_is_disconnected_with_a_resume_position_and_does_not_slow_
     let (stream, start) = connect(address).await?;
     let reader = tokio::spawn(read_slowly(stream, start, stopped));
     let (written, with) = write(&nodes).await?;
-    // On a slow machine the reader has come to the end by now.
+    // On a slow machine the reader has already reached the end.
     let _ = stop.send(());
     let sent = reader.await??;
-    // It is let go when it comes back for more, which the sockets' buffers may put off until it hurries.
+    // It is disconnected when it next reads from the node, which the socket buffers may delay until it speeds up.
     let (events, cut) = (events(&sent)?, slow_reader_disconnects(&nodes).await?);
 
     let (last, changes) = events.split_last().context("no events")?;
@@ -67,7 +68,7 @@ async fn a_slow_reader_is_disconnected_with_a_resume_position_and_does_not_slow_
     }
 
     ensure!((cut - 1.0).abs() < 0.5, "{cut} slow readers were disconnected");
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(
         std::io::stdout(),
         "slow reader: {WRITES} writes of {VALUE_BYTES} bytes took {} µs in the median without it and {} µs with it, {} µs and \
@@ -78,7 +79,7 @@ async fn a_slow_reader_is_disconnected_with_a_resume_position_and_does_not_slow_
         with.worst.as_micros(),
         seen.len(),
     )?;
-    // A bound on what would be wrong, not on what is good: the machine may be busy.
+    // A loose bound that only detects a real slowdown, because the machine may be busy.
     ensure!(with.median < 5 * without.median + Duration::from_millis(50), "{with:?}, without {without:?}");
     Ok(())
 }
@@ -90,7 +91,7 @@ struct WriteLatency {
     worst: Duration,
 }
 
-/// Writes large values one after another: their revisions.
+/// Writes large values sequentially. Returns their revisions and latencies.
 async fn write(nodes: &WatchFixture) -> Result<(Vec<u64>, WriteLatency)> {
     let (mut revisions, mut took) = (Vec::new(), Vec::new());
     for number in 0..WRITES {
@@ -107,7 +108,7 @@ async fn slow_reader_disconnects(nodes: &WatchFixture) -> Result<f64> {
     metrics.value("holdfast_watch_ends", &[("reason", "slow_reader")]).context("no such metric")
 }
 
-/// A watch with a small receive buffer, and what it was sent up to its first progress event.
+/// Opens a watch with a small receive buffer. Returns it with the bytes up to its first progress event.
 async fn connect(address: SocketAddr) -> Result<(TcpStream, Vec<u8>)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(16 << 10)?;
@@ -124,7 +125,7 @@ async fn connect(address: SocketAddr) -> Result<(TcpStream, Vec<u8>)> {
     Ok((stream, sent))
 }
 
-/// Takes sips until it is told to hurry, and then everything: all that it was sent.
+/// Reads slowly until it is signalled, then reads the rest at full speed. Returns all bytes received.
 async fn read_slowly(
     mut stream: TcpStream,
     mut sent: Vec<u8>,
@@ -146,7 +147,7 @@ async fn read_slowly(
     Ok(sent)
 }
 
-/// The events of an answer in chunks (RFC 9112 §7.1).
+/// Parses the events of a chunked response (RFC 9112 §7.1).
 fn events(sent: &[u8]) -> Result<Vec<SentEvent>> {
     let head = sent.windows(4).position(|bytes| bytes == b"\r\n\r\n").context("no head")?;
     let mut rest = &sent[head + 4..];

@@ -1,4 +1,4 @@
-//! Where a watch may begin, and through which node.
+//! The positions at which a watch may start, on the leader and on followers.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Metrics, Polled, poll};
@@ -92,7 +92,8 @@ async fn a_watch_on_any_node_starts_after_all_acknowledged_writes() -> Result<()
             ensure!(written == began, "through {node}: starts at {began}, but {written} was acknowledged");
         }
     }
-    // A follower that is behind: what its reader has seen elsewhere is waited for, and so is what comes after it.
+    // A lagging follower waits until it has the event that its client saw elsewhere, and then delivers the following
+    // ones.
     let leader = nodes.cluster.wait_leader().await?;
     let behind = (leader + 1) % 3;
     let mut id = start_position(&mut nodes.open_after(leader, WATCH, None).await?).await?;

@@ -1,12 +1,11 @@
-//! Many watchers, and a cluster that is hurt in every way: each watcher is told every change once, in order, without a
-//! gap.
+//! Many watchers on a cluster under faults: each receives every change once, in order and without a gap.
 //!
 //! ```text
-//!   Writers, takers ──▶ cluster: kills, a restart, a snapshot installed under open streams, a compaction every second
+//!   writers, lockers ──▶ cluster: kills, a restart, a snapshot installed under open streams, a compaction every second
 //!        │                  │
-//!        │ what was         └──▶ Watchers: config keys, locks, sessions, on all nodes; resumed by the id of the last event
-//!        ▼ acknowledged                                        │ what they were told
-//!      Verdict ◀──────────────────────────────────────────────┘
+//!        │ acknowledged     └──▶ watchers: config keys, locks, sessions, on all nodes; resumed by the last event id
+//!        ▼ operations                                          │ received events
+//!      checker ◀───────────────────────────────────────────────┘
 //! ```
 
 mod checker;
@@ -27,9 +26,10 @@ use lockers::Lockers;
 use watchers::{NodeAffinity, StartPosition, WatchTarget, WatcherPool};
 use writers::{KeyWriters, PREFIXES};
 
-/// Decides who is killed when, and what is written.
+/// Determines the kills and the writes.
 const SEED: u64 = 20;
-/// A short log, so that a node that stays away needs a snapshot, and a past that is kept for little longer than that takes.
+/// A short log, so that a node that is down soon needs a snapshot, and history that is retained only a little longer
+/// than that takes.
 const OPTIONS: [&str; 14] = [
     "--raft-snapshot-entries",
     "200",
@@ -46,23 +46,23 @@ const OPTIONS: [&str; 14] = [
     "--found-events",
     "20000",
 ];
-/// The longest that a node stays away: less than the past is kept for.
+/// The longest time for which a node is down; less than the history retention.
 const AWAY_MAX: Duration = Duration::from_secs(15);
-/// Watchers of config keys that read only at the node that gets a snapshot.
+/// Watchers of config keys that are pinned to the node that gets a snapshot.
 const PINNED: usize = 20;
-/// Bound on the last watcher's arrival at the last revision.
+/// Timeout for the last watcher to reach the last revision.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How far back the watchers begin that begin late.
+/// How many revisions back the late watchers start.
 const LATE_BY: u64 = 200;
 
-/// How much is done.
+/// The size of a run.
 #[derive(Clone, Copy, Debug)]
 struct StressPlan {
-    /// Watchers of config keys, at first; others come later.
+    /// The initial watchers of config keys; more are added later.
     keys: usize,
     /// Watchers of each lock, and of each session.
     each: usize,
-    /// Watchers that begin late, at a node that was restarted.
+    /// Watchers that start late, at a node that was restarted.
     late: usize,
     kills: usize,
     snapshot: bool,
@@ -72,13 +72,13 @@ const ALL: StressPlan = StressPlan { keys: 170, each: 2, late: 20, kills: 20, sn
 const SHORT: StressPlan = StressPlan { keys: 30, each: 1, late: 5, kills: 4, snapshot: true };
 const PART: StressPlan = StressPlan { keys: 20, each: 1, late: 5, kills: 3, snapshot: false };
 
-/// What the nodes went through.
+/// The faults that a run injected, and their effects.
 #[derive(Debug, Default)]
 struct FaultStats {
     kills: usize,
     leader_kills: usize,
     snapshots_installed: f64,
-    /// Streams that were open on the node before and after it got the snapshot.
+    /// Streams that stayed open on the node while it installed the snapshot.
     unbroken: usize,
     away_ms: u64,
     compacted_revision: f64,
@@ -94,7 +94,7 @@ async fn watchers_receive_every_change_once_and_in_order_under_faults() -> Resul
     let result = run(&mut cluster, plan).await;
     let (stats, record) = result.map_err(|error| cluster.explain(error))?;
     let summary = record.check()?;
-    // Not through `println!`, which the test runner keeps to itself.
+    // Not through `println!`, which the test runner captures.
     writeln!(std::io::stdout(), "watch: {summary}; {stats:?}; {} s", began.elapsed().as_secs())?;
     ensure!(200 / part <= summary.watchers, "{} watchers", summary.watchers);
     ensure!(plan.kills <= stats.kills && 5 / part <= stats.leader_kills, "{stats:?}");
@@ -185,7 +185,7 @@ async fn run(cluster: &mut Cluster, plan: StressPlan) -> Result<(FaultStats, Run
     Ok((stats, RunRecord { written, state, acked_grants, received, last }))
 }
 
-/// Its own set of prefixes for each watcher of config keys; the first few see every key.
+/// A different set of prefixes for each watcher of config keys; the first few watch every key.
 fn target(number: usize) -> WatchTarget {
     let prefix = |number: usize| writers::prefix(number % PREFIXES);
     match number {
@@ -198,7 +198,7 @@ fn target(number: usize) -> WatchTarget {
     }
 }
 
-/// Restarts a node in order, and lets watchers begin there before what it has in memory.
+/// Restarts a node cleanly, and starts watchers on it at a revision older than the events in its memory.
 async fn restart(
     cluster: &mut Cluster,
     watchers: &mut WatcherPool,
@@ -225,8 +225,8 @@ async fn restart(
     watchers.all_began().await
 }
 
-/// Takes a follower away until the others have purged what it lacks, and holds those still while it comes back: so the streams
-/// are open on it that are read nowhere else, when it gets a snapshot from them.
+/// Stops a follower until the others have purged the entries that it lacks. Pauses them while it restarts, so that the
+/// pinned streams are open on it when it receives their snapshot.
 async fn install_snapshot(
     cluster: &mut Cluster,
     watchers: &mut WatcherPool,
@@ -242,7 +242,7 @@ async fn install_snapshot(
         watchers.add(WatchTarget::Lock(number), NodeAffinity::Only(node), StartPosition::Now);
     }
     watchers.all_began().await?;
-    // In order, so that it has on its disk all that its readers were told and needs nobody to go on.
+    // A clean shutdown persists everything that its watchers have received, so they can resume without the other nodes.
     let status = cluster.node_mut(node).stop().await?;
     ensure!(status.code() == Some(0), "the node ended with {status}");
     let last_index = cluster.metric(cluster.wait_leader().await?, "holdfast_raft_last_log_index").await?;
@@ -287,7 +287,8 @@ async fn install_snapshot(
     Ok(())
 }
 
-/// Waits until some of the past is dropped, and says up to which revision. All before this may take less time than it is kept for.
+/// Waits until some history is compacted, and returns the compacted revision. The run so far may have been shorter than
+/// the retention.
 async fn wait_compacted(cluster: &Cluster) -> Result<f64> {
     poll("a compaction", ARRIVAL_TIMEOUT, async || {
         let compacted = async {

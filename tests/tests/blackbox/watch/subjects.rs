@@ -1,4 +1,4 @@
-//! Streams about locks, elections and sessions.
+//! Streams of locks, elections and sessions.
 
 use anyhow::{Result, ensure};
 use reqwest::Method;
@@ -16,7 +16,7 @@ async fn sessions(nodes: &WatchFixture, ids: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Makes a claim that may wait: the revision after it.
+/// Creates a claim that may stay queued, and returns the revision after it.
 async fn claim(nodes: &WatchFixture, place: &str, id: &str, session: &str) -> Result<u64> {
     let body = json!({"session": session, "wait_ms": 1, "keep_waiting": true});
     nodes.done(Method::PUT, &format!("{place}/{id}"), body).await
@@ -30,7 +30,7 @@ fn op(event: &Value) -> Value {
 async fn lock_and_election_streams_report_queueing_grants_and_releases() -> Result<()> {
     let nodes = WatchFixture::start(1, &[]).await?;
     sessions(&nodes, &["s1", "s2"]).await?;
-    // The two have one name and nothing else in common.
+    // The lock and the election share a name and nothing else.
     let mut quiet = nodes.open("/v1/namespaces/default/locks/jobs/events").await?;
     start_position(&mut quiet).await?;
     for (place, claims) in [(LOCK, format!("{LOCK}/claims")), (ELECTION, format!("{ELECTION}/candidates"))] {
@@ -110,7 +110,7 @@ async fn a_session_stream_reports_its_claims_and_ends_with_it() -> Result<()> {
     ensure!(received == [place("queued"), granted, released, over], "{received:?}");
     ensure!(last.ends_with(&format!("-{ended}")), "{last} is not the end at {ended}");
 
-    // Who has seen the end is told that it is over; who has not is told the rest.
+    // A client that has seen the end gets `session-expired`; one that has not gets the remaining events.
     for (path, id) in [("/v1/sessions/s2/events", None), ("/v1/sessions/s2/events", Some(last.as_str()))] {
         let rejected = nodes.rejected(path, id).await?;
         ensure!(code(&rejected) == (410, "session-expired"), "{id:?}: {rejected:?}");

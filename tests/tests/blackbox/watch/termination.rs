@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::watch::fixture::{EVENT_TIMEOUT, WatchFixture, code, data, id_of, start_position};
 
-/// A node with open streams stops within this time: far below what it is given to stop.
+/// A node with open streams must stop within this time, which is far below its shutdown deadline.
 const STOP_MAX: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,11 +1,11 @@
-//! edit.
+//! `config edit`.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Scratch, Shell, write_program};
 
 use super::{CONFLICT, FAILED, node, put, text};
 
-/// A user whose editor is this program of the shell, with `$1` for the file.
+/// Returns a shell whose editor is the script `editor`, with the file in `$1`.
 fn editing(shell: &Shell, scratch: &Scratch, editor: &str) -> Result<Shell> {
     let path = scratch.path().join("editor");
     write_program(&path, editor)?;
@@ -19,7 +19,7 @@ fn editing(shell: &Shell, scratch: &Scratch, editor: &str) -> Result<Shell> {
         .with_env("HOLDFAST", &binary))
 }
 
-/// The files that are left of edits.
+/// The temporary files that edits have left behind.
 fn drafts(scratch: &Scratch) -> Result<Vec<std::path::PathBuf>> {
     let entries = std::fs::read_dir(scratch.path().join("drafts"))?;
     Ok(entries.map(|entry| entry.map(|entry| entry.path())).collect::<Result<_, _>>()?)
@@ -36,7 +36,7 @@ async fn the_text_saved_in_the_editor_is_written() -> Result<()> {
     let item = shell.json(&["config", "get", "app/page"])?;
     ensure!(item["value"] == "<p></p>" && item["content_type"] == "text/html", "{item}");
 
-    // An editor that puts another file in the place of the first.
+    // An editor that replaces the file by a rename.
     let editor = "case \"$1\" in *.json) echo '{}' > \"$1.new\"; mv \"$1.new\" \"$1\";; esac";
     let written = editing(&shell, &scratch, editor)?.json(&["config", "edit", "app/new.json"])?;
     ensure!(written["created"] == true, "{written}");
@@ -82,7 +82,7 @@ async fn a_conflicting_edit_is_kept_in_a_file() -> Result<()> {
     let kept = drafts(&scratch)?;
     ensure!(kept.len() == 1 && stderr.contains(text(&kept[0])?), "{kept:?}: {stderr}");
     ensure!(std::fs::read_to_string(&kept[0])? == "green");
-    // What the complaint says helps.
+    // The remedy in the error message works.
     shell.text(&["config", "put", "app/color", "-f", text(&kept[0])?])?;
     ensure!(shell.text(&["config", "get", "app/color"])? == "green");
     Ok(())

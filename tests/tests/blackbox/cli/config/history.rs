@@ -1,4 +1,4 @@
-//! history, diff and rollback.
+//! `config history`, `diff` and `rollback`.
 
 use anyhow::{Result, ensure};
 

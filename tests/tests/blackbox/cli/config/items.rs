@@ -1,4 +1,4 @@
-//! get, put, rm and list.
+//! `config get`, `put`, `rm` and `list`.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::Scratch;
@@ -26,7 +26,7 @@ async fn a_value_comes_back_byte_for_byte() -> Result<()> {
     let item = shell.json(&["config", "get", "app/settings.json"])?;
     ensure!(item["content_type"] == "application/json" && item["value"] == "{\"a\": 1}\n", "{item}");
 
-    // A key is not its own prefix's neighbour.
+    // `get` matches the exact key, not a prefix.
     put(&shell, "app/icon2", "x")?;
     let stderr = shell.refusal(NOT_FOUND, &["config", "get", "app/ico", "-o", "json"])?;
     ensure!(stderr.contains("app/ico") && stderr.contains("config list"), "{stderr}");

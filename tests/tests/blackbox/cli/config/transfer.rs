@@ -1,4 +1,4 @@
-//! export and import.
+//! `config export` and `import`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{USAGE, bytes, keys, node, put, text, with_input};
 
-/// Everything about a namespace but its revisions.
+/// The items of a namespace, without their revisions and versions.
 fn store(shell: &Shell, namespace: &str) -> Result<Vec<Value>> {
     let list = shell.json(&["config", "list", "--values", "-n", namespace])?;
     let items = list["items"].as_array().context("a list has items")?;

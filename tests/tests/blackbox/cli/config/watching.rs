@@ -1,4 +1,4 @@
-//! watch.
+//! `config watch`.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use super::{FAILED, node, put, text};
 
-/// How long a line may take on a busy machine.
+/// Timeout for one line of output on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A watch that runs, and the lines that it prints.
+/// A running watch and its output lines.
 struct WatchProcess {
     child: Child,
     lines: Receiver<String>,
@@ -28,7 +28,7 @@ impl WatchProcess {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                // The test has failed when nobody takes the line.
+                // The receiver is gone only if the test has already failed.
                 let _ = sender.send(line);
             }
         });
@@ -44,7 +44,7 @@ impl WatchProcess {
         serde_json::from_str(&line).with_context(|| format!("{line} is JSON"))
     }
 
-    /// Stops it as a person or Kubernetes does, and gives what it complained about.
+    /// Stops it with a signal, as a user or Kubernetes would, and returns its standard error.
     fn stop(self, signal: Signal) -> Result<String> {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).context("it has an id")?;
         kill_process(pid, signal)?;

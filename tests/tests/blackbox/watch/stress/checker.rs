@@ -1,4 +1,4 @@
-//! What every watcher must have been told, from what was acknowledged, and whether it was.
+//! Derives from the acknowledged operations the events that each watcher must have received, and compares them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,23 +10,23 @@ use super::lockers::{self, LockerGrant};
 use super::watchers::{Received, WatchTarget};
 use super::writers::{KeyEffect, KeyWrite, WriteOutcome};
 
-/// A watcher that was not told what it must be told.
+/// A watcher did not receive exactly the expected events.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct DeliveryViolation(String);
 
-/// Everything that a run leaves.
+/// The complete record of a run.
 pub(super) struct RunRecord {
     pub(super) written: Vec<KeyWrite>,
     /// The keys and values at the end.
     pub(super) state: BTreeMap<String, String>,
     pub(super) acked_grants: Vec<LockerGrant>,
     pub(super) received: Vec<Received>,
-    /// The revision after everything.
+    /// The final revision.
     pub(super) last: u64,
 }
 
-/// What was judged.
+/// Counts of the checked operations and events.
 #[derive(Debug)]
 pub(super) struct CheckSummary {
     pub(super) watchers: usize,
@@ -48,17 +48,17 @@ impl fmt::Display for CheckSummary {
     }
 }
 
-/// What happened to keys: by revision, then by key.
+/// The effects on keys, by revision and then by key.
 type KeyHistory = BTreeMap<u64, BTreeMap<String, KeyEffect>>;
 
 impl RunRecord {
-    /// Compares what each watcher was told with what happened.
+    /// Compares the events of each watcher with the history.
     ///
     /// # Errors
-    /// [`DeliveryViolation`] names the first difference; any other error says that the evidence proves nothing.
+    /// [`DeliveryViolation`] names the first difference; any other error means that the run is inconclusive.
     pub(super) fn check(&self) -> Result<CheckSummary> {
         for received in &self.received {
-            // A stream that broke off for good was not told the rest.
+            // A stream that failed permanently has missed the remaining events.
             if let Some(why) = &received.broken {
                 return Err(DeliveryViolation(format!("{}: {why}", received.name)).into());
             }
@@ -109,7 +109,7 @@ impl RunRecord {
         self.check_state(&history)
     }
 
-    /// What happened: everything acknowledged, and what was seen of the writes without an outcome.
+    /// Builds the history from the acknowledged writes, and the writes of unknown outcome that a watcher saw.
     fn history(&self) -> Result<KeyHistory> {
         let mut history = KeyHistory::new();
         let mut open: BTreeSet<(String, KeyEffect)> = BTreeSet::new();
@@ -138,7 +138,7 @@ impl RunRecord {
                     if history.get(revision).and_then(|effects| effects.get(&key)) == Some(&effect) {
                         continue;
                     }
-                    // Each write happens once at most.
+                    // Each write takes effect at most once.
                     let was_tried = match &effect {
                         KeyEffect::Put(_) => open.remove(&(key.clone(), effect.clone())),
                         KeyEffect::Delete => take_delete(open_deletes.get_mut(key.as_str()), *revision),
@@ -157,7 +157,7 @@ impl RunRecord {
         Ok(history)
     }
 
-    /// The last effect on each key is what is there at the end: so nothing happened that no watcher was told.
+    /// Checks that the last effect on each key matches the final state, so that no write was hidden from all watchers.
     fn check_state(&self, history: &KeyHistory) -> Result<()> {
         let mut state = BTreeMap::new();
         for (key, effect) in history.values().flatten() {
@@ -213,7 +213,7 @@ impl RunRecord {
         self.check_sessions(&by_lock)
     }
 
-    /// A session is told what its locks are told of it.
+    /// Checks that the events of each session match those that the lock streams reported for it.
     fn check_sessions(&self, by_lock: &BTreeMap<usize, BTreeMap<u64, Vec<Value>>>) -> Result<()> {
         for received in &self.received {
             let WatchTarget::Session(number) = received.target else { continue };
@@ -242,7 +242,7 @@ impl RunRecord {
     }
 }
 
-/// Revisions go up; none comes twice.
+/// Checks that revisions strictly increase.
 fn in_order(received: &Received) -> Result<(), DeliveryViolation> {
     let mut last = received.since;
     for (revision, _) in &received.revisions {
@@ -277,7 +277,7 @@ fn same<T: PartialEq + fmt::Debug>(
     }
 }
 
-/// A delete that may have happened at a revision.
+/// Consumes a delete that may have taken effect at `revision`, and returns whether there was one.
 fn take_delete(open: Option<&mut Vec<Option<u64>>>, revision: u64) -> bool {
     let Some(open) = open else { return false };
     let exact = open.iter().position(|at| *at == Some(revision));
@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn a_watcher_that_received_everything_once_and_in_order_passes() {
         checked(vec![received(0, &[(1, "a", "1"), (4, "a", "4")]), received(1, &[(4, "a", "4")])]).unwrap();
-        // A write without an outcome may have happened, for everybody alike.
+        // A write of unknown outcome may have been applied, if all watchers agree.
         let seen = || received(0, &[(1, "a", "1"), (3, "a", "3"), (4, "a", "4")]);
         checked(vec![seen(), seen()]).unwrap();
     }

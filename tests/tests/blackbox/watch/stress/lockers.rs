@@ -1,4 +1,4 @@
-//! Who takes locks, in sessions that last, and remembers which grants were acknowledged.
+//! Clients that acquire locks in long-lived sessions, and record the acknowledged grants.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Locks; more sessions than that, so that some wait.
+/// There are more sessions than locks, so that some claims wait.
 pub(super) const LOCKS: usize = 5;
 pub(super) const SESSIONS: usize = 10;
 /// Longer than the scenario.
@@ -17,9 +17,9 @@ const TTL_MS: u64 = 600_000;
 /// How long a claim waits, and how long it is held.
 const WAIT_MS: u64 = 1_000;
 const HOLD: Duration = Duration::from_millis(50);
-/// Bound on one request.
+/// Timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Bound on a request that is repeated until it has an outcome.
+/// Timeout for a request that is retried until it has a definite outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -40,7 +40,7 @@ pub(super) struct LockerGrant {
     pub(super) token: u64,
 }
 
-/// The takers at work.
+/// The running lock clients.
 pub(super) struct Lockers {
     nodes: LockerClient,
     tasks: JoinSet<Result<Vec<LockerGrant>>>,
@@ -65,14 +65,14 @@ impl Lockers {
         Ok(Self { nodes, tasks: JoinSet::new(), stop: CancellationToken::new() })
     }
 
-    /// Begins to take locks.
+    /// Starts acquiring locks.
     pub(super) fn start(&mut self) {
         for number in 0..SESSIONS {
             self.tasks.spawn(take(self.nodes.clone(), number, self.stop.clone()));
         }
     }
 
-    /// Ends the takers and their sessions: the acknowledged grants, and the revision after everything.
+    /// Stops the clients and ends their sessions. Returns the acknowledged grants and the final revision.
     pub(super) async fn finish(mut self) -> Result<(Vec<LockerGrant>, u64)> {
         self.stop.cancel();
         let mut grants = Vec::new();
@@ -106,7 +106,7 @@ async fn take(nodes: LockerClient, number: usize, stop: CancellationToken) -> Re
         } else {
             tokio::time::sleep(PAUSE).await;
         }
-        // Whatever became of it: afterwards it is over.
+        // End the claim, whatever its outcome was.
         nodes.settle(Method::DELETE, &path, None).await?;
     }
     Ok(grants)
@@ -130,7 +130,7 @@ impl LockerClient {
         Ok((response.status, revision, response.text()))
     }
 
-    /// Repeats what may be repeated until it succeeds: its status and the revision after it.
+    /// Retries an idempotent request until it succeeds. Returns its status and the revision after it.
     async fn settle(&self, method: Method, path: &str, body: Option<&Value>) -> Result<(StatusCode, u64)> {
         let deadline = tokio::time::Instant::now() + OUTCOME_TIMEOUT;
         for node in 0.. {

@@ -1,4 +1,4 @@
-//! Who watches: each goes on from the last event that it has, at the next node when its own is gone.
+//! Watchers that resume after their last event, at the next node if their own has failed.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,16 +14,16 @@ use tokio::task::JoinSet;
 
 use super::lockers;
 
-/// A reader that hears nothing for so long takes its node for dead, unless it reads only there.
+/// A watcher treats its node as dead after this much silence. A pinned watcher waits longer.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 const SILENCE_MAX_ONLY: Duration = Duration::from_secs(60);
-/// Bound on the answer to a request for a stream.
+/// Timeout for opening a stream.
 const OPEN_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
-/// Bound on the beginning of all streams.
+/// Timeout for all streams to start.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is watched.
+/// The object of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum WatchTarget {
     /// Keys with these prefixes, all when there is none.
@@ -32,42 +32,42 @@ pub(super) enum WatchTarget {
     Session(usize),
 }
 
-/// Where a watcher reads.
+/// The nodes that a watcher uses.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum NodeAffinity {
-    /// At this node first, and at any other when it is gone.
+    /// This node first, and any other when it fails.
     Any(usize),
-    /// At this node, whatever happens to it.
+    /// Only this node, whatever happens to it.
     Only(usize),
 }
 
-/// Where it begins.
+/// Where a watch starts.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StartPosition {
     Now,
-    /// With this revision.
+    /// At this revision.
     From(u64),
 }
 
-/// What one watcher was told.
+/// The events that one watcher received.
 #[derive(Debug)]
 pub(super) struct Received {
     pub(super) name: String,
     pub(super) target: WatchTarget,
-    /// It must be told everything after this revision.
+    /// It must receive every change after this revision.
     pub(super) since: u64,
-    /// Revisions with their changes, as they came.
+    /// Revisions with their changes, in the order of arrival.
     pub(super) revisions: Vec<(u64, Vec<Value>)>,
-    /// Everything up to here was delivered, it was told.
+    /// The revision up to which the stream has reported complete delivery.
     pub(super) up_to: u64,
-    /// Whether it was told that its subject is over.
+    /// Whether the stream reported the end of the watched session.
     pub(super) is_over: bool,
     pub(super) resumptions: usize,
     /// Why it gave up, if it did.
     pub(super) broken: Option<String>,
 }
 
-/// The watchers at work.
+/// The running watchers.
 pub(super) struct WatcherPool {
     shared: Arc<WatcherContext>,
     goal: watch::Sender<Option<u64>>,
@@ -121,7 +121,7 @@ impl WatcherPool {
         self.tasks.spawn(watcher.work());
     }
 
-    /// Waits until all know where they begin.
+    /// Waits until every watcher knows its start revision.
     pub(super) async fn all_began(&self) -> Result<()> {
         let mut began = self.shared.began.subscribe();
         let all = began.wait_for(|began| *began == self.count);
@@ -135,7 +135,7 @@ impl WatcherPool {
         connections.iter().filter(|(of, _)| *of == node).map(|(_, connection)| *connection).collect()
     }
 
-    /// Lets every watcher read up to a revision: what they were told.
+    /// Lets every watcher read up to `goal`, and returns the events that they received.
     pub(super) async fn finish(mut self, goal: u64, limit: Duration) -> Result<Vec<Received>> {
         self.goal.send_replace(Some(goal));
         let all = async {
@@ -161,11 +161,11 @@ struct StressWatcher {
 
 /// How a connection ended.
 enum Disconnect {
-    /// Everything was told.
+    /// The watcher has received everything.
     Arrived,
-    /// Another one goes on.
+    /// The watcher resumes on a new connection.
     Lost,
-    /// Nothing goes on.
+    /// The watcher cannot resume.
     Broken(String),
 }
 
@@ -219,7 +219,7 @@ impl StressWatcher {
             Ok(Ok(Ok(stream))) => stream,
             Ok(Ok(Err(rejected))) => {
                 let status = rejected.status.as_u16();
-                // A 503 is about the node, everything else about the request.
+                // 503 and 504 concern the node; any other status concerns the request.
                 return Ok(if status == 503 || status == 504 {
                     Disconnect::Lost
                 } else {
@@ -290,7 +290,7 @@ impl StressWatcher {
     }
 }
 
-/// An open connection; closed when it is dropped.
+/// Registers an open connection until it is dropped.
 struct ConnectionGuard {
     shared: Arc<WatcherContext>,
     connection: (usize, u64),

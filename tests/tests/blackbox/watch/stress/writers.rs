@@ -1,4 +1,4 @@
-//! Who writes config keys, through all nodes, and remembers what became of each write.
+//! Clients that write config keys through all nodes, and record the outcome of each write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,33 +17,33 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Prefixes of keys.
 pub(super) const PREFIXES: usize = 20;
 const WRITERS: usize = 9;
-/// Further ones while there is a hurry.
+/// Additional writers during a burst.
 const BURST_WRITERS: usize = 30;
-/// Pause after a write, usually.
+/// Pause after a write, outside a burst.
 const WRITE_INTERVAL: Duration = Duration::from_millis(25);
-/// Bound on one request.
+/// Timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The keys of a prefix.
+/// The prefix with this number.
 pub(super) fn prefix(number: usize) -> String {
     format!("p{number:02}/")
 }
 
-/// What a write does to one key.
+/// The effect of a write on one key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum KeyEffect {
     Put(String),
     Delete,
 }
 
-/// What became of a write.
+/// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriteOutcome {
     /// It was acknowledged at this revision.
     At(u64),
-    /// It was acknowledged; whether there was something to delete is not known.
+    /// A delete was acknowledged, but whether the key existed is unknown.
     AtIfThere(u64),
-    /// It may have happened.
+    /// It may have been applied.
     Unknown,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct KeyWrite {
     pub(super) outcome: WriteOutcome,
 }
 
-/// The writers at work.
+/// The running writers.
 pub(super) struct KeyWriters {
     shared: Arc<WriterContext>,
     tasks: JoinSet<Result<Vec<KeyWrite>>>,
@@ -97,7 +97,7 @@ impl KeyWriters {
         self.count += count;
     }
 
-    /// Writes as much as the cluster takes, until the returned guard is dropped.
+    /// Writes as fast as the cluster accepts, until the returned guard is dropped.
     pub(super) fn burst(&mut self) -> DropGuard {
         let stop = self.stop.child_token();
         self.spawn(BURST_WRITERS, Duration::ZERO, &stop);
@@ -109,7 +109,7 @@ impl KeyWriters {
         self.shared.last_revision.load(Ordering::Relaxed)
     }
 
-    /// Lets the writers end: what they wrote, and what the store has afterwards.
+    /// Stops the writers. Returns their writes and the final content of the store.
     pub(super) async fn finish(
         mut self,
         endpoints: &[String],
@@ -145,7 +145,7 @@ struct KeyWriter {
     shared: Arc<WriterContext>,
     number: usize,
     random: StdRng,
-    /// Whether each key exists, while that is known. Nobody else writes the keys of this writer.
+    /// Whether each key exists, if that is known. No other client writes the keys of this writer.
     exists: BTreeMap<String, Option<bool>>,
     written: Vec<KeyWrite>,
     count: usize,
@@ -204,7 +204,7 @@ impl KeyWriter {
         let there = self.exists.get(&key).copied().unwrap_or(Some(false));
         let path = format!("/v1/namespaces/default/config/{key}");
         let outcome = match (self.send(Method::DELETE, &path, None, None).await?, there) {
-            // Nothing was deleted, so nothing happened.
+            // The key was absent, so the delete had no effect.
             (Some(WriteOutcome::At(_)), Some(false)) => None,
             (Some(WriteOutcome::At(revision)), None) => Some(WriteOutcome::AtIfThere(revision)),
             (outcome, _) => outcome,
@@ -224,7 +224,7 @@ impl KeyWriter {
         self.written.push(KeyWrite { key, effect, outcome });
     }
 
-    /// What became of a write; none when it certainly did not happen.
+    /// Sends a write and returns its outcome, or `None` if it was definitely not applied.
     async fn send(
         &mut self,
         method: Method,
