@@ -91,7 +91,7 @@ async fn a_node_without_free_permits_rejects_everything_but_keepalives_and_relea
     full.await.unwrap_or_else(|error| panic!("{error:#}"));
     let operations = routes_with_error("overloaded").into_iter();
     join_all(operations.map(|operation| wait_overloaded(api, operation))).await;
-    // More releases than the leader takes other writes are admitted all the same, and wait for the quorum.
+    // Releases are admitted even beyond the leader's limit for other writes, and wait for the quorum.
     const RELEASES: u32 = 5_200;
     for number in 0..RELEASES {
         let release = raw_request("DELETE", format!("/v1/namespaces/default/locks/flood/claims/c{number}"));
