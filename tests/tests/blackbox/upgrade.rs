@@ -29,7 +29,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use holdfast_tests::harness::{
     Binary, Cluster, Node, NodeOptions, OperationCounts, Polled, Recorder, Scratch, Workload,
-    WorkloadOptions, cpu, poll, save_recording, soak,
+    WorkloadOptions, poll, save_recording, soak,
 };
 use holdfast_tests::history::{Budget, Recording, check};
 use tokio_util::sync::CancellationToken;
@@ -52,7 +52,6 @@ const SNAPSHOTS_INSTALLED: &str = "holdfast_raft_snapshots_installed";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_under_load_rolls_between_the_release_and_this_build() -> Result<()> {
-    let _cpu = cpu::half().await;
     let (versions, seed) = (versions()?, soak::seed(SEED_DEFAULT)?);
     let scratch = Scratch::durable()?;
     let secret = |name: &str, text: &str| {
@@ -234,10 +233,14 @@ impl Rollout {
 
     /// Makes a member the leader, and checks that the whole API works under it. `other` is the version that it does not run.
     async fn check_mixed_state(&mut self, leader: usize, other: &Binary) -> Result<()> {
+        self.transfer_leadership(leader).await?;
+        if 0 < self.mixed_states && self.cluster.nodes()[leader].binary() == other {
+            // With one build in both roles, all states are alike.
+            return Ok(());
+        }
         self.mixed_states += 1;
         let state = self.mixed_states;
         let checked = async {
-            self.transfer_leadership(leader).await?;
             let term = self.term_of_leader(leader).await?;
             let operations = self.recorder.informative() + soak::amount(100, 1_000);
             let followers =
