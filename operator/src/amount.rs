@@ -1,25 +1,25 @@
-//! Amounts as Kubernetes writes them, so that they can be compared: `1Gi` is more than `1G`, and the same as `1024Mi`.
+//! Parses Kubernetes quantities for comparison: `1Gi` is more than `1G`, and equals `1024Mi`.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// An amount, in billionths: the smallest part that has a suffix.
+/// The value of a quantity, in billionths, the unit of the smallest suffix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Amount(i128);
 
-/// Billionths of one.
+/// The value 1.
 const ONE: i128 = 1_000_000_000;
 
 impl Amount {
-    /// Nothing.
+    /// Zero.
     pub const ZERO: Self = Self(0);
 
-    /// So many mebibytes.
+    /// Returns this many mebibytes.
     #[must_use]
     pub const fn mebibytes(number: u16) -> Self {
         Self((number as i128 * ONE) << 20)
     }
 
-    /// The amount that a quantity is, if it is one.
+    /// Parses a quantity. Returns `None` if it is invalid.
     #[must_use]
     pub fn of(quantity: &Quantity) -> Option<Self> {
         let text = quantity.0.as_str();
@@ -32,7 +32,7 @@ impl Amount {
     }
 }
 
-/// How many billionths one of a suffix is.
+/// Returns the multiplier of a suffix, in billionths.
 fn billionths(suffix: &str) -> Option<i128> {
     Some(match suffix {
         "n" => 1,

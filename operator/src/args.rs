@@ -1,4 +1,4 @@
-//! The command line. One program is the operator, the plugin of `kubectl`, and what the Job of a backup runs.
+//! The command line. One binary is the operator, the kubectl plugin, and the command of a backup Job.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -9,17 +9,17 @@ use holdfast_crds::cluster::{ImageSpec, PullPolicy};
 
 use crate::telemetry::LogFormat;
 
-/// The name under which the program is the plugin: `kubectl` looks for it.
+/// The program name by which `kubectl` finds the plugin.
 const PLUGIN: &str = "kubectl-holdfast";
 
-/// What the program was called for.
+/// The role in which the binary was invoked.
 #[derive(Debug)]
 pub enum Called {
-    /// To be the operator.
+    /// The operator.
     Operator(Box<RunArgs>),
-    /// To be `kubectl holdfast`, with these arguments.
+    /// `kubectl holdfast`, with its arguments.
     Plugin(Vec<OsString>),
-    /// To take a backup, with these arguments.
+    /// `take-backup`, with its arguments.
     Backup(Vec<OsString>),
 }
 
@@ -103,7 +103,7 @@ pub struct RunArgs {
     pub(crate) log_format: LogFormat,
 }
 
-/// A value that a chart may leave empty.
+/// A flag value that a Helm chart may leave empty.
 #[derive(Debug, Clone, Copy)]
 struct MaybeEmpty<T>(Option<T>);
 
@@ -117,13 +117,13 @@ fn pull_policy(text: &str) -> Result<MaybeEmpty<PullPolicy>, String> {
     }
 }
 
-/// What is left out may also be given as an empty text: charts do so.
+/// Treats an empty value as unset, because Helm charts pass unset values that way.
 fn non_empty(text: Option<&String>) -> Option<String> {
     text.filter(|text| !text.is_empty()).cloned()
 }
 
-/// Reads the command line; `arguments` begin with the name of the program. Ends the process where clap does, as after
-/// `--help`.
+/// Parses the command line, whose first argument is the program name. Exits the process when clap does, as
+/// after `--help`.
 #[must_use]
 pub fn called(arguments: Vec<OsString>) -> Called {
     let name = arguments.first().and_then(|program| Path::new(program).file_name());
@@ -138,13 +138,13 @@ pub fn called(arguments: Vec<OsString>) -> Called {
 }
 
 impl RunArgs {
-    /// The namespaces whose resources are looked after; all of them when empty.
+    /// The namespaces to watch. Empty means all.
     pub(crate) fn namespaces(&self) -> Vec<String> {
         let names = self.namespaces.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
         names.map(ToOwned::to_owned).collect()
     }
 
-    /// The image of nodes whose resource names none.
+    /// The default image of members.
     pub(crate) fn image(&self) -> ImageSpec {
         ImageSpec {
             repository: non_empty(self.image_repository.as_ref()),
@@ -155,23 +155,23 @@ impl RunArgs {
         }
     }
 
-    /// The namespace that this copy runs in, unless the client knows better.
+    /// The namespace of this replica: the flag, or else the Kubernetes client's default.
     pub(crate) fn namespace(&self, client_default: &str) -> String {
         non_empty(self.pod_namespace.as_ref()).unwrap_or_else(|| client_default.to_owned())
     }
 
-    /// The name of this copy. A container that is started again in the same pod has the same one, and need not wait for
-    /// itself.
+    /// The name of this replica. A restarted container keeps its pod's name, so it need not wait for its own
+    /// Lease to expire.
     pub(crate) fn name(&self) -> String {
         non_empty(self.pod_name.as_ref()).unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()))
     }
 
-    /// This installation.
+    /// The ID of this installation.
     pub(crate) fn id(&self, namespace: &str) -> String {
         non_empty(self.id.as_ref()).unwrap_or_else(|| format!("{namespace}/holdfast-operator"))
     }
 
-    /// The ConfigMap with the first cluster.
+    /// The name of the ConfigMap that holds the first cluster.
     pub(crate) fn first_cluster(&self) -> Option<String> {
         non_empty(self.first_cluster.as_ref())
     }

@@ -5,18 +5,15 @@ use std::borrow::Cow;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// Whether what a condition is about is so.
+/// The status of a condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConditionStatus {
-    /// It is.
     True,
-    /// It is not.
     False,
-    /// Nobody could say.
     Unknown,
 }
 
-/// What a condition says.
+/// The status, reason and message of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ConditionValue {
     pub(crate) status: ConditionStatus,
@@ -24,7 +21,7 @@ pub(crate) struct ConditionValue {
     pub(crate) message: String,
 }
 
-/// Sets a condition. The time since when it has been so moves only when its status does.
+/// Sets a condition. Its transition time changes only when its status does.
 pub(crate) fn set_condition(
     conditions: &mut Vec<Condition>,
     type_: &str,
@@ -74,7 +71,7 @@ pub(crate) fn set_stalled(
     }
 }
 
-/// The reason of a condition.
+/// Returns the reason of a condition.
 pub(crate) fn reason_of<'c>(conditions: &'c [Condition], type_: &str) -> Option<&'c str> {
     conditions.iter().find(|condition| condition.type_ == type_).map(|condition| condition.reason.as_str())
 }

@@ -1,5 +1,4 @@
-//! What controllers share: where they look and how they tell, and what those of `HoldfastConfig` and `HoldfastBackup` are
-//! given.
+//! Code that the controllers share: their context, namespace scoping, events and error handling.
 
 use std::time::Duration;
 
@@ -15,33 +14,33 @@ use tokio_util::sync::CancellationToken;
 
 use crate::kubernetes::{CallError, FIELD_MANAGER};
 
-/// How soon to look again at an object that somebody changed in the meantime.
+/// Requeue delay after a concurrent modification.
 const STALE_RETRY: Duration = Duration::from_secs(1);
-/// How soon to try again when the API server did not do what it was asked.
+/// Requeue delay after a failed request to the API server.
 const FAILURE_RETRY: Duration = Duration::from_secs(15);
-/// What the API server takes of the note of an event.
+/// The API server's limit for the note of an event.
 pub(crate) const NOTE_BYTES_MAX: usize = 1_024;
 
-/// What both controllers are given.
+/// The context of the `HoldfastConfig` and `HoldfastBackup` controllers.
 #[derive(Clone)]
 pub struct ControllerContext {
-    /// The API server.
+    /// The Kubernetes client.
     pub kube: kube::Client,
-    /// The namespaces whose resources are looked after; all of them when empty.
+    /// The namespaces to watch. Empty means all.
     pub namespaces: Vec<String>,
-    /// The operator's own image, which the Jobs of backups run.
+    /// The operator's own image, which backup Jobs run.
     pub image: ImageSpec,
 }
 
 impl ControllerContext {
-    /// Writes events.
+    /// Creates an event recorder.
     pub(crate) fn recorder(&self) -> Recorder {
         Recorder::new(self.kube.clone(), Reporter::from(FIELD_MANAGER))
     }
 }
 
-/// Runs a controller for each of these namespaces, or one for all that there are when none is named, until `stop`. What is
-/// under way then is dropped: it may end anywhere, and whoever goes on looks anew.
+/// Runs one controller for each namespace, or one for all if none is given, until `stop`. Reconciles in
+/// progress are then dropped, which is safe at any point because the next one observes the state afresh.
 pub(crate) async fn run_per_namespace<Running: Future<Output = ()>>(
     namespaces: &[String],
     stop: &CancellationToken,
@@ -52,7 +51,7 @@ pub(crate) async fn run_per_namespace<Running: Future<Output = ()>>(
     stop.run_until_cancelled(join_all(scopes.into_iter().map(controller))).await;
 }
 
-/// All objects of a kind that a controller is about.
+/// Returns the API for a kind of object in one namespace, or in all.
 pub(crate) fn scoped_api<K>(kube: &kube::Client, scope: Option<&str>) -> Api<K>
 where
     K: Resource<Scope = NamespaceResourceScope>,
@@ -64,7 +63,7 @@ where
     }
 }
 
-/// Writes an event about an object. One that cannot be written is no reason to stop.
+/// Publishes an event about an object. A failure is only logged.
 pub(crate) async fn publish_event(
     recorder: &Recorder,
     about: &ObjectReference,
@@ -79,21 +78,21 @@ pub(crate) async fn publish_event(
     }
 }
 
-/// As much of a text as fits.
+/// Truncates a text to at most `bytes_max` bytes, at a character boundary.
 pub(crate) fn truncate(text: &str, bytes_max: usize) -> &str {
     let end = (0..=bytes_max.min(text.len())).rev().find(|&end| text.is_char_boundary(end));
     &text[..end.unwrap_or_default()]
 }
 
-/// When to look again after a call to the API server failed.
+/// Returns the requeue action after a failed request to the API server.
 pub(crate) fn requeue_after_error(error: &CallError) -> Action {
     Action::requeue(if error.is_stale() { STALE_RETRY } else { FAILURE_RETRY })
 }
 
-/// Logs how one look at an object ended, where somebody may have to act.
+/// Logs the result of a reconcile. Only errors that may need user action are warnings.
 pub(crate) fn log_result<T>(ended: Result<T, controller::Error<CallError, watcher::Error>>) {
     match ended {
-        // An object may be gone before its turn comes.
+        // An object may be deleted while it is queued.
         Ok(_) | Err(controller::Error::ObjectNotFound(_)) => {}
         Err(controller::Error::ReconcilerFailed(error, object)) if error.is_stale() => {
             tracing::debug!(%object, %error, "object changed concurrently; retrying");

@@ -1,5 +1,6 @@
-//! How the operator ends when it should not: each way has its own exit code and says why, once, in a form that people
-//! and Kubernetes read. A wrong command line and a taken address have the codes that they have for `holdfast`.
+//! Exit codes of the operator and the plugin, and the termination message. The codes are those of `holdfast`.
+//!
+//! A fatal error of the operator is reported once, as a line of JSON that both users and Kubernetes read.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -7,7 +8,7 @@ use std::process::ExitCode;
 pub(crate) use holdfast_runtime::exit::ExitReason;
 use serde::Serialize;
 
-/// The exit codes, for the help.
+/// The plugin's exit codes, for its help.
 pub(crate) const EXIT_CODES: &str = "Exit codes:
   0  success
   1  rejected or failed
@@ -17,25 +18,23 @@ pub(crate) const EXIT_CODES: &str = "Exit codes:
   5  unavailable, timed out, or outcome unknown
   6  permission denied";
 
-/// Where Kubernetes looks for a container's last words.
+/// The file from which Kubernetes reads a container's termination message.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
-/// Why the process ends.
+/// An error that ends the operator process.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FatalError {
-    /// Nothing says where Kubernetes is.
+    /// There is no usable Kubernetes configuration.
     #[error("cannot configure the Kubernetes client: run the operator in a pod, or set KUBECONFIG ({0})")]
     Usage(String),
-    /// The port for probes and metrics is taken, or failed.
+    /// The port for probes and metrics is in use, or its socket failed.
     #[error("cannot listen on {addr} for probes and metrics: {source}")]
     Address {
-        /// Where.
         addr: std::net::SocketAddr,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
-    /// Threads, signals or the controllers failed. A new process may do better.
+    /// The runtime, the signal handlers or the controllers failed. A restart may help.
     #[error("fatal operator error: {0}")]
     Defect(String),
 }
@@ -57,7 +56,7 @@ impl FatalError {
         }
     }
 
-    /// Says why on standard error and to Kubernetes, and gives the exit code.
+    /// Writes the termination message and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         write_termination_message(&serde_json::json!({
             "level": "FATAL",
@@ -69,11 +68,11 @@ impl FatalError {
     }
 }
 
-/// Leaves the last words of this process, a line of JSON, in its log and where Kubernetes looks for them.
+/// Writes `message` as a line of JSON to the log and to the termination log.
 pub(crate) fn write_termination_message(message: &impl Serialize) {
     let line = serde_json::to_string(message).expect("the termination message serializes to JSON");
     crate::telemetry::write_last_line(&line);
-    // Outside of Kubernetes there is no such file.
+    // The file exists only in Kubernetes.
     if let Ok(mut file) = std::fs::OpenOptions::new().write(true).truncate(true).open(TERMINATION_LOG) {
         let _ = writeln!(file, "{line}");
     }

@@ -1,4 +1,5 @@
-//! The API server: how it is asked, what its refusals mean, and what it offers of what not every Kubernetes has.
+//! Access to the API server: the client, the classification of its errors, and the discovery of optional
+//! APIs.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -12,72 +13,71 @@ use tokio::sync::Mutex;
 use tower::timeout::TimeoutLayer;
 use tracing::info;
 
-/// What the operator signs its changes with.
+/// The field manager of the operator's writes.
 pub const FIELD_MANAGER: &str = "holdfast-operator";
 
-/// How long the API server may take to begin an answer. When one of several servers loses its power, nothing ends the
-/// connections to it, and whoever asked there would wait for a quarter of an hour.
+/// Timeout for the start of a response. If one of several API servers loses power, its connections are not
+/// closed, and a request would otherwise hang for 15 minutes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long it may be silent in the middle of an answer. A watch is a long one, which the server ends after 290 seconds.
+/// Timeout for a pause within a response. It exceeds the 290 seconds after which the server ends a watch.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long what the API server offers is remembered: kinds of resources may be installed later.
+/// How long discovered APIs are cached. CRDs may be installed later.
 const CAPABILITIES_TTL: Duration = Duration::from_secs(300);
 
-/// The client of the operator and of the plugin.
+/// Creates the Kubernetes client of the operator and the plugin.
 ///
 /// # Errors
-/// [`kube::Error`] when the configuration is of no use.
+/// [`kube::Error`] if the configuration is unusable.
 pub(crate) fn client(mut config: Config) -> Result<kube::Client, kube::Error> {
-    // A disruption budget refuses an eviction with 429: that is an answer, and not to be asked for again and again.
+    // A disruption budget rejects an eviction with 429. That is a result, which the client must not retry.
     config.default_retry = false;
     config.read_timeout = Some(READ_TIMEOUT);
-    // A watch is answered when it begins, and looks by itself whether it still hears something.
+    // This does not limit a watch: its response starts at once, and it has an idle timeout of its own.
     Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(RESPONSE_TIMEOUT)).build())
 }
 
-/// The time in whole seconds: the API server keeps no more, and what it has is compared with.
+/// Returns the time in whole seconds. The API server stores no more, and new values are compared with stored
+/// ones.
 pub(crate) fn now() -> Timestamp {
     Timestamp::from_second(Timestamp::now().as_second()).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-/// Signs what is made.
+/// Parameters of a create or replace, with the operator's field manager.
 pub(crate) fn post_params() -> PostParams {
     PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() }
 }
 
-/// Signs what is changed.
+/// Parameters of a patch, with the operator's field manager.
 pub(crate) fn patch_params() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
 }
 
-/// A call to the API server that failed.
+/// A failed request to the API server.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation}: {}", describe_error(.source))]
 pub struct CallError {
-    /// What could not be done.
     operation: &'static str,
-    /// Why.
     #[source]
     source: Box<kube::Error>,
 }
 
-/// Names what a call was for, for [`Result::map_err`].
+/// Returns a function for [`Result::map_err`] that adds the operation to an error.
 pub(crate) fn failed(operation: &'static str) -> impl FnOnce(kube::Error) -> CallError {
     move |error| CallError { operation, source: Box::new(error) }
 }
 
-/// What is wrong, for people: the API server's own words, or what kept it from being asked.
+/// Describes an error for users: the API server's message, or the cause of a failed connection.
 pub(crate) fn describe_error(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error
         && !status.message.is_empty()
     {
         return status.message.clone();
     }
-    // All that this one says by itself is "client error (Connect)".
+    // This variant displays only as "client error (Connect)".
     if matches!(error, kube::Error::Service(_)) { root_cause(error) } else { error.to_string() }
 }
 
-/// What is at the bottom of a failed connection, such as "Connection refused".
+/// Returns the innermost cause of an error, such as "Connection refused".
 pub(crate) fn root_cause(error: &dyn Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {
@@ -86,25 +86,25 @@ pub(crate) fn root_cause(error: &dyn Error) -> String {
     cause.to_string()
 }
 
-/// Whether the caller may not do this.
+/// Whether the request was forbidden.
 pub(crate) fn is_forbidden(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.is_forbidden())
 }
 
-/// Whether the server has no such object, or no such kind of object.
+/// Whether the object, or its kind, does not exist.
 pub(crate) fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.is_not_found())
 }
 
 impl CallError {
-    /// Whether the object is gone, is another one or was changed by now: the next look will tell.
+    /// Whether the object was deleted, created or modified concurrently, which the next reconcile resolves.
     #[must_use]
     pub fn is_stale(&self) -> bool {
         let kube::Error::Api(status) = self.source.as_ref() else { return false };
         status.is_not_found() || status.is_conflict() || status.is_already_exists()
     }
 
-    /// Whether the caller may not do this.
+    /// Whether the request was forbidden.
     #[must_use]
     pub fn is_forbidden(&self) -> bool {
         is_forbidden(&self.source)
@@ -120,24 +120,24 @@ impl CallError {
             || (status.code == 500 && (names("webhook") || names("PodDisruptionBudget")))
     }
 
-    /// Whether the server refuses for the moment, as a disruption budget does.
+    /// Whether the status is 429, as when a disruption budget blocks an eviction.
     #[must_use]
     pub fn is_too_many_requests(&self) -> bool {
         matches!(self.source.as_ref(), kube::Error::Api(status) if status.code == 429)
     }
 }
 
-/// What this API server offers of what is optional.
+/// The optional APIs that the server offers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ApiCapabilities {
-    /// Disruption budgets, in the newest version that there is.
+    /// PodDisruptionBudget, in the newest version served.
     pub(crate) budgets: Option<ApiResource>,
-    /// What tells Prometheus what to ask.
+    /// ServiceMonitor, from the Prometheus operator.
     pub(crate) service_monitors: Option<ApiResource>,
 }
 
 impl ApiCapabilities {
-    /// From the names of API versions, such as `policy/v1`.
+    /// Derives the capabilities from group versions such as `policy/v1`.
     fn from_versions(versions: &[String]) -> Self {
         let kind = |version: &str, kind: &str| {
             let (group, number) = version.split_once('/')?;
@@ -152,15 +152,15 @@ impl ApiCapabilities {
     }
 }
 
-/// Remembers for a while what the API server offers.
+/// Caches the capabilities of the API server.
 #[derive(Debug, Default)]
 pub(crate) struct CapabilityCache(Mutex<Option<(Instant, ApiCapabilities)>>);
 
 impl CapabilityCache {
-    /// What it offers, asked again now and then.
+    /// Returns the capabilities, and refreshes them once they have expired.
     ///
     /// # Errors
-    /// [`CallError`] when it does not say and never said before.
+    /// [`CallError`] if discovery fails and nothing is cached.
     pub(crate) async fn get(&self, kube: &kube::Client) -> Result<ApiCapabilities, CallError> {
         let mut known = self.0.lock().await;
         if let Some((at, capabilities)) = known.as_ref()

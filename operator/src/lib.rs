@@ -1,27 +1,16 @@
-//! The operator: one `HoldfastCluster` becomes a healthy cluster, and stays one.
+//! The Kubernetes operator and the kubectl plugin of Holdfast.
 //!
-//! ```text
-//!              observe (IO)  ──►  evidence ──►  plan  ──►  status  ──►  act (IO)
-//!   desired ───────────────────────────────────►┘            │           └─ after a second look, by the invariants, and by uid
-//!                                                            └─ has the intent of the step before the step is taken
+//! | Module | Job |
+//! |---|---|
+//! | `cluster` | The `HoldfastCluster` controller. Its public modules are exported from the crate root. |
+//! | [`config`] | The `HoldfastConfig` controller. |
+//! | [`backup`] | The `HoldfastBackup` controller, and the command of its Jobs. |
+//! | [`plugin`] | `kubectl holdfast`. |
+//! | [`args`], [`run`], `exit`, `metrics`, `telemetry` | The process: flags, leader election, probes, logs. |
+//! | `controller`, `condition`, [`amount`] | Code that the controllers share. |
+//! | [`kubernetes`], [`members`] | Clients of the API server and of the members. |
 //!
-//!   desired     what is wanted, by validate            observed    everything a decision may rest on, as data
-//!   evidence    how each member does                   plan        exactly one of: a step, a hold with reasons, done
-//!   invariants  what no step may break                 conditions  what is told, in status
-//!   build       the objects, as pure functions         amount      quantities, compared
-//!   stalls      causes of no progress in Kubernetes
-//!   ──────────────────────────────────────────────────────────────────────────────────────────────────────────────
-//!   controller  watches, and asks for looks            reconcile   one look at one cluster, and at most one step
-//!   observe     asks the API server and the members    act         carries one step out
-//!   children    Services, keys, marks on pods          events      what happened
-//!   last_valid  the spec in effect while an edit is invalid
-//!   entries     config: HoldfastConfig · backup: HoldfastBackup
-//!   plugin      `kubectl holdfast`
-//!   run         the process: leadership, ops (probes and metrics), the first cluster of the chart
-//! ```
-//!
-//! All above the line is pure: no clock, no randomness, no input or output. Decisions rest on quorum reads, never on a
-//! cache of a watch: a watch only says when to look.
+//! Each controller decides with pure functions, from quorum reads. A watch only triggers a reconcile.
 
 pub mod backup;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The binary `holdfast-operator`, which is also `kubectl-holdfast`: everything is in the library.
+//! The binary `holdfast-operator`, which is also `kubectl-holdfast`. All logic is in the library.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Reaching the nodes of a cluster: by the addresses of their pods, or as any client does, through the Service.
+//! Clients of a cluster's members: by pod address, or through the client Service.
 
 use std::time::Duration;
 
@@ -9,37 +9,37 @@ use kube::{Api, ResourceExt};
 
 use crate::kubernetes::{CallError, failed};
 
-/// Where nodes take requests.
+/// The members' REST port.
 pub const API_PORT: u16 = 7700;
 
-/// How long a question to a node may take. A node that needs longer is not fit for a voluntary step anyway.
+/// Timeout of a status request. A slower member is not healthy enough for a voluntary disruption anyway.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Makes clients of single nodes, with the admin token of their cluster.
+/// Creates clients of single members, with their cluster's admin token.
 #[derive(Clone)]
 pub struct Members {
     token: Option<String>,
 }
 
 impl std::fmt::Debug for Members {
-    /// Without the token.
+    /// Omits the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Members").field("has_token", &self.token.is_some()).finish()
     }
 }
 
 impl Members {
-    /// Of a cluster with this admin token.
+    /// Creates the factory for a cluster with this admin token.
     #[must_use]
     pub const fn new(token: Option<String>) -> Self {
         Self { token }
     }
 
-    /// A client of the node at `address`, an IP address or `host:port`. Its calls end within 2 seconds; a change of the
-    /// membership needs [`Client::with_deadline`].
+    /// Creates a client of the member at `address`, an IP address or `host:port`. Its calls time out after 2
+    /// seconds, so a membership change needs [`Client::with_deadline`].
     ///
     /// # Errors
-    /// [`BuildError`] when there can be no client for this address or token.
+    /// [`BuildError`] if the address or the token is invalid.
     pub fn client(&self, address: &str) -> Result<Client, BuildError> {
         let client =
             Client::builder([endpoint(address)]).attempt_timeout(STATUS_TIMEOUT).deadline(STATUS_TIMEOUT);
@@ -51,7 +51,7 @@ fn with_token(client: ClientBuilder, token: Option<&str>) -> ClientBuilder {
     token.into_iter().fold(client, ClientBuilder::admin_token)
 }
 
-/// Adds the port to an address that has none.
+/// Adds the REST port to a bare IP address.
 fn endpoint(address: &str) -> String {
     match address.parse::<std::net::IpAddr>() {
         Ok(ip) => std::net::SocketAddr::new(ip, API_PORT).to_string(),
@@ -59,21 +59,21 @@ fn endpoint(address: &str) -> String {
     }
 }
 
-/// Why there is no client of a cluster.
+/// Failure to create a client of a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceClientError {
     /// The admin token could not be read.
     #[error(transparent)]
     Token(#[from] CallError),
-    /// The token or the address is of no use.
+    /// The token or the address is invalid.
     #[error("create a client for the cluster: {0}")]
     Build(#[from] BuildError),
 }
 
-/// A client of a whole cluster through its Service, as for a program in the same Kubernetes.
+/// Creates a client that reaches a cluster through its Service, from inside Kubernetes.
 ///
 /// # Errors
-/// [`ServiceClientError`] when the token cannot be read, or is none.
+/// [`ServiceClientError`] if the admin token cannot be read or is invalid.
 pub async fn service_client(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
@@ -85,7 +85,7 @@ pub async fn service_client(
     Ok(with_token(Client::builder([address]), keys.as_ref().and_then(admin_token).as_deref()).build()?)
 }
 
-/// The first admin token in a Secret, read as the nodes read it.
+/// Returns the first admin token in a Secret, parsed as the members parse it.
 #[must_use]
 pub(crate) fn admin_token(keys: &Secret) -> Option<String> {
     let bytes = &keys.data.as_ref()?.get(names::SECRET_ADMIN_TOKEN)?.0;

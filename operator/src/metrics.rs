@@ -1,4 +1,4 @@
-//! What the operator counts, and what it knows of each cluster. Labels are closed sets and the names of clusters.
+//! The operator's Prometheus metrics. Label values are closed sets or the names of clusters.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -17,19 +17,19 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::cluster::plan::Guard;
 
-/// How long what is known of a cluster is told without another look: it may have been deleted.
+/// How long a cluster's metrics are exported after its last reconcile. It may have been deleted.
 const STATUS_TTL: Duration = Duration::from_secs(900);
 
-/// How a look at a cluster, or a step, ended.
+/// The result of a reconcile or a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReconcileResult {
-    /// Well.
+    /// It succeeded.
     Ok,
-    /// Somebody who has a say in it refused for the moment.
+    /// The API server or the leader rejected it for now.
     Blocked,
-    /// What it was about had changed.
+    /// Its objects changed concurrently.
     Stale,
-    /// Badly.
+    /// It failed.
     Error,
 }
 
@@ -73,13 +73,13 @@ struct MemberLabels {
     state: &'static str,
 }
 
-/// What is known of one cluster.
+/// The last status of one cluster.
 struct CachedStatus {
     at: Instant,
     status: HoldfastClusterStatus,
 }
 
-/// The metrics of one copy of the operator.
+/// The metrics of one operator replica.
 pub(crate) struct OperatorMetrics {
     registry: Registry,
     leading: Gauge,
@@ -159,13 +159,14 @@ impl OperatorMetrics {
         self
     }
 
-    /// Says whether this copy acts. One that does not knows nothing of clusters.
+    /// Records whether this replica holds the Lease, and clears the cluster metrics, which only the holder
+    /// exports.
     pub(crate) fn set_leading(&self, is_leading: bool) {
         self.leading.set(i64::from(is_leading));
         self.clusters.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Counts a look.
+    /// Counts a reconcile.
     pub(crate) fn record_reconcile(&self, result: ReconcileResult, took: Duration) {
         self.reconciles.get_or_create(&ResultLabel { result: result.as_str() }).inc();
         self.reconcile_duration.observe(took.as_secs_f64());
@@ -176,14 +177,15 @@ impl OperatorMetrics {
         self.steps.get_or_create(&StepLabels { step, result: result.as_str() }).inc();
     }
 
-    /// Remembers what was told of a cluster last.
+    /// Records the latest status of a cluster.
     pub(crate) fn record_status(&self, namespace: &str, cluster: &str, status: HoldfastClusterStatus) {
         let labels = ClusterLabels { namespace: namespace.to_owned(), cluster: cluster.to_owned() };
         let cached = CachedStatus { at: Instant::now(), status };
         self.clusters.lock().unwrap_or_else(PoisonError::into_inner).insert(labels, cached);
     }
 
-    /// Remembers that a cluster is left alone, and why. Nothing else is known of it then.
+    /// Records that a guard keeps the operator from managing a cluster, and drops the cluster's other
+    /// metrics.
     pub(crate) fn record_unmanaged(&self, namespace: &str, cluster: &str, guard: Guard) {
         let (guard, since) = (guard.name().to_owned(), Time(Timestamp::now()));
         let blocked_by = vec![BlockedBy { guard, reason: String::new(), since }];
@@ -195,9 +197,9 @@ impl OperatorMetrics {
         );
     }
 
-    /// All metrics as text.
+    /// Encodes all metrics in the OpenMetrics text format.
     pub(crate) fn encode(&self, now: Timestamp) -> String {
-        // Held until the text is whole: somebody who asks meanwhile would count every cluster once more.
+        // Hold the lock until the text is complete: a concurrent scrape would count every cluster twice.
         let mut clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
         clusters.retain(|_, cached| cached.at.elapsed() < STATUS_TTL);
         self.update_gauges(&clusters, now);

@@ -1,4 +1,4 @@
-//! The log: one subscriber for the process, on standard error. A healthy operator is quiet.
+//! Logging to standard error, with one subscriber for the process. A healthy operator logs nothing.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 
@@ -12,11 +12,11 @@ use tracing_subscriber::EnvFilter;
 
 use crate::exit::FatalError;
 
-/// The libraries below tell their errors to their callers as well, and some put whole objects into the log.
+/// Quiets libraries that also return their errors to the caller. Some of them would log whole objects.
 const LIBRARY_FILTER: &str =
     "kube_client=off,kube_runtime=error,hyper=warn,hyper_util=warn,reqwest=warn,tower=warn";
 
-/// How log lines look.
+/// Format of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
     /// Human-readable text.
@@ -39,7 +39,7 @@ pub(crate) fn start(level: &str, format: LogFormat) {
             builder.with_ansi(is_terminal && std::env::var_os("NO_COLOR").is_none()).try_init()
         }
     };
-    // There is a subscriber already.
+    // An error means that a subscriber is installed already.
     drop(outcome);
 }
 

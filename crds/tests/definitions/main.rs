@@ -1,4 +1,4 @@
-//! The definitions of the custom resources, judged as an API server judges them.
+//! Tests of the CRDs, which evaluate them as an API server does.
 
 mod rules;
 mod schema;
@@ -6,14 +6,14 @@ mod schema;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::Value;
 
-/// The schema of a definition.
+/// Returns the OpenAPI schema of a CRD.
 fn schema_of(definition: &CustomResourceDefinition) -> Value {
     let version = definition.spec.versions.first().expect("a definition has a version");
     let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
     serde_json::to_value(schema.expect("the schema is derived")).expect("a schema is plain data")
 }
 
-/// Every node of a schema, each with its path, such as `.spec.image.pullSecrets[].name`.
+/// Returns every node of a schema with its path, such as `.spec.image.pullSecrets[].name`.
 fn nodes(schema: &Value) -> Vec<(String, &Value)> {
     let mut found = vec![(String::new(), schema)];
     let mut at = 0;

@@ -1,4 +1,4 @@
-//! The rules on fields: each lets through what it should, and refuses what it should with its message at its field.
+//! Tests each CEL rule: it accepts valid resources, and rejects invalid ones with its message at its field.
 
 use std::collections::BTreeSet;
 
@@ -11,26 +11,27 @@ use serde_json::{Value, json};
 
 use crate::{nodes, schema_of};
 
-/// Finds the field and message of every rule that a resource breaks, given what was there before.
+/// Returns the field and message of every rule that a resource violates, given its previous version.
 type Validator = fn(&Value, Option<&Value>) -> Vec<(String, String)>;
 
 /// One rule with examples.
 struct RuleCase {
-    /// What it says; no two rules say the same.
+    /// The rule's message, which is unique among all rules.
     message: &'static str,
-    /// Where it says so. An API server knows the name of a resource, but has no field for it.
+    /// The field that the error names. Empty for rules on the resource's name, for which the API server names
+    /// none.
     field: &'static str,
-    /// How resources of its kind are judged.
+    /// The validator for the rule's kind of resource.
     validate: Validator,
-    /// What was there before, for a rule on changes.
+    /// The previous resource, for a transition rule.
     before: Option<Value>,
-    /// What it lets through.
+    /// Resources that the rule accepts.
     valid: Vec<Value>,
-    /// What it refuses, and no other rule does.
+    /// Resources that this rule rejects and all others accept.
     invalid: Vec<Value>,
 }
 
-/// The field and message of every rule that a resource breaks.
+/// Returns the field and message of every rule that a resource violates.
 fn validate<Resource>(new: &Value, old: Option<&Value>) -> Vec<(String, String)>
 where
     Resource: CustomResourceExt + Serialize + DeserializeOwned,
@@ -51,7 +52,7 @@ fn named(name: &str) -> Value {
     json!({"metadata": {"name": name}, "spec": {}})
 }
 
-/// A resource with one part of its spec.
+/// A resource whose spec has one field.
 fn with(part: &str, value: Value) -> Value {
     json!({"metadata": {"name": "prod"}, "spec": {part: value}})
 }
@@ -65,7 +66,7 @@ fn config(fields: &Value) -> Value {
     json!({"metadata": {"name": "color"}, "spec": spec})
 }
 
-/// A `HoldfastConfig` whose value is elsewhere.
+/// A `HoldfastConfig` with `valueFrom`.
 fn config_from(value_from: &Value) -> Value {
     let spec = json!({"clusterRef": "prod", "key": "app/color", "valueFrom": value_from});
     json!({"metadata": {"name": "color"}, "spec": spec})
@@ -239,7 +240,8 @@ fn a_volume_size_may_be_a_number_of_bytes() {
     assert!(!is_valid((1 << 30) - 1));
 }
 
-/// `status` is written by the operator alone; the rules on it are those of a part that `spec` has too.
+/// Rules under `status` are skipped: only the operator writes it, and they belong to a type that `spec` has
+/// too.
 #[test]
 fn every_rule_has_examples() {
     let mut messages = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! The shape of the schemas, and what they fill in.
+//! Tests the structure and the defaults of the schemas.
 
 use std::fmt::Debug;
 use std::path::Path;
@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use crate::{nodes, schema_of};
 
-/// `crds/yaml` is what people install and compare: a difference is a change of the API. Run with `HOLDFAST_BLESS=1` to accept
-/// it, and say so in the commit.
+/// Users install `crds/yaml`, so a difference is an API change. Run with `HOLDFAST_BLESS=1` to accept it, and
+/// explain it in the commit.
 #[test]
 fn the_checked_in_crds_match_the_types() {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
@@ -36,7 +36,7 @@ fn the_checked_in_crds_match_the_types() {
     }
 }
 
-/// What an API server refuses in a schema, or accepts and then does something else than one thinks.
+/// Checks for constructs that an API server rejects in a schema, or accepts with a surprising effect.
 #[test]
 fn every_schema_is_structural() {
     for definition in yaml::definitions() {
@@ -49,7 +49,8 @@ fn every_schema_is_structural() {
             for branch in ["$ref", "allOf", "anyOf", "oneOf", "not"] {
                 assert!(node[branch].is_null(), "{shown}: has {branch}");
             }
-            // A null that may stand there is not replaced by the default. A client cannot set the status at all.
+            // The default does not replace a null in a nullable field. The status is exempt: a client cannot
+            // set it.
             assert!(
                 node["nullable"].is_null() || node["default"].is_null() || path == ".status",
                 "{shown}: null beats its default"
@@ -62,7 +63,8 @@ fn every_schema_is_structural() {
     }
 }
 
-/// A rule costs as much as the largest value that its schema allows, and an API server refuses a definition that costs too much.
+/// The API server estimates a rule's cost from the largest value that its schema allows, and rejects a CRD
+/// whose rules cost too much.
 #[test]
 fn every_list_and_map_has_a_bound_and_no_rule_costs_too_much() {
     for definition in yaml::definitions() {
@@ -102,7 +104,7 @@ fn an_empty_spec_gets_the_defaults_of_the_rust_type() {
     assert_eq!(filled["spec"], serde_json::to_value(HoldfastClusterSpec::default()).unwrap());
 }
 
-/// kstatus takes a resource without `status.observedGeneration` for ready.
+/// kstatus treats a resource without `status.observedGeneration` as ready.
 #[test]
 fn a_new_resource_has_observed_generation_zero() {
     for definition in yaml::definitions() {
@@ -111,7 +113,7 @@ fn a_new_resource_has_observed_generation_zero() {
     }
 }
 
-/// An API server without these defaults, or with older ones, must not make another cluster of the same resource.
+/// A resource must mean the same cluster on an API server that lacks these defaults or has older ones.
 #[test]
 fn schema_defaults_equal_the_defaults_of_the_types() {
     let whole = serde_json::to_value(HoldfastClusterSpec::default()).unwrap();

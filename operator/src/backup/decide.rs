@@ -1,112 +1,111 @@
-//! What to do about one backup, as a function of how far it is and what there is.
+//! Decides the next action for a backup, as a pure function of its stage and its Job.
 //!
 //! ```text
-//!   Pending ── cluster, claim, nobody else writes there ──▶ Running ──▶ the Job ──▶ its report ──▶ Completed ─┐
-//!                                                              │           └─ gave up ──▶ Failed ─────────────┴▶ no Job
-//!                                                              └─ the Job is gone, or says nothing: another one
+//!   Pending ── cluster exists, PVC is free ──▶ Running ── Job reports a result ──▶ Completed ─┬─▶ delete Job
+//!                                              │ ▲   └─── Job fails ─────────────▶ Failed ────┘
+//!                                              └─┘ Job is gone or left no result: create it again
 //! ```
 //!
-//! The status is written before the Job is made and before it is deleted, so that whoever comes next knows what it was for. A Job
-//! that is made again finds what the first one left, and reports that.
+//! The status is written before the Job is created and before it is deleted, so a restarted operator knows
+//! what the Job was for. A recreated Job finds the backup of the first one and reports it.
 
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::observed::{JobState, Obstacle};
 
-/// What a Job leaves, in its last words and in the status.
+/// The result of a backup Job, passed in its termination message and copied to the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BackupReport {
-    /// The file in the volume.
+    /// Name of the backup file in the volume.
     pub(super) file: String,
-    /// The revision of the store that it has.
+    /// Store revision that the backup contains.
     pub(super) revision: u64,
-    /// Its size.
+    /// Size of the file.
     pub(super) bytes: u64,
-    /// The Holdfast cluster that it is of.
+    /// ID of the cluster that was backed up.
     pub(super) cluster_id: String,
 }
 
-/// The last words of a Job that failed.
+/// The termination message of a failed backup Job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BackupFailure {
-    /// What is wrong.
     pub(super) error: String,
 }
 
-/// How the cluster is.
+/// State of the cluster to back up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClusterAvailability {
-    /// There is none, or not for long.
+    /// It does not exist or is being deleted.
     Missing,
-    /// All of its nodes are stopped.
+    /// All of its members are stopped.
     Hibernating,
-    /// It is there.
+    /// It exists and is not hibernating.
     Available,
 }
 
-/// The Job of a backup.
+/// The observed Job of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BackupJob {
     pub(super) uid: String,
     pub(super) is_deleting: bool,
     pub(super) state: JobState,
-    /// What the last of its pods left as a termination message.
+    /// The termination message of its successful pod, or else of its last one.
     pub(super) termination_message: Option<String>,
     /// Why its pod cannot be created or started.
     pub(super) obstacle: Option<Obstacle>,
 }
 
-/// What a backup that has not begun waits for.
+/// The prerequisites for starting a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BackupPrerequisites {
     pub(super) cluster: ClusterAvailability,
     /// Whether the operator knows its own image.
     pub(super) has_image: bool,
-    /// Whether the claim is there.
+    /// Whether the target PVC exists.
     pub(super) has_pvc: bool,
-    /// The backup that is being written to that claim.
+    /// The name of another backup that is being written to the same PVC.
     pub(super) busy: Option<String>,
 }
 
-/// How far a backup is, as its status says.
+/// Stage of a backup, according to its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum BackupStage {
-    /// It has not begun.
+    /// Not started.
     Pending(BackupPrerequisites),
-    /// It has.
+    /// Started, and not finished.
     Running {
-        /// Whether it began longer ago than it may take.
+        /// Whether its deadline has passed.
         is_overdue: bool,
     },
-    /// It is there, or was given up.
+    /// Completed or failed.
     Finished,
 }
 
-/// What to do.
+/// The next action for a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub(super) enum BackupAction {
-    /// Nothing more, ever.
+    /// Nothing is left to do.
     None,
-    /// Tell what it waits for.
+    /// Report the missing prerequisite.
     Wait(BackupReason),
-    /// Write down that it begins.
+    /// Record that the backup has started.
     Begin,
-    /// Make the Job.
+    /// Create the Job.
     CreateJob,
-    /// Leave the Job alone.
+    /// Wait until the Job is deleted.
     WaitForJob,
     /// Report whether the Job's pod runs, or why it does not.
     Follow(Option<Obstacle>),
-    /// Write down what the Job reports.
+    /// Record the Job's result.
     Complete(BackupReport),
-    /// Write down why there is no backup.
+    /// Record the failure.
     Fail(BackupReason),
     /// Delete the Job.
     DeleteJob { uid: String },
 }
 
-/// A reason with what is wrong, and what helps.
+/// The reason of a condition, with a message that gives the cause and the remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BackupReason {
     pub(super) reason: &'static str,
@@ -119,7 +118,7 @@ impl BackupReason {
     }
 }
 
-/// What to do about a backup, by how far it is and its Job.
+/// Returns the next action for a backup.
 pub(super) fn decide(stage: &BackupStage, job: Option<&BackupJob>) -> BackupAction {
     match (stage, job) {
         (BackupStage::Pending(prerequisites), _) => begin(prerequisites),
@@ -167,7 +166,8 @@ fn follow(job: &BackupJob) -> BackupAction {
         JobState::Running => BackupAction::Follow(job.obstacle.clone()),
         JobState::Succeeded => match serde_json::from_str(termination_message) {
             Ok(report) => BackupAction::Complete(report),
-            // The pod went with its machine before anybody read what it said. Another one says it again.
+            // The pod vanished with its Kubernetes node before its result was read. A new Job reports it
+            // again.
             Err(_) => BackupAction::DeleteJob { uid: job.uid.clone() },
         },
         JobState::Failed(why) => {

@@ -1,4 +1,5 @@
-//! The Job that takes a backup, as a function of the resource. It runs the operator's own image, and may no more than a node may.
+//! Builds the Job that takes a backup. It runs the operator's own image, with no more privileges than a
+//! member.
 
 use holdfast_crds::cluster::ImageSpec;
 use holdfast_crds::{HoldfastBackup, names};
@@ -14,20 +15,22 @@ use kube::{Resource, ResourceExt};
 use crate::cluster::build::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 use crate::members::API_PORT;
 
-/// Label of a backup's Job and its pods: the uid of the resource. They have none of the cluster, by which its nodes are found.
+/// Label of a backup's Job and pods: the UID of the `HoldfastBackup`. They lack the cluster label, which
+/// selects members.
 pub(super) const LABEL_BACKUP: &str = "holdfast.dev/backup";
 
-/// Pods that may fail before the backup does. Kubernetes waits 10 s before the second one, and twice as long before each other.
+/// Pod failures that the Job tolerates. Kubernetes waits 10 s before the first retry and doubles the delay
+/// for each further one.
 const RETRIES: i32 = 4;
-/// Where the volume is.
+/// Mount path of the backup volume.
 const FOLDER: &str = "/backup";
 
-/// The name of a backup's Job: whoever makes it again makes the same.
+/// Returns the name of a backup's Job. It is deterministic, so a repeated create cannot start a second Job.
 pub(super) fn name(uid: &str) -> String {
     format!("backup-{uid}")
 }
 
-/// The Job of a backup.
+/// Builds the Job of a backup.
 pub(super) fn job(backup: &HoldfastBackup, image: &ImageSpec) -> Job {
     let uid = backup.uid().unwrap_or_default();
     let labels = [
@@ -54,17 +57,17 @@ pub(super) fn job(backup: &HoldfastBackup, image: &ImageSpec) -> Job {
     Job { metadata, spec: Some(spec), status: None }
 }
 
-/// The image is pulled with the secrets of the ServiceAccount: the operator is told of none.
+/// The image is pulled with the ServiceAccount's pull secrets, because the operator is configured with none.
 fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec) -> PodSpec {
     PodSpec {
         automount_service_account_token: Some(false),
         containers: vec![container(backup, uid, image)],
         enable_service_links: Some(false),
-        // Each pod keeps its last words.
+        // Each failed pod keeps its termination message.
         restart_policy: Some("Never".to_owned()),
-        // Nodes that restore a backup have to read its file.
+        // Members that restore the backup must be able to read its file.
         security_context: Some(pod_security()),
-        // There is nothing to end in order: what is not whole is written over.
+        // No graceful shutdown is needed: the next run overwrites a partial file.
         termination_grace_period_seconds: Some(1),
         volumes: Some(volumes(backup)),
         ..PodSpec::default()
@@ -101,7 +104,7 @@ fn container(backup: &HoldfastBackup, uid: &str, image: &ImageSpec) -> Container
             ..ResourceRequirements::default()
         }),
         security_context: Some(container_security()),
-        // Of one that was killed the log may say why.
+        // A killed container writes no message, but its log may give the cause.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         volume_mounts: Some(vec![mount("backup", FOLDER, false), mount("keys", KEYS_PATH, true)]),
         ..Container::default()
@@ -116,7 +119,7 @@ fn volumes(backup: &HoldfastBackup) -> Vec<Volume> {
     };
     let keys = SecretVolumeSource {
         secret_name: Some(names::keys_secret(&backup.spec.cluster_ref)),
-        // For the group of the container, and nobody else.
+        // Readable only by the owner and the container's group.
         default_mode: Some(0o440),
         items: Some(vec![KeyToPath { key: token.clone(), path: token, ..KeyToPath::default() }]),
         ..SecretVolumeSource::default()

@@ -1,15 +1,14 @@
-//! `HoldfastBackup`: a verified backup in a volume. It happens once.
+//! The controller for `HoldfastBackup`: a one-time, verified backup to a PVC.
 //!
-//! ```text
-//!   HoldfastBackup ─▶ keeper ─ decide ─▶ status and events, a Job made or deleted
-//!                        ▲                              │
-//!                        └────── termination message ◀──┘ take: what the Job runs
+//! | Module | Job |
+//! |---|---|
+//! | `reconciler` | Observes a backup, writes its status and events, and creates or deletes its Job. |
+//! | `decide` | Chooses the next action. Pure. |
+//! | `job` | Builds the Job. Pure. |
+//! | `status` | Builds the status. Pure. |
+//! | [`take`] | Runs inside the Job, and reports the result in the termination message. |
 //!
-//!   decide   what to do, as a function      job   the Job, as a function      standing   what the status tells
-//! ```
-//!
-//! The Job belongs to the `HoldfastBackup` and goes with it; the file and its claim belong to nobody, and stay when the cluster is
-//! deleted.
+//! The `HoldfastBackup` owns its Job. The backup file and its PVC have no owner, so they outlive the cluster.
 
 mod decide;
 mod job;
@@ -34,19 +33,20 @@ use crate::backup::reconciler::{BackupReconciler, reconcile};
 use crate::controller::{ControllerContext, log_result, requeue_after_error, run_per_namespace, scoped_api};
 use crate::kubernetes::CallError;
 
-/// A resource that may make no sense: one that does not is no reason to miss the others.
+/// A resource that may fail to deserialize. One invalid object must not break the watch of the others.
 type GuardedBackup = DeserializeGuard<HoldfastBackup>;
 
-/// Takes the backups of all `HoldfastBackup`s until `stop`. Jobs that run go on; whoever comes next hears what they report.
+/// Reconciles all `HoldfastBackup`s until `stop`. Running Jobs continue, and the next operator collects their
+/// results.
 pub async fn run(context: ControllerContext, stop: CancellationToken) {
     run_per_namespace(&context.namespaces, &stop, |scope| run_controller(context.clone(), scope)).await;
 }
 
-/// Looks after the backups of one namespace, or of all. Never ends.
+/// Runs the controller for one namespace, or for all. Never returns.
 async fn run_controller(context: ControllerContext, scope: Option<String>) {
     let (kube, scope) = (&context.kube, scope.as_deref());
     let jobs = watcher::Config::default().labels(job::LABEL_BACKUP);
-    // One after the other: two that looked at the same moment would both find that nobody writes to their claim.
+    // One at a time: two concurrent reconciles could both find the same PVC free.
     let config = Config::default().concurrency(1);
     let results = Controller::<GuardedBackup>::new(scoped_api(kube, scope), watcher::Config::default())
         .owns(scoped_api::<Job>(kube, scope), jobs)

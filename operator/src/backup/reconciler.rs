@@ -1,4 +1,4 @@
-//! Looks after one backup: reads how far it is, and does what was decided.
+//! Reconciles one `HoldfastBackup`: observes its stage and its Job, and executes the decided action.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,24 +27,25 @@ use crate::cluster::observed::Obstacle;
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, is_not_found, post_params};
 
-/// How often a backup that waits looks whether it still has to.
+/// How often a pending backup checks its prerequisites.
 const PENDING_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a Job is polled. Its watch does not report a pod that is rejected or fails to start.
 const JOB_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How much longer than its Job a backup may take: the Job may have to be made again for what it said.
+/// Time that a backup may take beyond its Job's deadline, because the Job may have to be recreated to report
+/// its result.
 const DEADLINE_SLACK: SignedDuration = SignedDuration::from_secs(600);
 
-/// What all backups share.
+/// State that the reconciles of all backups share.
 pub(super) struct BackupReconciler {
     kube: kube::Client,
     recorder: Recorder,
     image: ImageSpec,
 }
 
-/// Brings one backup on by one step.
+/// Advances a backup by one step.
 ///
 /// # Errors
-/// [`CallError`] when the API server did not do what it was asked.
+/// [`CallError`] if a request to the API server fails.
 pub(super) async fn reconcile(
     object: Arc<GuardedBackup>,
     reconciler: Arc<BackupReconciler>,
@@ -54,7 +55,7 @@ pub(super) async fn reconcile(
     let Some(object) = object else { return Ok(Action::await_change()) };
     let about = object.object_ref(&());
     match object.0 {
-        // Its Job goes with it.
+        // Garbage collection deletes its Job.
         Ok(backup) if backup.metadata.deletion_timestamp.is_some() => Ok(Action::await_change()),
         Ok(backup) => reconciler.step(&backup).await,
         Err(invalid) => {
@@ -76,7 +77,7 @@ impl BackupReconciler {
         Self { kube: context.kube.clone(), recorder: context.recorder(), image: context.image.clone() }
     }
 
-    /// Looks, decides and does one thing.
+    /// Observes the backup and executes one action.
     async fn step(&self, backup: &HoldfastBackup) -> Result<Action, CallError> {
         let (stage, job) = (self.stage(backup).await?, self.job(backup).await?);
         let now = Timestamp::now();
@@ -114,7 +115,7 @@ impl BackupReconciler {
         Ok(Action::requeue(Duration::ZERO))
     }
 
-    /// How far a backup is.
+    /// Reads the stage of a backup from its status.
     async fn stage(&self, backup: &HoldfastBackup) -> Result<BackupStage, CallError> {
         let status = backup.status.clone().unwrap_or_default();
         match status.phase {
@@ -132,7 +133,7 @@ impl BackupReconciler {
         }
     }
 
-    /// What a backup needs to begin.
+    /// Observes the prerequisites of a backup.
     async fn prerequisites(&self, backup: &HoldfastBackup) -> Result<BackupPrerequisites, CallError> {
         let HoldfastBackupSpec { cluster_ref, claim_name, deadline_seconds: _ } = &backup.spec;
         let clusters: Api<HoldfastCluster> = self.api_for(backup);
@@ -163,7 +164,7 @@ impl BackupReconciler {
         })
     }
 
-    /// The Job of a backup, with what its pods said.
+    /// Reads the Job of a backup and the termination message of its pods.
     async fn job(&self, backup: &HoldfastBackup) -> Result<Option<BackupJob>, CallError> {
         let uid = backup.uid().unwrap_or_default();
         let jobs: Api<Job> = self.api_for(backup);
@@ -185,7 +186,7 @@ impl BackupReconciler {
         let jobs: Api<Job> = self.api_for(backup);
         match jobs.create(&post_params(), &job::job(backup, &self.image)).await {
             Ok(_) => Ok(()),
-            // Another look was quicker.
+            // A concurrent reconcile created it.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             Err(error) => {
                 let error = failed("create the backup Job")(error);
@@ -210,7 +211,7 @@ impl BackupReconciler {
         }
     }
 
-    /// Writes the status, where it changed.
+    /// Writes the status if it has changed.
     async fn write(&self, backup: &HoldfastBackup, status: HoldfastBackupStatus) -> Result<(), CallError> {
         if backup.status.as_ref() == Some(&status) {
             return Ok(());
@@ -225,7 +226,7 @@ impl BackupReconciler {
         publish_event(&self.recorder, &backup.object_ref(&()), type_, reason, note).await;
     }
 
-    /// Objects of a kind in the namespace of a resource.
+    /// Returns the API for a kind of object in the namespace of `object`.
     fn api_for<K>(&self, object: &impl Resource) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope>,

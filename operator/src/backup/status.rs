@@ -1,4 +1,4 @@
-//! What the status tells of a backup at each stage.
+//! Builds the status of a backup for each stage.
 
 use holdfast_crds::backup::BackupPhase;
 use holdfast_crds::{HoldfastBackup, HoldfastBackupStatus};
@@ -9,10 +9,10 @@ use crate::backup::decide::{BackupReason, BackupReport};
 use crate::cluster::observed::Obstacle;
 use crate::condition::{ConditionStatus, ConditionValue, set_condition, set_stalled};
 
-/// The condition that says whether the backup is there.
+/// The condition that is True once the backup has completed.
 const READY: &str = "Ready";
 
-/// It waits.
+/// The status of a backup that waits for a prerequisite.
 pub(super) fn waiting(backup: &HoldfastBackup, why: BackupReason, now: Timestamp) -> HoldfastBackupStatus {
     let BackupReason { reason, message } = why;
     at(
@@ -24,7 +24,7 @@ pub(super) fn waiting(backup: &HoldfastBackup, why: BackupReason, now: Timestamp
     )
 }
 
-/// It begins, or its pod runs.
+/// The status of a backup that has just started, or whose pod runs.
 pub(super) fn running(backup: &HoldfastBackup, now: Timestamp) -> HoldfastBackupStatus {
     let message = "a Job is writing the backup".to_owned();
     let ready = ConditionValue { status: ConditionStatus::False, reason: "Running".into(), message };
@@ -33,7 +33,7 @@ pub(super) fn running(backup: &HoldfastBackup, now: Timestamp) -> HoldfastBackup
     status
 }
 
-/// It has begun, but its Job or pod cannot be created or started.
+/// The status of a started backup whose Job or pod cannot be created or started.
 pub(super) fn blocked(backup: &HoldfastBackup, obstacle: Obstacle, now: Timestamp) -> HoldfastBackupStatus {
     let started = backup.status.as_ref().and_then(|status| status.started.as_ref());
     let is_stalled =
@@ -51,7 +51,7 @@ pub(super) fn is_active(status: &HoldfastBackupStatus) -> bool {
     status.phase == BackupPhase::Running || (status.phase == BackupPhase::Pending && status.started.is_some())
 }
 
-/// It is there.
+/// The status of a completed backup.
 pub(super) fn completed(
     backup: &HoldfastBackup,
     report: BackupReport,
@@ -70,7 +70,7 @@ pub(super) fn completed(
     }
 }
 
-/// There is none, and there will be none.
+/// The status of a backup that has failed permanently.
 pub(super) fn failed(backup: &HoldfastBackup, why: BackupReason, now: Timestamp) -> HoldfastBackupStatus {
     let BackupReason { reason, mut message } = why;
     // The Job of a blocked backup reports only that its deadline has passed.

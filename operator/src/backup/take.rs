@@ -1,13 +1,15 @@
-//! What the Job of a backup runs: `holdfast backup` into the volume, which checks what comes in, writes it to a `.partial` file,
-//! reads it back from the disk and only then gives it a name. This gives it its last one, `<cluster id>-<revision>`, and reports.
+//! The command that a backup Job runs.
+//!
+//! It calls `holdfast backup`, which verifies the stream, writes it to a `.partial` file, reads it back from
+//! the disk and only then renames it. This module gives the file its final name and reports the result.
 //!
 //! ```text
-//!   next-backup.partial ──▶ next-backup ──▶ .last-backup.json ──▶ <cluster id>-<revision> ──▶ termination message
-//!     streamed and checked    whole           what to report        there for good
+//!   next-backup.partial ─▶ next-backup ─▶ .last-backup.json ─▶ <cluster id>-<revision> ─▶ termination message
+//!   being streamed         verified       result recorded      final name
 //! ```
 //!
-//! Run again for the same backup, it reports what is there. Whatever else is left of a run that was cut short is written over by the
-//! next one.
+//! A repeated run for the same backup reports the existing file. The next run overwrites anything else that an
+//! interrupted run left behind.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -23,12 +25,12 @@ use crate::backup::decide::{BackupFailure, BackupReport};
 use crate::controller::truncate;
 use crate::exit::write_termination_message;
 
-/// How long last words may be, with all that is around them.
+/// Limit of the error text, so that the whole termination message fits.
 const ERROR_BYTES_MAX: usize = 2_000;
 
-/// The name of a backup before its revision is known.
+/// File name of a backup until its revision is known.
 const DRAFT: &str = "next-backup";
-/// What the last backup in a volume reported.
+/// The file that records the result of the volume's latest backup.
 const RECORD: &str = ".last-backup.json";
 
 /// Back up the cluster at HOLDFAST_ENDPOINT to a directory and report the result in the termination message
@@ -43,7 +45,7 @@ struct TakeArgs {
     folder: PathBuf,
 }
 
-/// What `holdfast backup` says of a backup that it took.
+/// The JSON output of `holdfast backup`.
 #[derive(Debug, Deserialize)]
 struct BackupOutput {
     cluster_id: String,
@@ -51,7 +53,7 @@ struct BackupOutput {
     size: u64,
 }
 
-/// What is kept of a backup beside it.
+/// The content of the record file.
 #[derive(Debug, Serialize, Deserialize)]
 struct BackupRecord {
     id: String,
@@ -64,7 +66,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let args = match TakeArgs::try_parse_from(arguments) {
         Ok(args) => args,
         Err(error) => {
-            // Standard output may be closed; there is nobody left to tell then.
+            // Standard output may be closed, and then the error cannot be reported.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -82,7 +84,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Takes a backup, unless it is there.
+/// Takes a backup unless it exists already.
 fn take(
     args: &TakeArgs,
     back_up: impl FnOnce(&Path) -> anyhow::Result<BackupOutput>,
@@ -96,16 +98,17 @@ fn take(
     let report = BackupReport { file: format!("{cluster_id}-{revision}"), revision, bytes, cluster_id };
     let file = folder.join(&report.file);
     let record = BackupRecord { id: id.clone(), report };
-    // On the disk before the file has its name: else a backup could be there that nobody can tell from another one.
+    // Persist the record before the rename. Otherwise a crash could leave a backup file that cannot be
+    // attributed to its `HoldfastBackup`.
     write_record(&folder.join(RECORD), &record).context("write the backup record")?;
     fs::rename(&draft, &file).with_context(|| format!("rename the backup to {}", file.display()))?;
     File::open(folder).and_then(|folder| folder.sync_all()).context("sync the backup directory")?;
     Ok(record.report)
 }
 
-/// What an earlier run for the same backup left, if it is there whole.
+/// Returns the result of an earlier run for the same backup, if its file is complete.
 fn earlier(folder: &Path, id: &str) -> Option<BackupReport> {
-    // One whose backup has no name yet is none.
+    // A record whose file was never renamed does not count.
     let record: BackupRecord = serde_json::from_slice(&fs::read(folder.join(RECORD)).ok()?).ok()?;
     let size = fs::metadata(folder.join(&record.report.file)).ok()?.len();
     (record.id == id && record.report.bytes == size).then_some(record.report)
@@ -117,7 +120,7 @@ fn write_record(path: &Path, record: &BackupRecord) -> anyhow::Result<()> {
     Ok(draft.keep()?)
 }
 
-/// Has `holdfast` write a backup. It finds the cluster and the token in the environment.
+/// Runs `holdfast backup`, which reads the endpoint and the token from the environment.
 fn back_up(draft: &Path) -> anyhow::Result<BackupOutput> {
     let mut command = Command::new("holdfast");
     command.args(["backup", "--force", "--output", "json"]).arg(draft).stdin(Stdio::null());
@@ -151,7 +154,7 @@ mod tests {
         TakeArgs { id: id.to_owned(), folder: folder.to_owned() }
     }
 
-    /// The files that somebody who looks into the folder sees.
+    /// The names of the files in a directory that are not hidden.
     fn visible(folder: &Path) -> Vec<String> {
         let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name());
         let mut names: Vec<String> = entries.map(|name| name.into_string().unwrap()).collect();
@@ -183,7 +186,7 @@ mod tests {
         let folder = folder.path();
         let error = take(&args("monday", folder), |_| bail!("no leader")).unwrap_err();
         assert_eq!((error.to_string(), visible(folder)), ("no leader".to_owned(), Vec::new()));
-        // What a run left that was killed between the two names is written over.
+        // The leftover of a run that was killed before the final rename is overwritten.
         fs::write(folder.join(DRAFT), "all up to 3").unwrap();
         take(&args("monday", folder), output(7)).unwrap();
         assert_eq!(visible(folder), ["c1-7"]);

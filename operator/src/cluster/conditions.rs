@@ -1,15 +1,7 @@
-//! The conditions of a cluster: what is told of it in a form that people, Helm and `kubectl wait` read.
+//! Computes the conditions of a `HoldfastCluster`.
 //!
-//! ```text
-//!   Ready        all is as the resource says            Available         locks and writes work
-//!   Reconciling  the operator is at work                Degraded          something is wrong that may get worse
-//!   Stalled      it cannot go on without somebody       MembersUpToDate   all pods have the present template
-//!   Progressing  what it is at                          RepairAllowed     a lost member would be replaced
-//!   Paused       it is told to change nothing           StorageReady · ClusterIdConsistent · Secured
-//!   PodsBlocked  Kubernetes cannot start a pod
-//! ```
-//!
-//! `Ready`, `Reconciling` and `Stalled` are those that tools know.
+//! Helm, Flux and `kubectl wait` read `Ready`, `Reconciling` and `Stalled`. The documentation of
+//! `HoldfastClusterStatus::conditions` lists every type with its reasons.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +20,7 @@ use crate::cluster::plan::{Activity, Decision, Guard, Plan};
 use crate::cluster::stalls;
 use crate::condition::{ConditionStatus, ConditionValue, set_condition};
 
-/// Everything that conditions are made of.
+/// The inputs from which the conditions are computed.
 #[derive(Clone, Copy)]
 pub(crate) struct ConditionInputs<'a> {
     pub(crate) desired: &'a Desired,
@@ -46,7 +38,7 @@ fn value(
     ConditionValue { status, reason: reason.into(), message: message.into() }
 }
 
-/// All conditions. The time since when one has been so moves only when its status does.
+/// Computes all conditions. A transition time changes only when the condition's status does.
 pub(crate) fn of(inputs: ConditionInputs<'_>, now: Timestamp) -> Vec<Condition> {
     let available = inputs.available();
     let values = [
@@ -83,7 +75,7 @@ pub(crate) fn invalid(all: &mut Vec<Condition>, message: &str, generation: Optio
     }
 }
 
-/// Whether what a guard waits for comes only when somebody does something about it.
+/// Whether a guard clears only after user action.
 pub(crate) const fn needs_user_action(guard: Guard) -> bool {
     match guard {
         Guard::InvalidSpec
@@ -118,7 +110,7 @@ impl<'a> ConditionInputs<'a> {
         self.observed.slots.iter().map(move |(slot, seen)| (names::pod(cluster, slot.0), seen))
     }
 
-    /// What the plan is held back by, with the reasons in words.
+    /// The guards that block the plan, with their messages.
     fn blockers(self) -> impl Iterator<Item = (Guard, &'a str)> {
         let reasons = match &self.plan.decision {
             Decision::Hold(hold) => hold.reasons.as_slice(),
@@ -131,12 +123,12 @@ impl<'a> ConditionInputs<'a> {
         self.blockers().any(|(blocker, _)| blocker == guard)
     }
 
-    /// What the operator is at, as a reason.
+    /// The current activity, as the reason of a condition.
     fn activity_reason(self) -> &'static str {
         if self.plan.activity == Activity::Idle { "Reconciling" } else { self.plan.activity.name() }
     }
 
-    /// The pods that were made from another template.
+    /// The names of the pods with an outdated template.
     fn outdated(self) -> Vec<String> {
         let hash = Some(&self.desired.spec_hash);
         let is_outdated =
@@ -474,7 +466,7 @@ impl<'a> ConditionInputs<'a> {
     }
 }
 
-/// What little room a node's disk has, if it is little.
+/// Describes a member's disk if it is short of space.
 fn disk_shortage(seen: &ObservedSlot) -> Option<&'static str> {
     match seen.answer.as_ref()?.cluster.disk?.room {
         DiskRoom::Ample => None,
@@ -483,7 +475,7 @@ fn disk_shortage(seen: &ObservedSlot) -> Option<&'static str> {
     }
 }
 
-/// The machine that has a quorum of the voters, if one has. A single voter is always on one machine.
+/// Returns the Kubernetes node that hosts a quorum of the voters, if any. A single voter does not count.
 fn kube_node_with_quorum<'a>(voters: impl Iterator<Item = &'a MemberStatus>) -> Option<&'a str> {
     let (mut count, mut kube_nodes): (usize, BTreeMap<&str, usize>) = (0, BTreeMap::new());
     for voter in voters {
@@ -498,7 +490,7 @@ fn kube_node_with_quorum<'a>(voters: impl Iterator<Item = &'a MemberStatus>) -> 
         .map(|(kube_node, _)| kube_node)
 }
 
-/// What somebody can do when too many voters are lost for ever. The operator never does it.
+/// Describes how a user recovers from a permanent loss of quorum. The operator never does that by itself.
 fn quorum_recovery_advice(inputs: ConditionInputs<'_>) -> String {
     let namespace = &inputs.desired.identity.namespace;
     let newest = inputs

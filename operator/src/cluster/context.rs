@@ -14,15 +14,15 @@ use crate::cluster::plan::{Blocked, Step};
 use crate::kubernetes::CapabilityCache;
 use crate::metrics::OperatorMetrics;
 
-/// For how long a warning is not repeated. What lasts is told again, because Kubernetes forgets events.
+/// Minimum interval between identical warnings. A lasting one is repeated because Kubernetes expires events.
 const WARNING_INTERVAL: Duration = Duration::from_secs(240);
 
-/// What all looks share.
+/// State that all reconciles of clusters share.
 pub(crate) struct ClusterContext {
     pub(crate) kube: kube::Client,
-    /// This installation of the operator.
+    /// ID of this operator installation.
     pub(crate) operator: String,
-    /// The image of nodes whose resource names none.
+    /// The default image of members.
     pub(crate) image: ImageSpec,
     pub(crate) events: EventPublisher,
     pub(crate) metrics: Arc<OperatorMetrics>,
@@ -31,28 +31,28 @@ pub(crate) struct ClusterContext {
     pub(crate) monitor: Monitor,
 }
 
-/// What is remembered of a cluster between two looks. No step depends on it for its safety.
+/// In-memory state of one cluster between reconciles. No step depends on it for safety.
 #[derive(Debug, Default)]
 pub(super) struct ReconcileMemory {
-    /// The uid of its resource.
+    /// The UID of the resource.
     uid: Option<String>,
-    /// How many looks have failed in a row.
+    /// Number of consecutive failed reconciles.
     failures: u32,
-    /// The last step that an event was written about.
+    /// The last step for which an event was published.
     pub(super) last_reported: Option<Step>,
-    /// The step that somebody refused, and why.
+    /// The last step, if it was rejected, with the cause.
     pub(super) rejected: Option<(Step, Blocked)>,
-    /// When a status was written that differed in words only.
+    /// Time of the last status write that changed only messages.
     pub(super) text_written_at: Option<Instant>,
     /// When the API server last pruned the version and level fields from the status, if it still does.
     pub(super) levels_pruned_at: Option<Instant>,
-    /// What was warned of lately, and when.
+    /// Recent warnings, with the time at which each was published.
     warnings: HashMap<String, Instant>,
     /// A copy of the last valid spec, because `kubectl replace` drops the annotation that holds it.
     pub(super) last_valid: Option<HoldfastClusterSpec>,
 }
 
-/// The memories of all clusters, by namespace and name.
+/// The in-memory state of all clusters, by namespace and name.
 #[derive(Debug, Default)]
 pub(crate) struct ReconcileMemories(Mutex<HashMap<(String, String), ReconcileMemory>>);
 
@@ -66,20 +66,20 @@ impl ReconcileMemories {
         let key = (text(&identity.namespace), text(&identity.name));
         let mut memories = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let memory = memories.entry(key).or_default();
-        // Another resource of the same name has another past.
+        // A recreated resource of the same name starts afresh.
         if memory.uid != identity.uid {
             *memory = ReconcileMemory { uid: identity.uid.clone(), ..ReconcileMemory::default() };
         }
         access(memory)
     }
 
-    /// Drops what is remembered of a cluster that is gone.
+    /// Drops the state of a deleted cluster.
     pub(crate) fn forget(&self, namespace: &str, name: &str) {
         let key = (namespace.to_owned(), name.to_owned());
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
     }
 
-    /// Counts a look that failed. Returns how many have failed in a row.
+    /// Counts a failed reconcile, and returns the number of consecutive failures.
     pub(crate) fn failed(&self, identity: &ObjectReference) -> u32 {
         self.with(identity, |memory| {
             memory.failures = memory.failures.saturating_add(1);
@@ -87,14 +87,14 @@ impl ReconcileMemories {
         })
     }
 
-    /// Notes a look that did not fail. Returns how many had failed before it.
+    /// Resets the count of failed reconciles, and returns its previous value.
     pub(crate) fn succeeded(&self, identity: &ObjectReference) -> u32 {
         self.with(identity, |memory| std::mem::take(&mut memory.failures))
     }
 }
 
 impl ClusterContext {
-    /// Writes a warning about a cluster, but not the same with every look.
+    /// Publishes a warning event about a cluster, unless the same one was published recently.
     pub(crate) async fn warn(&self, cluster: &ObjectReference, reason: &'static str, note: String) {
         let is_due = self.memories.with(cluster, |memory| {
             memory.warnings.retain(|_, written| written.elapsed() < WARNING_INTERVAL);

@@ -1,5 +1,5 @@
-//! Watches clusters and what belongs to them, and has a look where something happens. A watch says when to look and
-//! nothing else: what is done rests on what is read then.
+//! The `HoldfastCluster` controller loop. It watches clusters and their objects, and schedules reconciles. A
+//! watch is only a trigger: each reconcile reads what it needs from the API server.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,16 +22,16 @@ use crate::cluster::reconcile::{GuardedCluster, ReconcileError, reconcile};
 use crate::controller::{run_per_namespace, scoped_api};
 use crate::metrics::ReconcileResult;
 
-/// How many clusters are looked at at the same time.
+/// Limit of concurrent reconciles.
 const CONCURRENCY: u16 = 16;
-/// How long a look may take, with its step: two rounds of questions, and a change of the membership.
+/// Timeout of a reconcile. It covers two observations and a membership change.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
-/// When to look again after something has changed under the operator's hands.
+/// Requeue delay after a concurrent modification.
 const STALE_RETRY: Duration = Duration::from_millis(200);
-/// The longest time between two looks that fail.
+/// Limit of the backoff after failed reconciles.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// Looks after the clusters of these namespaces, or of all, until it is told to stop.
+/// Reconciles the clusters in these namespaces, or in all, until `stop`.
 pub(crate) async fn run(context: Arc<ClusterContext>, namespaces: &[String], stop: CancellationToken) {
     tokio::select! {
         () = run_per_namespace(namespaces, &stop, |scope| Box::pin(watch(Arc::clone(&context), scope))) => {}
@@ -61,7 +61,7 @@ async fn watch(context: Arc<ClusterContext>, scope: Option<String>) {
         .await;
 }
 
-/// The cluster that an object says it belongs to.
+/// Maps an object to the cluster that its label names.
 fn cluster_of<K: Resource>(object: PartialObjectMeta<K>) -> Option<ObjectRef<GuardedCluster>> {
     let cluster = object.labels().get(LABEL_CLUSTER)?;
     Some(ObjectRef::new(cluster).within(&object.namespace()?))
@@ -94,7 +94,7 @@ async fn reconcile_with_timeout(
     Ok(result?.map_or_else(Action::await_change, Action::requeue))
 }
 
-/// When to try again, and a word about it the first time.
+/// Returns the backoff after a failed reconcile. Logs a warning once for each series of failures.
 fn error_policy(
     cluster: Arc<GuardedCluster>,
     error: &ReconcileError,
@@ -113,15 +113,15 @@ fn error_policy(
     Action::requeue(RETRY_MAX.min(Duration::from_secs(1 << failures.min(5))))
 }
 
-/// Notes what a look came to where that is no cluster's own trouble.
+/// Handles the controller's own errors, which belong to no single reconcile.
 fn log_result<T>(
     context: &ClusterContext,
     ended: Result<T, controller::Error<ReconcileError, watcher::Error>>,
 ) {
     match ended {
-        // Failed looks are told where they fail.
+        // The error policy has logged a failed reconcile.
         Ok(_) | Err(controller::Error::ReconcilerFailed(..)) => {}
-        // What belongs to a deleted cluster outlives it for a while.
+        // The objects of a deleted cluster trigger reconciles for a while.
         Err(controller::Error::ObjectNotFound(gone)) => {
             let namespace = gone.namespace.as_deref().unwrap_or_default();
             context.memories.forget(namespace, &gone.name);

@@ -1,4 +1,4 @@
-//! What is wanted: a `HoldfastCluster` whose fields were checked, with the operator's own defaults filled in.
+//! The desired state: a validated `HoldfastCluster` with the operator's defaults filled in.
 
 use holdfast_crds::cluster::{
     Deletion, FromBackup, LogSpec, PodTemplateSpec, PullPolicy, RaftSpec, RepairSpec, ResourcesSpec, ScaleIn,
@@ -6,28 +6,29 @@ use holdfast_crds::cluster::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// Which resource it is.
+/// Identifies a `HoldfastCluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// Its name.
+    /// Name of the resource.
     pub name: String,
-    /// Its namespace.
+    /// Kubernetes namespace of the resource.
     pub namespace: String,
-    /// Its uid: another resource of the same name has another one.
+    /// UID, which distinguishes it from an earlier resource of the same name.
     pub uid: String,
-    /// The generation of its spec.
+    /// Generation of its spec.
     pub generation: i64,
 }
 
-/// How many nodes vote. Even numbers survive no more failures than the next smaller one, and are refused.
+/// A valid number of voters. Even numbers are invalid: they tolerate no more failures than the odd number
+/// below.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterSize(u32);
 
 impl ClusterSize {
-    /// All that there are.
+    /// All valid sizes.
     pub const ALL: [Self; 4] = [Self(1), Self(3), Self(5), Self(7)];
 
-    /// A size, if it is one.
+    /// Returns `None` if `replicas` is not a valid size.
     #[must_use]
     pub fn new(replicas: i32) -> Option<Self> {
         Self::ALL.into_iter().find(|size| i64::from(size.0) == i64::from(replicas))
@@ -40,81 +41,81 @@ impl ClusterSize {
     }
 }
 
-/// The image of the nodes, whole.
+/// The members' image, with all defaults resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
     /// `repository:tag` or `repository@digest`.
     pub reference: String,
-    /// When it is fetched.
+    /// Image pull policy.
     pub pull_policy: PullPolicy,
-    /// Secrets to fetch it with.
+    /// Names of the image pull Secrets.
     pub pull_secrets: Vec<String>,
 }
 
-/// All that the pod template is made of. It has nothing of the number of nodes, of who is a member, or of the version of the
-/// operator or the chart: those change without restarting anybody.
+/// All inputs of the pod template. They exclude the replica count, the membership, and the versions of the
+/// operator and the chart, which must change without a restart.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PodShape {
     /// The image.
     pub image: Image,
-    /// What each node may use.
+    /// Compute resources of each member.
     pub resources: ResourcesSpec,
-    /// Timing of the consensus.
+    /// Raft timing.
     pub raft: RaftSpec,
-    /// How fast state is sent.
+    /// Rate limit for sending snapshots.
     pub snapshot_megabytes_per_second: i32,
-    /// What is logged.
+    /// Log level and format.
     pub log: LogSpec,
-    /// Where pods run.
+    /// Scheduling constraints.
     pub scheduling: SchedulingSpec,
-    /// Labels and annotations of one's own.
+    /// The user's additional labels and annotations.
     pub own: PodTemplateSpec,
 }
 
-/// The volumes.
+/// The members' volumes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Storage {
-    /// How large each is.
+    /// Size of each volume.
     pub size: Quantity,
-    /// Their class.
+    /// Storage class.
     pub class_name: Option<String>,
-    /// What becomes of them when the resource is deleted.
+    /// Policy for the PVCs when the resource is deleted.
     pub on_cluster_delete: Deletion,
-    /// What becomes of one that is no longer wanted.
+    /// Policy for the volume of a member removed by scaling in.
     pub on_scale_in: ScaleIn,
-    /// Whether those of an earlier resource are taken over.
+    /// Whether the PVCs of an earlier resource are adopted.
     pub adopt_existing: bool,
 }
 
-/// A hash of a pod template, by which an outdated pod is known.
+/// The hash of a pod template, which identifies outdated pods.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SpecHash(pub String);
 
-/// What is wanted of one cluster.
+/// The desired state of one cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Desired {
-    /// Which resource says so.
+    /// The resource that it comes from.
     pub identity: Identity,
-    /// Whether that is being deleted.
+    /// Whether the resource is being deleted.
     pub is_deleting: bool,
-    /// How many nodes vote.
+    /// Number of voters.
     pub size: ClusterSize,
-    /// Whether nothing is to be changed.
+    /// Whether the operator must make no changes.
     pub is_paused: bool,
-    /// Whether all nodes are to be stopped.
+    /// Whether all members are to be stopped.
     pub is_hibernating: bool,
-    /// The pods.
+    /// Inputs of the pod template.
     pub pods: PodShape,
-    /// The hash of the pod template that is made of them.
+    /// Hash of the resulting pod template.
     pub spec_hash: SpecHash,
     /// The volumes.
     pub storage: Storage,
-    /// What is done about lost members.
+    /// Policy for replacing members that lost their data.
     pub repair: RepairSpec,
     /// The Service for clients.
     pub service: ServiceSpec,
-    /// Whether Prometheus is told of the nodes.
+    /// Whether a ServiceMonitor is wanted.
     pub has_service_monitor: bool,
-    /// The backup that the cluster begins with.
+    /// The backup from which the cluster is bootstrapped.
     pub from_backup: Option<FromBackup>,
 }

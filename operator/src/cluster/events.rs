@@ -1,4 +1,4 @@
-//! Events: each step that was taken and each change of what holds one back, for `kubectl describe` and `kubectl get
+//! Publishes an event for each executed step and each new guard, for `kubectl describe` and `kubectl get
 //! events`.
 
 use holdfast_crds::names;
@@ -11,40 +11,39 @@ use crate::cluster::observed::Slot;
 use crate::controller::{NOTE_BYTES_MAX, truncate};
 use crate::kubernetes::{FIELD_MANAGER, describe_error};
 
-/// What the API server takes of the action of an event.
+/// The API server's limit for the action of an event.
 const ACTION_BYTES_MAX: usize = 128;
 
-/// Writes events.
+/// Publishes events about clusters.
 #[derive(Clone)]
 pub(crate) struct EventPublisher(Recorder);
 
-/// What an event tells.
+/// The content of an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClusterEvent {
-    /// Whether somebody should have a look.
+    /// Whether the event needs a user's attention.
     pub(crate) is_warning: bool,
-    /// The name of the step, or of what holds it back.
+    /// The name of the step or guard.
     pub(crate) reason: &'static str,
-    /// What and why.
+    /// The message.
     pub(crate) note: String,
 }
 
 impl EventPublisher {
-    /// Signed by this copy of the operator.
+    /// Creates a publisher whose events name this operator replica.
     pub(crate) fn new(kube: kube::Client, instance: &str) -> Self {
         let reporter = Reporter { controller: FIELD_MANAGER.to_owned(), instance: Some(instance.to_owned()) };
         Self(Recorder::new(kube, reporter))
     }
 
-    /// Writes one about a cluster, and about the pod in a slot if it is about one. One that cannot be written changes
-    /// nothing.
+    /// Publishes an event about a cluster and, with a slot, about its pod. A failure is only logged.
     pub(crate) async fn publish(&self, cluster: &ObjectReference, slot: Option<Slot>, event: ClusterEvent) {
         let ClusterEvent { is_warning, reason, note } = event;
         let event = Event {
             type_: if is_warning { EventType::Warning } else { EventType::Normal },
             reason: reason.to_owned(),
-            // Events that differ in nothing but their note count as one. So that a step after the same kind of step is
-            // an event of its own, what it does is its action.
+            // Events that differ only in their note are merged. Using the note as the action keeps
+            // consecutive steps of the same kind apart.
             action: truncate(&note, ACTION_BYTES_MAX).to_owned(),
             note: Some(truncate(&note, NOTE_BYTES_MAX).to_owned()),
             secondary: slot.map(|slot| pod_of(cluster, slot)),

@@ -22,10 +22,10 @@ pub(crate) fn describe(faults: &[InvalidSpec]) -> String {
     faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-/// Says what is wrong with a resource, in its status and once as an event.
+/// Reports the errors of a resource in its status, and in an event when they change.
 ///
 /// # Errors
-/// [`CallError`] when the status cannot be written.
+/// [`CallError`] if the status cannot be written.
 pub(crate) async fn report(
     context: &ClusterContext,
     cluster: &HoldfastCluster,
@@ -44,11 +44,11 @@ pub(crate) async fn report(
     Ok(())
 }
 
-/// The same for an object that is not even a `HoldfastCluster`. Only its conditions are written, because nobody knows
-/// the rest.
+/// Reports an object that cannot be deserialized. The status is only patched, because its other fields are
+/// unknown.
 ///
 /// # Errors
-/// [`CallError`] when they cannot be read or written.
+/// [`CallError`] if the status cannot be read or written.
 pub(crate) async fn report_unreadable(
     context: &ClusterContext,
     broken: &InvalidObject,

@@ -1,4 +1,15 @@
-//! The controller for `HoldfastCluster`.
+//! The controller for `HoldfastCluster`: bootstraps, scales, upgrades and repairs a cluster.
+//!
+//! ```text
+//!   validate ─▶ desired ───────────────┐
+//!                                      ├─▶ plan ─▶ status (records the step) ─▶ execute
+//!   observe ──▶ observed ─▶ evidence ──┘
+//! ```
+//!
+//! `controller` schedules reconciles, and `reconcile` runs this pipeline once. `children` applies the
+//! objects that no plan depends on, and `last_valid` keeps a spec in effect while an edit is invalid.
+//!
+//! The modules of the first group below are pure: they use no clock, randomness or I/O.
 
 pub mod build;
 mod conditions;

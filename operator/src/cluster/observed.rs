@@ -1,5 +1,5 @@
-//! Everything that a decision may rest on, as data. `observe` fills it from quorum reads and from the members' own answers; tests
-//! write it by hand.
+//! The observed state of a cluster, as plain data. It is the plan's only input besides the desired state.
+//! `observe` fills it from quorum reads and the members' responses; tests build it directly.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,173 +12,175 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::cluster::desired::SpecHash;
 
-/// The ordinal of a pod and its claim in the StatefulSet. Nodes in it come and go; ids are never bound to it.
+/// The StatefulSet ordinal of a pod and its PVC. A slot is not tied to a node ID: a replacement gets a new
+/// one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(pub u32);
 
-/// One look at a cluster.
+/// The observed state of a cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Observed {
-    /// What the last look wrote down, read again just now.
+    /// The freshly read status, as the previous reconcile wrote it.
     pub status: HoldfastClusterStatus,
     /// The StatefulSet.
     pub stateful_set: Option<ObservedStatefulSet>,
-    /// Every slot that has a pod or a claim.
+    /// Every slot that has a pod or a PVC.
     pub slots: BTreeMap<Slot, ObservedSlot>,
-    /// The Secret with the keys.
+    /// Whether the keys Secret exists and is complete.
     pub has_keys: bool,
-    /// The Job that restores a backup into the first claim.
+    /// The Job that restores a backup into the first PVC.
     pub restore: Option<ObservedJob>,
-    /// Whether volumes of the claims' class can grow; unknown where storage classes may not be read.
+    /// Whether the PVCs' storage class allows expansion. `None` if it was not read, or may not be.
     pub can_grow_volumes: Option<bool>,
 }
 
-/// The StatefulSet.
+/// The observed StatefulSet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ObservedStatefulSet {
-    /// Its uid.
+    /// Its UID.
     pub uid: String,
     /// Whether it is being deleted.
     pub is_deleting: bool,
-    /// How many pods it makes.
+    /// Its replica count.
     pub replicas: u32,
     /// The hash of its pod template.
     pub spec_hash: Option<SpecHash>,
-    /// The size of its claim template.
+    /// The size in its PVC template.
     pub claim_size: Option<Quantity>,
-    /// The uid of the `HoldfastCluster` that made it; none if it is somebody else's.
+    /// The UID of the `HoldfastCluster` that created it. `None` for a foreign StatefulSet.
     pub cluster_uid: Option<String>,
-    /// The Holdfast cluster whose data it has.
+    /// The cluster ID in its annotation.
     pub cluster_id: Option<String>,
-    /// The installation of the operator that owns it.
+    /// The operator installation that owns it.
     pub operator: Option<String>,
     /// Why it cannot create a missing pod or its PVC.
     pub obstacle: Option<Obstacle>,
 }
 
-/// A slot.
+/// An observed slot.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ObservedSlot {
     /// Its pod.
     pub pod: Option<ObservedPod>,
-    /// Its claim.
+    /// Its PVC.
     pub claim: Option<ObservedPvc>,
-    /// What the node in the pod answered.
+    /// The response of the member in the pod.
     pub answer: Option<MemberResponse>,
 }
 
-/// A pod.
+/// An observed pod.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ObservedPod {
-    /// Its uid.
+    /// Its UID.
     pub uid: String,
-    /// Where it runs, once it does.
+    /// Its IP address, once it has one.
     pub ip: Option<String>,
-    /// Whether it takes requests, as the kubelet says.
+    /// Whether it is Ready.
     pub is_ready: bool,
     /// Whether it is being deleted.
     pub is_deleting: bool,
-    /// Whether it waits for a machine.
+    /// Whether it has yet to be scheduled.
     pub is_pending: bool,
-    /// The hash of the template that it was made from.
+    /// The hash of the template that it was created from.
     pub spec_hash: Option<SpecHash>,
-    /// The uid of the StatefulSet that owns it.
+    /// The UID of the StatefulSet that owns it.
     pub owner_uid: Option<String>,
-    /// Why its container does not run, as Kubernetes says, such as `ImagePullBackOff`.
+    /// The reason for which its container is waiting, such as `ImagePullBackOff`.
     pub waiting_reason: Option<String>,
-    /// How its container ended last.
+    /// The last termination of its container.
     pub last_end: Option<Termination>,
-    /// Whether it has been ready since its container was started last.
+    /// Whether it has been Ready since its container last started.
     pub has_been_ready: bool,
-    /// How often it was started again.
+    /// The restart count of its container.
     pub restarts: u32,
-    /// The machine.
+    /// Its Kubernetes node.
     pub machine: Option<KubeNode>,
-    /// When it was made.
+    /// Its creation time.
     pub created: Option<Timestamp>,
     /// Why it cannot be scheduled or started.
     pub obstacle: Option<Obstacle>,
 }
 
-/// How a container ended.
+/// The termination of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Termination {
     /// Its exit code.
     pub exit_code: i32,
     /// The `ending` of its termination message, such as `data-damaged`.
     pub ending: Option<String>,
-    /// The `message` of it.
+    /// The `message` of its termination message, or else the text or reason that Kubernetes reports.
     pub message: String,
-    /// When.
+    /// Time of the termination.
     pub at: Option<Timestamp>,
 }
 
-/// A machine of the Kubernetes cluster.
+/// A Kubernetes node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KubeNode {
     /// Its name.
     pub name: String,
-    /// How it does.
+    /// Its state.
     pub state: KubeNodeState,
 }
 
-/// How a machine does.
+/// The state of a Kubernetes node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KubeNodeState {
-    /// Its kubelet answers.
+    /// It is Ready.
     Ready,
-    /// Its kubelet has not answered since then.
+    /// It has not been Ready since this time.
     NotReady(Timestamp),
-    /// There is no such Node object.
+    /// Its Node object does not exist.
     Gone,
-    /// The operator may not look.
+    /// The operator cannot read it, or it has no `Ready` condition.
     Unknown,
 }
 
-/// A claim.
+/// An observed PVC.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ObservedPvc {
-    /// Its uid.
+    /// Its UID.
     pub uid: String,
     /// Whether it is being deleted.
     pub is_deleting: bool,
-    /// Whether its volume is lost, as Kubernetes says, or gone with the only machine that had it.
+    /// The state of its volume.
     pub volume: VolumeState,
-    /// How large it is to be.
+    /// Its requested size.
     pub requested: Option<Quantity>,
     /// The current size of its volume.
     pub capacity: Option<Quantity>,
     /// Why it is not bound, or why its volume is smaller than requested.
     pub obstacle: Option<Obstacle>,
-    /// The Holdfast cluster whose data it has.
+    /// The cluster ID in its annotation.
     pub cluster_id: Option<String>,
-    /// The uid of the `HoldfastCluster` that made it.
+    /// The UID of the `HoldfastCluster` that created it.
     pub cluster_uid: Option<String>,
-    /// Finalizers besides Kubernetes' own protection: somebody else has a say in its deletion.
+    /// Finalizers other than Kubernetes' PVC protection, with which another controller can block its
+    /// deletion.
     pub foreign_finalizers: Vec<String>,
 }
 
-/// How the volume of a claim does.
+/// The state of a PVC's volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeState {
-    /// It waits for a volume.
+    /// The PVC is not bound yet.
     Pending,
-    /// It has one.
+    /// The PVC is bound.
     Bound,
-    /// It had one that no longer exists.
+    /// The volume no longer exists.
     Lost,
-    /// It has one on a machine whose Node object is gone.
+    /// The volume is local to this Kubernetes node, whose Node object was deleted.
     OnGoneMachine(String),
-    /// The operator may not look.
+    /// The operator cannot read the volume or the Nodes.
     Unknown,
 }
 
-/// A Job.
+/// An observed Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedJob {
-    /// Its uid.
+    /// Its UID.
     pub uid: String,
-    /// How it stands.
+    /// Its state.
     pub state: JobState,
     /// Why its pod cannot be created or started.
     pub obstacle: Option<Obstacle>,
@@ -217,28 +219,29 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// How a Job stands.
+/// The state of a Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JobState {
-    /// It runs, or will.
+    /// It has not finished.
     Running,
-    /// It did what it was for.
+    /// It completed.
     Succeeded,
-    /// It gave up, and why.
+    /// It failed. Holds the cause.
     Failed(String),
 }
 
-/// What a node answered when the operator asked it.
+/// A member's response to the operator.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MemberResponse {
     /// `GET /v1/cluster`.
     pub cluster: ClusterView,
-    /// `GET /v1/cluster/gossip`, if it answered that too.
+    /// `GET /v1/cluster/gossip`, if that request succeeded too.
     pub gossip: Option<GossipView>,
 }
 
 impl Observed {
-    /// The cluster as its leader sees it: of the nodes that lead, serve and hear a majority, the one in the highest term.
+    /// Returns the leader's view: of the members that lead and serve with a quorum, the one with the highest
+    /// term.
     #[must_use]
     pub fn led(&self) -> Option<&ClusterView> {
         let answers = self.slots.values().filter_map(|slot| slot.answer.as_ref());
@@ -248,7 +251,7 @@ impl Observed {
         leading.max_by_key(|view| view.term)
     }
 
-    /// The slot in which a node answers.
+    /// Returns the slot in which a node ID responds.
     #[must_use]
     pub fn slot_of(&self, node: NodeId) -> Option<Slot> {
         let answers =
@@ -256,7 +259,8 @@ impl Observed {
         self.slots.iter().find(|(_, seen)| answers(seen)).map(|(slot, _)| *slot)
     }
 
-    /// The name of a node, which is that of its pod, as itself or another node says.
+    /// Returns the name of a member, which is also its pod name, from its own response or that of another
+    /// member.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> Option<&str> {
         let views = || self.slots.values().filter_map(|slot| Some(&slot.answer.as_ref()?.cluster));
@@ -267,8 +271,8 @@ impl Observed {
 }
 
 impl ObservedPod {
-    /// What may still be wrong with its container: how the last one ended, unless the pod has been ready since. Kubernetes
-    /// remembers that end for as long as the next container runs, which may be for months.
+    /// Returns the container's last termination, unless the pod has been Ready since. Kubernetes keeps a
+    /// termination for as long as the next container runs, which can be months.
     #[must_use]
     pub fn unsettled_end(&self) -> Option<&Termination> {
         self.last_end.as_ref().filter(|_| !self.has_been_ready)

@@ -1,4 +1,5 @@
-//! The way to the stores: a client for each cluster, what is known of its past, and for how long it has been silent.
+//! Connections to the clusters. Each has a client, and caches its cluster's history ID and recent
+//! unavailability.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,44 +15,44 @@ use kube::ResourceExt;
 use crate::config::decide::{KeyObservation, StoreState, StoredValue, TypedValue};
 use crate::members::{ServiceClientError, service_client};
 
-/// How long a call may take with all its attempts: an election fits in.
+/// Deadline of a call with all its retries. It outlasts an election.
 const CALL_DEADLINE: Duration = Duration::from_secs(8);
-/// How long one attempt may take.
+/// Timeout of one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// For how long one value's failure to reach a cluster speaks for all others. They would wait for the same deadline, one after
-/// the other, and keep those of other clusters waiting.
+/// How long a cluster counts as unavailable after a failed read. Otherwise each of its keys would wait for
+/// the same deadline in turn, and delay the keys of other clusters.
 const UNAVAILABLE_TTL: Duration = Duration::from_secs(5);
 
-/// The links to all clusters.
+/// The connections to all clusters.
 #[derive(Debug, Default)]
 pub(super) struct StoreConnections {
     /// By namespace and name of the `HoldfastCluster`.
     known: Mutex<BTreeMap<(String, String), Arc<StoreConnection>>>,
 }
 
-/// The link to one cluster.
+/// The connection to one cluster.
 #[derive(Debug)]
 pub(super) struct StoreConnection {
-    /// The uid of its resource: another one of the same name has other keys.
+    /// The UID of the `HoldfastCluster`. A recreated resource of the same name has a different admin token.
     pub(super) cluster_uid: String,
     pub(super) client: Client,
     known: Mutex<ConnectionCache>,
 }
 
-/// What one call leaves for the next.
+/// State that is kept between calls.
 #[derive(Debug, Default)]
 struct ConnectionCache {
-    /// The id of the Holdfast cluster that answered, and that of its past: a restore changes both.
+    /// The cluster ID of the last response, and that cluster's history ID. A restore changes both.
     history: Option<(String, String)>,
-    /// Until when it counts as silent, and why.
+    /// The time until which the cluster counts as unavailable, and the cause.
     unavailable: Option<(Instant, String)>,
 }
 
 impl StoreConnections {
-    /// The link to a cluster.
+    /// Returns the connection to a cluster, creating it if necessary.
     ///
     /// # Errors
-    /// [`ServiceClientError`] when there can be none.
+    /// [`ServiceClientError`] if no client can be created.
     pub(super) async fn get(
         &self,
         kube: &kube::Client,
@@ -72,7 +73,7 @@ impl StoreConnections {
         Ok(connection)
     }
 
-    /// Forgets a cluster that is no more.
+    /// Drops the connection to a deleted cluster.
     pub(super) fn forget(&self, namespace: &str, cluster: &str) {
         self.lock().remove(&(namespace.to_owned(), cluster.to_owned()));
     }
@@ -83,7 +84,7 @@ impl StoreConnections {
 }
 
 impl StoreConnection {
-    /// Looks at a key.
+    /// Reads a key, unless the cluster was unavailable a moment ago.
     pub(super) async fn observe(&self, namespace: &str, key: &str) -> StoreState {
         let unavailable = self.lock().unavailable.clone();
         if let Some((until, why)) = unavailable
@@ -104,7 +105,7 @@ impl StoreConnection {
         }
     }
 
-    /// The key, the store's past and its revision, all of one moment.
+    /// Reads a key together with the matching history ID and store revision.
     async fn read(&self, namespace: &str, key: &str) -> Result<KeyObservation, ClientError> {
         let mut asked = None;
         loop {
@@ -112,7 +113,8 @@ impl StoreConnection {
                 self.client.list_config(namespace, &query_for(key)).await?;
             let cluster_id = cluster_id.unwrap_or_default();
             let known = self.lock().history.clone();
-            // The past belongs to this answer when the same cluster answered before it was asked for and after.
+            // The history ID belongs to this response if the same cluster responded before and after it was
+            // read.
             let ids = known.into_iter().chain(asked.take()).find(|(id, _)| *id == cluster_id);
             if let Some((_, history)) = &ids {
                 let observed = KeyObservation {
@@ -127,7 +129,7 @@ impl StoreConnection {
         }
     }
 
-    /// The past of the store. Only events name it, and each stream of them begins with one.
+    /// Reads the store's history ID. Only watch events carry it, and every watch starts with an event.
     async fn history(&self, namespace: &str, key: &str) -> Result<String, ClientError> {
         let query = WatchQuery { prefix: vec![key.to_owned()], ..WatchQuery::default() };
         let mut events = self.client.watch_config(namespace, &query);
@@ -144,7 +146,8 @@ impl StoreConnection {
     }
 }
 
-/// Asks for a key with everything about it: of all keys that begin with it, it is the first.
+/// Builds a list query that returns a key with its metadata. A key sorts first among those that start with
+/// it.
 fn query_for(key: &str) -> ListQuery {
     ListQuery { prefix: Some(key.to_owned()), limit: Some(1), values: true, ..ListQuery::default() }
 }
@@ -159,28 +162,29 @@ fn stored_value(list: ConfigList, key: &str) -> Option<StoredValue> {
     })
 }
 
-/// What ended a stream of events before its first one.
+/// Converts the error of a watch that ended before its first event.
 fn into_client_error(error: WatchError) -> ClientError {
     match error {
         WatchError::Compacted(problem) | WatchError::HistoryChanged(problem) | WatchError::Gone(problem) => {
             ClientError::Problem(problem)
         }
         WatchError::Failed(error) => error,
-        // Only sessions end.
+        // Only a session watch ends that way.
         WatchError::Ended => ClientError::Protocol { status: 200, detail: ProtocolError::State },
     }
 }
 
-/// What a call that failed means for a value.
+/// Classification of a failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RequestFailure {
-    /// Somebody changed the key meanwhile, or nobody knows whether the write was carried out: the next look tells.
+    /// The key changed concurrently, or the outcome of the write is unknown. The next reconcile reads it
+    /// again.
     Stale(String),
-    /// The cluster does not answer at the moment.
+    /// The cluster is temporarily unavailable.
     Unavailable(String),
-    /// The cluster has no such namespace.
+    /// The Holdfast namespace does not exist.
     NoNamespace,
-    /// It does not take the request, today or tomorrow.
+    /// The cluster rejects the request, and a retry would not help.
     Refused(String),
 }
 
@@ -190,14 +194,15 @@ impl RequestFailure {
         if code == Some(ErrorCode::NamespaceNotFound) {
             return Self::NoNamespace;
         }
-        // A key that was used before belongs to a write of the same version with another value: its outcome is known by now.
+        // A reused idempotency key belongs to an earlier write of another value over the same revision, whose
+        // outcome is known by now.
         if code == Some(ErrorCode::RevisionMismatch) || code == Some(ErrorCode::IdempotencyKeyReused) {
             return Self::Stale(why);
         }
         match error {
             ClientError::OutcomeUnknown { .. } => Self::Stale(why),
             ClientError::Problem(problem) if problem.retryable => Self::Unavailable(why),
-            // Something else than the service answers, such as a proxy that has no backend.
+            // The response is not from Holdfast, but for example from a proxy without a backend.
             ClientError::Unreachable { .. } | ClientError::Protocol { .. } => Self::Unavailable(why),
             ClientError::Problem(_) | ClientError::InvalidRequest(_) => Self::Refused(why),
         }

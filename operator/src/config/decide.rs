@@ -1,14 +1,13 @@
-//! What to do about one value, as a function of what is wanted, what is in the store, and what the status remembers.
+//! Decides the next action for a key, as a pure function of the desired value, the stored value and the status.
 //!
-//! ```text
-//!   the value that is there is the wanted one ─────────────────▶ in sync, whoever wrote it and whatever the status says
-//!   another one
-//!     ├─ ours: the version that the status names, or one with this resource's tag ─────▶ write
-//!     ├─ drifted: there was one of ours, and somebody wrote or restored another since ─▶ the drift policy
-//!     └─ foreign: there never was one of ours ─────────────────────────────────────────▶ the conflict policy
-//! ```
+//! | Stored value | Action |
+//! |---|---|
+//! | Equals the desired value, whatever its writer and the status | Report it as in sync. |
+//! | Ours: it has the revision in the status, or this resource's tag | Write. |
+//! | Drifted: it replaced one of ours, by a write or a restore | Follow `driftPolicy`. |
+//! | Foreign: the key never had one of ours | Follow `conflictPolicy`. |
 //!
-//! Every write names the version that it replaces, so a decision that is late changes nothing.
+//! Every write is conditional on the revision that it replaces, so a stale decision changes nothing.
 
 use holdfast_crds::cluster::Deletion;
 use holdfast_crds::config::{ConflictPolicy, DriftPolicy};
@@ -16,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::condition::ConditionStatus;
 
-/// The longest tag that the service takes.
+/// The longest `managed_by` tag that the server accepts.
 const TAG_BYTES_MAX: usize = 256;
 
 /// A value with its media type.
@@ -26,109 +25,109 @@ pub(super) struct TypedValue {
     pub(super) content_type: String,
 }
 
-/// The version of a key that the store has.
+/// The current version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StoredValue {
     pub(super) value: TypedValue,
     /// The revision that wrote it.
     pub(super) revision: u64,
-    /// The tag of whoever manages it.
+    /// The tag of the client that manages it.
     pub(super) managed_by: Option<String>,
 }
 
-/// One look at a key.
+/// One read of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KeyObservation {
-    /// The past of the store. After a restore it is another one, and revisions mean something else.
+    /// The store's history ID. A restore changes it, and revisions of different histories are not comparable.
     pub(super) history: String,
-    /// The store's revision at this look.
+    /// The store's revision at the time of the read.
     pub(super) revision: u64,
     pub(super) found: Option<StoredValue>,
 }
 
-/// What came of asking the store.
+/// Result of reading a key from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum StoreState {
-    /// There is no such `HoldfastCluster`.
+    /// The `HoldfastCluster` does not exist.
     NoCluster,
-    /// It is being deleted.
+    /// The `HoldfastCluster` is being deleted.
     ClusterDeleting,
-    /// It did not answer, and why.
+    /// The cluster did not respond. Holds the cause.
     Unavailable(String),
-    /// It has no such namespace.
+    /// The Holdfast namespace does not exist.
     NoNamespace,
-    /// It will not tell, and why.
+    /// The cluster rejected the read. Holds the cause.
     Refused(String),
-    /// It told.
+    /// The read succeeded.
     Observed(KeyObservation),
 }
 
-/// The version that was in sync last, as the status has it.
+/// The version that was last in sync, as recorded in the status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SyncedVersion {
     pub(super) history: String,
     pub(super) revision: u64,
 }
 
-/// All that a decision rests on.
+/// All inputs of a decision.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct ConfigInput {
-    /// The tag of what is written for this resource.
+    /// The `managed_by` tag of this resource's writes.
     pub(super) owner: String,
     pub(super) on_conflict: ConflictPolicy,
     pub(super) on_drift: DriftPolicy,
     pub(super) on_deletion: Deletion,
     /// Whether the resource is being deleted.
     pub(super) is_deleting: bool,
-    /// Whether its deletion waits for the operator.
+    /// Whether the resource has the operator's finalizer.
     pub(super) has_finalizer: bool,
     pub(super) last_synced: Option<SyncedVersion>,
-    /// An older resource for the same key.
+    /// The name of an older resource for the same key.
     pub(super) older: Option<String>,
-    /// The tags of younger ones.
+    /// The tags of younger resources for the same key.
     pub(super) younger: Vec<String>,
     pub(super) wanted: Result<TypedValue, SyncProblem>,
     pub(super) store: StoreState,
 }
 
-/// What to do.
+/// The next action for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub(super) enum ConfigAction {
-    /// Nothing at all: the resource is going.
+    /// Nothing: the resource is being deleted and has no finalizer.
     Nothing,
-    /// Tell how the value does.
+    /// Report the sync state.
     Report(SyncState),
-    /// Let the deletion of the resource wait for the operator. Comes before anything is written that would have to go with it.
+    /// Add the finalizer. This precedes any write whose value must be deleted with the resource.
     AddFinalizer,
-    /// Let the deletion wait no longer.
+    /// Remove the finalizer.
     RemoveFinalizer(ReleaseReason),
     /// Write the value.
     Write {
-        /// The version that it replaces; none where there is no such key.
+        /// The revision to replace, or `None` if the key does not exist.
         over: Option<u64>,
-        /// The store's revision when that was so.
+        /// The store's revision when the key was read.
         seen_at: u64,
         cause: WriteCause,
     },
-    /// Delete the key at this version.
+    /// Delete the key if it has this revision.
     Delete { revision: u64 },
 }
 
-/// How a value does.
+/// Whether a key is in sync.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SyncState {
-    /// The store has what is wanted.
+    /// The key has the desired value.
     Synced(SyncedVersion),
-    /// It has not, or nobody can say.
+    /// The key does not have the desired value, or its value is unknown.
     OutOfSync(SyncProblem),
 }
 
-/// Why a value is not in sync.
+/// The cause for which a key is not in sync.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SyncProblem {
     pub(super) reason: SyncReason,
-    /// What is wrong, and what helps.
+    /// The cause and the remedy.
     pub(super) message: String,
 }
 
@@ -138,31 +137,31 @@ impl SyncProblem {
     }
 }
 
-/// What keeps a value from being in sync.
+/// Reason of the `Synced` condition of a key that is not in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SyncReason {
-    /// The key was there before.
+    /// The key already existed with another value.
     Conflict,
-    /// Somebody changed it, and that is to be told only, or happens too often.
+    /// Another client changed the key, and the policy is `Report` or corrections are being delayed.
     Drifted,
-    /// An older resource keeps the same key.
+    /// An older resource manages the same key.
     Duplicate,
-    /// The spec makes no sense.
+    /// The spec is invalid.
     InvalidSpec,
-    /// There is no value where the spec says that it is.
+    /// The source in `valueFrom` does not exist.
     SourceMissing,
-    /// There is no such cluster, or not for long.
+    /// The cluster does not exist or is being deleted.
     ClusterNotFound,
-    /// The cluster does not answer.
+    /// The cluster does not respond.
     ClusterUnavailable,
-    /// The cluster has no such namespace.
+    /// The Holdfast namespace does not exist.
     NamespaceNotFound,
-    /// The cluster does not take the value.
+    /// The cluster rejected the request.
     Refused,
 }
 
 impl SyncReason {
-    /// The reason as conditions and events have it.
+    /// Returns the reason as it appears in conditions and events.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Conflict => "Conflict",
@@ -183,7 +182,7 @@ impl SyncReason {
         matches!(self, Self::Conflict | Self::Duplicate | Self::InvalidSpec | Self::Refused)
     }
 
-    /// Whether the value is in sync: a cluster that does not answer may well have it.
+    /// Returns the status of the `Synced` condition. An unavailable cluster may well have the desired value.
     pub(super) const fn status(self) -> ConditionStatus {
         match self {
             Self::ClusterUnavailable => ConditionStatus::Unknown,
@@ -199,21 +198,21 @@ impl SyncReason {
     }
 }
 
-/// Why a value is written.
+/// The cause of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteCause {
-    /// There was none.
+    /// The key did not exist.
     Created,
-    /// The resource wants another one than before.
+    /// The desired value changed.
     Updated,
-    /// Somebody had changed or deleted it.
+    /// Another client changed or deleted the key.
     Corrected,
-    /// It was somebody else's, or a younger resource's.
+    /// The value was written by another client or a younger resource.
     TakenOver,
 }
 
 impl WriteCause {
-    /// The reason of the event.
+    /// Returns the reason of the event.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Created => "Created",
@@ -223,7 +222,7 @@ impl WriteCause {
         }
     }
 
-    /// The same in words.
+    /// Returns the note of the event.
     pub(super) const fn note(self) -> &'static str {
         match self {
             Self::Created => "created the key",
@@ -237,25 +236,25 @@ impl WriteCause {
     }
 }
 
-/// Why the deletion of a resource need not wait.
+/// The cause for removing the finalizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReleaseReason {
-    /// The value is to stay.
+    /// The deletion policy is `Retain`.
     Retained,
-    /// There is nothing to delete.
+    /// The key does not exist.
     Gone,
-    /// An older resource keeps the key.
+    /// An older resource manages the key.
     Duplicate,
-    /// The store is gone, or is going.
+    /// The cluster does not exist or is being deleted.
     ClusterGone,
-    /// The store has another past: what is in it was not written for this resource.
+    /// The store has another history ID, so its value was not written for this resource.
     HistoryChanged,
-    /// Somebody else wrote what is there.
+    /// Another client wrote the current value.
     Changed,
 }
 
 impl ReleaseReason {
-    /// What people should know, if anything.
+    /// Returns the note of an event, if the user should know that the key was kept.
     pub(super) const fn note(self) -> Option<&'static str> {
         match self {
             Self::Retained | Self::Gone | Self::Duplicate | Self::ClusterGone => None,
@@ -267,7 +266,7 @@ impl ReleaseReason {
     }
 }
 
-/// Whose the version is that is there.
+/// The writer of the stored value, from this resource's point of view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ValueOwner {
     Ours,
@@ -277,7 +276,7 @@ enum ValueOwner {
 
 impl ValueOwner {
     fn of(found: &StoredValue, input: &ConfigInput, observed: &KeyObservation) -> Self {
-        // The tag alone tells where an answer was lost, or the status.
+        // If the response to a write or the status was lost, only the tag identifies the value as ours.
         let is_tagged = found.managed_by.as_deref() == Some(input.owner.as_str());
         match &input.last_synced {
             Some(last_synced) if last_synced.history != observed.history => Self::Drifted,
@@ -289,7 +288,7 @@ impl ValueOwner {
     }
 }
 
-/// What to do about a value.
+/// Returns the next action for a key.
 pub(super) fn decide(input: &ConfigInput) -> ConfigAction {
     if input.is_deleting {
         return if input.has_finalizer { decide_deletion(input) } else { ConfigAction::Nothing };
@@ -309,7 +308,7 @@ pub(super) fn decide(input: &ConfigInput) -> ConfigAction {
     action
 }
 
-/// The value that is wanted and the look at its key, where there are both.
+/// Returns the desired value and the observed key, or the problem that makes one of them unavailable.
 fn desired_and_observed(input: &ConfigInput) -> Result<(&TypedValue, &KeyObservation), SyncProblem> {
     if let Some(older) = &input.older {
         let message = format!("the older HoldfastConfig {older} manages the same key; delete one of the two");
@@ -337,7 +336,7 @@ fn desired_and_observed(input: &ConfigInput) -> Result<(&TypedValue, &KeyObserva
     Err(SyncProblem { reason, message })
 }
 
-/// What to do about a key whose resource stays.
+/// Decides for a resource that is not being deleted.
 fn decide_sync(input: &ConfigInput, wanted: &TypedValue, observed: &KeyObservation) -> ConfigAction {
     let write = |cause| {
         let over = observed.found.as_ref().map(|found| found.revision);
@@ -366,10 +365,10 @@ fn decide_sync(input: &ConfigInput, wanted: &TypedValue, observed: &KeyObservati
             let (history, revision) = (observed.history.clone(), found.revision);
             return ConfigAction::Report(SyncState::Synced(SyncedVersion { history, revision }));
         }
-        // No value is lost by putting the media type right, so no policy has a say.
+        // Correcting the media type loses no value, so no policy applies.
         return write(WriteCause::Updated);
     }
-    // It may have been seen first, if both were made in the same second.
+    // A younger resource created in the same second may have been reconciled first.
     let is_of_younger = found.managed_by.as_ref().is_some_and(|tag| input.younger.contains(tag));
     match (ValueOwner::of(found, input, observed), input.on_conflict) {
         (ValueOwner::Ours, _) => write(WriteCause::Updated),
@@ -393,7 +392,7 @@ fn author(found: &StoredValue) -> &str {
     found.managed_by.as_deref().unwrap_or("another client")
 }
 
-/// What to do about a key whose resource is being deleted.
+/// Decides for a resource that is being deleted.
 fn decide_deletion(input: &ConfigInput) -> ConfigAction {
     if input.on_deletion == Deletion::Retain {
         return ConfigAction::RemoveFinalizer(ReleaseReason::Retained);
@@ -427,20 +426,20 @@ fn decide_deletion(input: &ConfigInput) -> ConfigAction {
     }
 }
 
-/// The tag of what is written for a resource. A name that is too long for it is told by its hash.
+/// Returns the `managed_by` tag of a resource. A name that does not fit is replaced by its hash.
 pub(super) fn tag(cluster_uid: &str, namespace: &str, name: &str) -> String {
     let tag = |name: &str| format!("holdfast.dev/{cluster_uid}/{namespace}/{name}");
     let whole = tag(name);
     if whole.len() <= TAG_BYTES_MAX { whole } else { tag(&sha256(name.as_bytes())) }
 }
 
-/// The idempotency key of a write. It names the version that is replaced or, where there is none, the moment of the look: a key
-/// that was made and deleted before is made again, and not answered as the first time.
+/// Returns the idempotency key of a write. It includes the replaced revision or, for a new key, the revision
+/// of the read. Recreating a deleted key is therefore a new write and not a replay of the first.
 pub(super) fn idempotency_key(uid: &str, generation: i64, over: Option<u64>, seen_at: u64) -> String {
     format!("{uid}-{generation}-{}", over.unwrap_or(seen_at))
 }
 
-/// A SHA-256 in hex.
+/// Returns the SHA-256 of `bytes`, in hex.
 pub(super) fn sha256(bytes: &[u8]) -> String {
     format!("{:x}", Sha256::digest(bytes))
 }

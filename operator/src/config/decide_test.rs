@@ -1,4 +1,4 @@
-//! What is done about a value, case by case.
+//! Tests the decision for a key, case by case.
 
 use holdfast_crds::cluster::Deletion;
 use holdfast_crds::config::{ConflictPolicy, DriftPolicy};
@@ -9,7 +9,7 @@ use crate::config::decide::{
     SyncReason, SyncState, SyncedVersion, TypedValue, WriteCause, decide, idempotency_key, tag,
 };
 
-/// A resource that wants a text for the key of its name.
+/// A resource that sets the key `name` to `text`.
 pub(super) fn resource(name: &str, text: &str) -> HoldfastConfig {
     let spec = HoldfastConfigSpec {
         cluster_ref: "prod".to_owned(),
@@ -29,7 +29,7 @@ fn value(text: &str) -> TypedValue {
     TypedValue { bytes: text.as_bytes().to_vec(), content_type: "text/plain".to_owned() }
 }
 
-/// The key as it is in the store at revision 20, of the past `now`.
+/// The key as read at revision 20 of the history `now`.
 fn observed(found: Option<(&str, u64, Option<&str>)>) -> StoreState {
     let found = found.map(|(text, revision, managed_by)| StoredValue {
         value: value(text),
@@ -44,7 +44,7 @@ fn last_synced(history: &str, revision: u64) -> Option<SyncedVersion> {
     Some(SyncedVersion { history: history.to_owned(), revision })
 }
 
-/// A resource of `me` that wants `red`, with a finalizer and no past.
+/// A resource with the tag `me` and the value `red`. It has a finalizer and has never been in sync.
 fn input(store: StoreState) -> ConfigInput {
     ConfigInput {
         owner: "me".to_owned(),
@@ -65,7 +65,7 @@ fn write(over: Option<u64>, cause: WriteCause) -> ConfigAction {
     ConfigAction::Write { over, seen_at: 20, cause }
 }
 
-/// The reason that is told, if one is.
+/// The reason that an action reports, if any.
 fn reported_reason(action: &ConfigAction) -> Option<SyncReason> {
     match action {
         ConfigAction::Report(SyncState::OutOfSync(problem)) => Some(problem.reason),
@@ -97,9 +97,9 @@ fn a_different_value_is_overwritten_according_to_its_owner_and_the_policies() {
     let corrected = Ok(write(Some(7), WriteCause::Corrected));
     let (drifted, conflict) = (Err(SyncReason::Drifted), Err(SyncReason::Conflict));
     let table = [
-        // The status names the version that is there: the resource was edited.
+        // The status has the stored revision, so the resource was edited.
         ("edited", last_synced("now", 7), None, report, fail, &ours),
-        // The answer to the last write, or the status, was lost.
+        // The response to the last write, or the status, was lost.
         ("answer lost", last_synced("now", 3), Some("me"), report, fail, &ours),
         ("status lost", None, Some("me"), report, fail, &ours),
         ("drifted, correct", last_synced("now", 3), None, correct, fail, &corrected),

@@ -1,19 +1,19 @@
-//! `HoldfastConfig`: a value in a store, kept as the resource says.
+//! The controller for `HoldfastConfig`: keeps a key in sync with its resource.
 //!
-//! ```text
-//!   HoldfastConfig ─┐                                    ┌─▶ the store: one write or deletion, of the version that was seen
-//!   ConfigMap       ├─ asks for a look ─▶ keeper ─ decide┼─▶ the finalizer
-//!   Secret          │                      ▲             └─▶ status and events
-//!   the store ──────┘ (hearing)            └─ look again after each step
+//! | Module | Job |
+//! |---|---|
+//! | `reconciler` | Reads the inputs, then writes or deletes the key and updates the finalizer and status. |
+//! | `decide` | Chooses the next action. Pure. |
+//! | `status` | Builds the status. Pure. |
+//! | `source` | Reads the desired value, and watches ConfigMaps and Secrets. |
+//! | `watch` | Watches the managed keys in the clusters. |
+//! | `connection` | Holds a client for each cluster. |
+//! | `rate_limit` | Limits the rate of writes. |
 //!
-//!   decide     what to do, as a function         source    the value that is wanted
-//!   pace       how fast                          link      the clients of the clusters
-//!   standing   what the status tells             hearing   changes in the stores
-//! ```
-//!
-//! What is heard only says when to look. A look reads everything anew: the resource, its cluster, the source of its value and the
-//! key. The one thing that is taken from memory is who else keeps the same key: an older resource is seen first. One that is not,
-//! because both were made in the same second, writes over what the younger one wrote.
+//! Watches only trigger reconciles. Each step reads its inputs afresh: the cluster, the source of the value and
+//! the key. Only the other resources for the same key come from a cache, where an older resource normally
+//! appears first. If two were created in the same second and the younger one wrote first, the older one
+//! overwrites its value.
 
 mod decide;
 mod rate_limit;
@@ -46,23 +46,23 @@ use crate::config::reconciler::ConfigReconciler;
 use crate::controller::{ControllerContext, log_result, requeue_after_error, run_per_namespace, scoped_api};
 use crate::kubernetes::CallError;
 
-/// A resource that may make no sense: one that does not is no reason to miss the others.
+/// A resource that may fail to deserialize. One invalid object must not break the watch of the others.
 type GuardedConfig = DeserializeGuard<HoldfastConfig>;
 
-/// Lets the deletion of a `HoldfastConfig` wait until its value is deleted.
+/// Delays the deletion of a `HoldfastConfig` until its key is deleted.
 pub const FINALIZER: &str = "holdfast.dev/value";
 
-/// How many values are looked at in the same moment.
+/// Limit of concurrent reconciles.
 const CONCURRENCY: u16 = 16;
-/// Looks that were asked for and have not begun. Whoever asks for more waits.
+/// Limit of queued reconcile triggers. A key watch waits while the queue is full.
 const TRIGGER_QUEUE_MAX: usize = 256;
 
-/// Keeps the values of all `HoldfastConfig`s until `stop`.
+/// Reconciles all `HoldfastConfig`s until `stop`.
 pub async fn run(context: ControllerContext, stop: CancellationToken) {
     run_per_namespace(&context.namespaces, &stop, |scope| run_controller(context.clone(), scope)).await;
 }
 
-/// Keeps the values of one namespace, or of all. Never ends.
+/// Runs the controller for one namespace, or for all. Never returns.
 async fn run_controller(context: ControllerContext, scope: Option<String>) {
     let (kube, scope) = (&context.kube, scope.as_deref());
     let (objects, writer) = reflector::store::<GuardedConfig>();

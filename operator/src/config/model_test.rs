@@ -1,5 +1,5 @@
-//! A small world in which a value is kept: a store, a resource, and whoever edits, drifts, deletes and restores while answers get
-//! lost. When that ends, the value is where the resource wants it, or the status says why not.
+//! A model test of the config decisions. Random edits, drift, deletions, restores and lost responses hit one
+//! resource and its store. Afterwards the key must have the desired value, or the status must give the cause.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +12,14 @@ use crate::config::decide::{
     SyncedVersion, TypedValue, decide, idempotency_key,
 };
 
-/// The tag of the resource. Others write without one.
+/// The resource's tag. Other clients write without one.
 const OWNER: &str = "me";
-/// Looks in which everything settles when nothing else happens.
+/// Reconciles within which the model must converge once no more events occur.
 const RECONCILES_TO_SETTLE: u32 = 3;
-/// Steps of one look, as the operator takes them.
+/// The operator's limit of steps in one reconcile.
 const STEPS_MAX: u32 = 6;
 
-/// Something that happens.
+/// A random event.
 #[derive(Debug, Clone)]
 enum ConfigEvent {
     Edit(u8),
@@ -37,15 +37,15 @@ enum ConfigEvent {
     Reconcile(CrashPoint),
 }
 
-/// What goes wrong during a look.
+/// The point at which the operator crashes during a reconcile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CrashPoint {
     None,
-    /// The operator dies before its first change of the store is sent.
+    /// Before it sends its first write.
     RequestLost,
-    /// It dies before the answer to that comes.
+    /// Before the response to that write arrives.
     ResponseLost,
-    /// It dies before it writes the status.
+    /// Before it writes the status.
     StatusLost,
 }
 
@@ -53,7 +53,7 @@ enum CrashPoint {
 struct ModelStore {
     revision: u64,
     item: Option<ModelKey>,
-    /// The idempotency keys that were used: a request with one of them changes nothing.
+    /// The idempotency keys used so far. A request that repeats one changes nothing.
     idempotency_keys: BTreeSet<String>,
 }
 
@@ -187,7 +187,7 @@ impl ConfigModel {
         }
     }
 
-    /// One look of the operator.
+    /// Runs one reconcile.
     fn reconcile(&mut self, crash: CrashPoint) {
         for _ in 0..STEPS_MAX {
             let Some(resource) = self.resource.clone() else { return };
@@ -238,7 +238,8 @@ impl ConfigModel {
         self.resource.as_mut().expect("it was there when the look began")
     }
 
-    /// A change of the store as the service carries it out: once for each key, and only over the version that it names.
+    /// Applies a write as the server does: once for each idempotency key, and only over the expected
+    /// revision.
     fn change(&mut self, crash: CrashPoint, key: String, over: Option<u64>, value: Option<u8>) {
         if crash == CrashPoint::RequestLost || !self.store.idempotency_keys.insert(key) {
             return;
@@ -248,7 +249,7 @@ impl ConfigModel {
         }
     }
 
-    /// Nobody else's value is written over without leave.
+    /// Asserts that another client's value is overwritten only if a policy allows it.
     fn check_allowed(&self, resource: &ModelConfig) {
         let Some(item) = self.store.item.as_ref().filter(|item| item.managed_by.is_none()) else { return };
         let (on_conflict, on_drift, _) = resource.policies;
@@ -264,7 +265,7 @@ impl ConfigModel {
         assert!(is_allowed, "{resource:?} takes {item:?}");
     }
 
-    /// Nothing happens any more but looks.
+    /// Reconciles without further events, and asserts convergence.
     fn settle(&mut self) {
         self.is_up = true;
         for _ in 0..RECONCILES_TO_SETTLE {

@@ -1,31 +1,32 @@
-//! How fast values are written: so many a second to each cluster, and ever more slowly where somebody else writes the same key
-//! again and again. Two who correct each other would fill the key's history otherwise.
+//! Limits writes to a fixed rate for each cluster, with exponential backoff for a value that has to be
+//! rewritten repeatedly. Otherwise two writers that correct each other would fill the key's history.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The time between two writes to a cluster, on average.
+/// Average interval between writes to one cluster.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
-/// How many writes may come at once after a quiet time: a person's `kubectl apply` of a folder should not wait.
+/// Writes allowed at once after an idle period, so that a `kubectl apply` of a directory does not wait.
 const BURST: u32 = 50;
-/// Writes of one value that need not wait for each other.
+/// Writes of one value before the backoff starts.
 const REWRITES_FREE: u32 = 3;
-/// The first pause between two further writes of a value; each is twice as long as the one before.
+/// The first backoff. It doubles with each further write.
 const REWRITE_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The longest such pause.
+/// The longest backoff.
 const REWRITE_PAUSE_MAX: Duration = Duration::from_secs(300);
-/// A value that was left alone for so long after its pause is like one that was never written.
+/// A value's backoff is reset once it has not been written for this long after its backoff ended.
 const REWRITES_TTL: Duration = Duration::from_secs(60);
 
-/// What was written lately.
+/// The rate limiter for all clusters and values.
 #[derive(Debug, Default)]
 pub(super) struct WriteLimiter {
-    /// When each cluster has had all its writes if they came evenly. One in the past says nothing.
+    /// For each cluster, the time at which its writes would have ended at the average rate. A past time is
+    /// irrelevant.
     clusters: BTreeMap<String, Instant>,
     values: BTreeMap<String, Rewrites>,
 }
 
-/// The last writes of one value.
+/// The recent writes of one value.
 #[derive(Debug, Clone, Copy)]
 struct Rewrites {
     count: u32,
@@ -33,7 +34,7 @@ struct Rewrites {
 }
 
 impl Rewrites {
-    /// How long after the last write the next one may come.
+    /// Returns the backoff after the last write.
     fn pause(self) -> Duration {
         match self.count.checked_sub(REWRITES_FREE) {
             None => Duration::ZERO,
@@ -43,10 +44,10 @@ impl Rewrites {
 }
 
 impl WriteLimiter {
-    /// Takes note of a write that is about to be sent. `value` names what is written and where.
+    /// Admits a write that is about to be sent. `value` identifies the resource and the value.
     ///
     /// # Errors
-    /// How long it has to wait instead.
+    /// The time to wait, if the write exceeds a limit.
     pub(super) fn try_acquire(&mut self, cluster: &str, value: &str, now: Instant) -> Result<(), Duration> {
         self.clusters.retain(|_, due| now < *due);
         self.values.retain(|_, rewrites| now < rewrites.last + rewrites.pause() + REWRITES_TTL);

@@ -1,4 +1,4 @@
-//! Looks after one value: reads everything that the decision rests on, and does what was decided, one step after the other.
+//! Reconciles one `HoldfastConfig`: reads the inputs of the decision and executes its action, repeatedly.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -26,39 +26,40 @@ use crate::config::{FINALIZER, GuardedConfig, source, status};
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, patch_params, post_params};
 
-/// Steps of one look: a finalizer, a write and the look that finds it are three.
+/// Limit of the steps in one reconcile. A new key takes three: the finalizer, the write, and the read that
+/// confirms it.
 const STEPS_MAX: u32 = 6;
-/// How soon to look again when the last look settled nothing.
+/// Requeue delay after a reconcile that reached no final state.
 const RETRY_SOON: Duration = Duration::from_secs(1);
 
-/// What all values share.
+/// State that the reconciles of all `HoldfastConfig`s share.
 pub(super) struct ConfigReconciler {
     pub(super) kube: kube::Client,
-    /// The resources as the watch has them.
+    /// The watch cache of the resources.
     pub(super) objects: Objects<GuardedConfig>,
     pub(super) connections: StoreConnections,
     recorder: Recorder,
     rate_limit: Mutex<WriteLimiter>,
 }
 
-/// What came of a step.
+/// How a reconcile continues after a step.
 enum NextStep {
-    /// Look again at once, at the resource as it is after it.
+    /// Take another step, with the updated resource.
     Continue(Box<HoldfastConfig>),
-    /// Leave it for now.
+    /// End the reconcile.
     Requeue(Action),
 }
 
-/// One look, and the way to the store.
+/// The inputs of a decision, and the connection through which the key was read.
 struct ConfigObservation {
     input: ConfigInput,
     connection: Option<Arc<StoreConnection>>,
 }
 
-/// Brings one value to where its resource wants it, as far as possible now.
+/// Brings a key as close to its desired state as is possible now.
 ///
 /// # Errors
-/// [`CallError`] when the API server did not do what it was asked.
+/// [`CallError`] if a request to the API server fails.
 pub(super) async fn reconcile(
     object: Arc<GuardedConfig>,
     reconciler: Arc<ConfigReconciler>,
@@ -97,7 +98,7 @@ impl ConfigReconciler {
         }
     }
 
-    /// Looks, decides and does one thing.
+    /// Observes the key and executes one action.
     async fn step(&self, config: Box<HoldfastConfig>) -> Result<NextStep, CallError> {
         let ConfigObservation { input, connection } = self.observe(&config).await?;
         match decide(&input) {
@@ -105,7 +106,7 @@ impl ConfigReconciler {
             ConfigAction::Report(state) => {
                 let source = config.spec.value_from.as_ref();
                 let is_secret = source.is_some_and(|source| source.secret_key_ref.is_some());
-                // Whoever may read the status could try out what a short secret is.
+                // Anyone who can read the status could brute-force a short secret from its hash.
                 let value = input.wanted.ok().filter(|_| !is_secret);
                 self.report(&config, &state, value.map(|value| sha256(&value.bytes))).await
             }
@@ -164,7 +165,7 @@ impl ConfigReconciler {
         }
     }
 
-    /// Reads all that a decision rests on.
+    /// Reads all inputs of a decision.
     async fn observe(&self, config: &HoldfastConfig) -> Result<ConfigObservation, CallError> {
         let (name, namespace) = (config.name_any(), config.namespace().unwrap_or_default());
         let (spec, target) = (&config.spec, status::target(config));
@@ -209,8 +210,8 @@ impl ConfigReconciler {
         Ok(ConfigObservation { input, connection })
     }
 
-    /// Whether a write may be sent now; else how long it has to wait. Who wants another value than before, or none any more,
-    /// fights with nobody, and does not wait for what was written until then.
+    /// Checks the rate limits, and returns the time to wait if a write must be delayed. The backoff is per
+    /// desired value, so an edit or deletion of the resource does not wait for earlier corrections.
     fn may_write(
         &self,
         connection: &StoreConnection,
@@ -222,7 +223,7 @@ impl ConfigReconciler {
         rate_limit.try_acquire(&connection.cluster_uid, &value, Instant::now())
     }
 
-    /// Waits before a write. That may take minutes, in which the status must not say that all is well.
+    /// Delays a write. The delay can be minutes, during which the status must not report the key as in sync.
     async fn wait(&self, config: &HoldfastConfig, pause: Duration) -> Result<NextStep, CallError> {
         if RETRY_SOON < pause && synced_reason(config) == Some(status::SYNCED) {
             let why = "another client keeps changing the value; restoring it with increasing backoff";
@@ -232,7 +233,7 @@ impl ConfigReconciler {
         Ok(NextStep::Requeue(Action::requeue(pause)))
     }
 
-    /// Goes on after a write that failed.
+    /// Handles a failed write.
     async fn handle_failure(
         &self,
         config: &HoldfastConfig,
@@ -246,14 +247,14 @@ impl ConfigReconciler {
             RequestFailure::Unavailable(why) => {
                 SyncProblem::new(SyncReason::ClusterUnavailable, format!("the cluster is unavailable: {why}"))
             }
-            // The next look says so.
+            // The next reconcile reports it.
             RequestFailure::NoNamespace => return Ok(retry_soon()),
             RequestFailure::Refused(why) => SyncProblem::new(SyncReason::Refused, why),
         };
         self.report(config, &SyncState::OutOfSync(problem), None).await
     }
 
-    /// Tells how the value does, where that is not told yet.
+    /// Writes the sync state to the status, if it has changed.
     async fn report(
         &self,
         config: &HoldfastConfig,
@@ -276,7 +277,7 @@ impl ConfigReconciler {
         Ok(requeue)
     }
 
-    /// Replaces the finalizers, if the resource is as it was.
+    /// Replaces the finalizers unless the resource was modified since it was read.
     async fn set_finalizers(
         &self,
         config: &HoldfastConfig,
@@ -297,7 +298,8 @@ impl ConfigReconciler {
     }
 }
 
-/// The names of the other resources for the same key: the oldest, if it is older than this one, and all that are younger.
+/// Returns the other resources for the same key: the oldest, if it is older than this one, and all younger
+/// ones.
 fn duplicates(objects: &Objects<GuardedConfig>, config: &HoldfastConfig) -> (Option<String>, Vec<String>) {
     let target = status::target(config);
     let is_duplicate = |other: &GuardedConfig| {
@@ -314,7 +316,7 @@ fn duplicates(objects: &Objects<GuardedConfig>, config: &HoldfastConfig) -> (Opt
     (oldest, younger.iter().map(|other| other.name_any()).collect())
 }
 
-/// What resources for the same key are sorted by: those of the same second have an order, too.
+/// The sort key of resources for the same key. The UID orders those created in the same second.
 fn creation_order(metadata: &ObjectMeta) -> (Option<Time>, Option<String>) {
     (metadata.creation_timestamp.clone(), metadata.uid.clone())
 }
@@ -323,12 +325,12 @@ const fn retry_soon() -> NextStep {
     NextStep::Requeue(Action::requeue(RETRY_SOON))
 }
 
-/// The reason that the status gives for how the value does.
+/// Returns the reason of the `Synced` condition.
 fn synced_reason(config: &HoldfastConfig) -> Option<&str> {
     reason_of(&config.status.as_ref()?.conditions, status::SYNCED)
 }
 
-/// Everything about a write but the value. Where there is no key to replace, there must still be none.
+/// Builds the options of a write. It requires the observed revision, or that the key is still absent.
 fn options(config: &HoldfastConfig, over: Option<u64>, seen_at: u64, owner: Option<String>) -> WriteOptions {
     let (uid, generation) =
         (config.uid().unwrap_or_default(), config.metadata.generation.unwrap_or_default());

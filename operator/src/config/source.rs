@@ -1,4 +1,4 @@
-//! Where values come from: the resource itself, a ConfigMap or a Secret.
+//! Reads the desired value from the resource, a ConfigMap or a Secret, and watches those sources.
 
 use std::fmt::Debug;
 use std::future::ready;
@@ -22,17 +22,17 @@ use crate::config::status::is_moved;
 use crate::controller::scoped_api;
 use crate::kubernetes::{CallError, failed, is_forbidden};
 
-/// What the service makes of a value without a media type, and of one that `curl -d` sent.
+/// The server stores a value as `OCTETS` if it has no media type, or `FORM`, the default of `curl -d`.
 const OCTETS: &str = "application/octet-stream";
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// What came of looking for a value.
+/// Result of reading a value: the outer error is a failed request, the inner one a missing or invalid source.
 type ValueLookup<T> = Result<Result<T, SyncProblem>, CallError>;
 
-/// The value that a resource wants.
+/// Reads the desired value of a resource.
 ///
 /// # Errors
-/// [`CallError`] when the API server does not answer. A value that is not there is a [`SyncProblem`].
+/// [`CallError`] if a request to the API server fails. A missing value is a [`SyncProblem`].
 pub(super) async fn wanted(kube: &kube::Client, config: &HoldfastConfig) -> ValueLookup<TypedValue> {
     if is_moved(config) {
         let why = "clusterRef, namespace and key are immutable; revert them, or create a new HoldfastConfig";
@@ -65,7 +65,7 @@ fn invalid(why: &str) -> SyncProblem {
     SyncProblem::new(SyncReason::InvalidSpec, why)
 }
 
-/// A media type as the service keeps it: another spelling would never be in sync.
+/// Normalizes a media type as the server does. Any other spelling would never compare as in sync.
 fn as_stored(content_type: &str) -> String {
     let trimmed = content_type.trim();
     if trimmed.is_empty() || trimmed.eq_ignore_ascii_case(FORM) {
@@ -107,7 +107,7 @@ fn of_secret(object: &Secret, key: &str) -> Option<Vec<u8>> {
     Some(object.data.as_ref()?.get(key)?.0.clone())
 }
 
-/// Asks for a look at each value whose ConfigMap changes.
+/// Triggers a reconcile of each resource whose ConfigMap changes.
 pub(super) fn config_maps(
     kube: &kube::Client,
     scope: Option<&str>,
@@ -116,7 +116,7 @@ pub(super) fn config_maps(
     changes::<ConfigMap>(kube, scope, objects, |source| source.config_map_key_ref.as_ref())
 }
 
-/// Asks for a look at each value whose Secret changes.
+/// Triggers a reconcile of each resource whose Secret changes.
 pub(super) fn secrets(
     kube: &kube::Client,
     scope: Option<&str>,
@@ -125,8 +125,8 @@ pub(super) fn secrets(
     changes::<Secret>(kube, scope, objects, |source| source.secret_key_ref.as_ref())
 }
 
-/// Watches all objects of a kind, but not what is in them. It ends where that is not allowed: what comes from such objects is
-/// looked at now and then all the same.
+/// Watches the metadata of all objects of a kind. The stream ends if that is forbidden; the periodic requeue
+/// then picks up their changes.
 fn changes<K>(
     kube: &kube::Client,
     scope: Option<&str>,
@@ -158,7 +158,7 @@ fn may_watch<K: Resource<DynamicType = ()>, T>(touched: &Result<T, watcher::Erro
     is_allowed
 }
 
-/// The resources whose value is in an object.
+/// Returns the resources that read their value from `source`.
 fn users(
     objects: &Store<GuardedConfig>,
     source: &impl Resource,

@@ -1,4 +1,4 @@
-//! What the status tells of a value, as a function of how it does and what was told before.
+//! Builds the status of a `HoldfastConfig` from its sync state and its previous status.
 
 use std::time::Duration;
 
@@ -10,28 +10,30 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::condition::{ConditionStatus, ConditionValue, set_condition, set_stalled};
 use crate::config::decide::{SyncReason, SyncState, SyncedVersion};
 
-/// The condition that says whether the store has what is wanted.
+/// The condition that is True while the key has the desired value.
 pub(super) const SYNCED: &str = "Synced";
-/// The same, for those who wait for any resource to be ready.
+/// A copy of `Synced`, for tools that wait for `Ready`.
 const READY: &str = "Ready";
 
-/// How old the time of the last look that found all well may become: telling each would be a write every few minutes for each value.
+/// How often `lastSyncedTime` is refreshed. Updating it in every reconcile would write each status every few
+/// minutes.
 const SYNCED_TIME_REFRESH: SignedDuration = SignedDuration::from_secs(3_600);
 
-/// The version that the status remembers.
+/// Returns the version that was last in sync.
 pub(super) fn last_synced(config: &HoldfastConfig) -> Option<SyncedVersion> {
     let status = config.status.as_ref()?;
     let revision = u64::try_from(status.revision?).ok()?;
     Some(SyncedVersion { history: status.history_id.clone()?, revision })
 }
 
-/// Where the value is kept: where it was written, else where the spec wants it.
+/// Returns the location of the value: where it was written, or else the one in the spec.
 pub(super) fn target(config: &HoldfastConfig) -> ValueTarget {
     let written = config.status.as_ref().and_then(|status| status.target.clone());
     written.unwrap_or_else(|| wanted_target(&config.spec))
 }
 
-/// Whether the spec wants the value elsewhere than where it was written. API servers that evaluate no rules let it.
+/// Whether the spec names another location than the one that was written. An API server without CEL allows
+/// such an edit.
 pub(super) fn is_moved(config: &HoldfastConfig) -> bool {
     target(config) != wanted_target(&config.spec)
 }
@@ -41,9 +43,10 @@ fn wanted_target(spec: &HoldfastConfigSpec) -> ValueTarget {
     ValueTarget { cluster_ref, namespace, key: spec.key.clone() }
 }
 
-/// The next status. What was in sync last stays in it while something else is there, so that it is known to be a drift.
+/// Builds the next status. It keeps the last synced version while the key differs, so that drift is
+/// recognized.
 ///
-/// `sha256` is that of the value that is wanted; none where nobody should know it.
+/// `sha256` is the hash of the desired value, or `None` if it must not be disclosed.
 pub(super) fn next(
     config: &HoldfastConfig,
     state: &SyncState,
@@ -86,7 +89,8 @@ pub(super) fn next(
     status
 }
 
-/// When to look again though nothing was heard. Changes in the store and of sources are heard of, so this is for what nobody tells.
+/// Returns the requeue delay. Watches report changes of the key and its source, so this covers only other
+/// changes.
 pub(super) fn requeue_interval(config: &HoldfastConfig, state: &SyncState) -> Duration {
     let seconds = match state {
         SyncState::Synced(_) if config.spec.value_from.is_some() => 60,

@@ -1,8 +1,8 @@
-//! Hears of changes of the keys that resources keep, and asks for a look at them. There is an ear for each namespace of each
-//! cluster.
+//! Watches the keys that `HoldfastConfig` resources manage, and triggers a reconcile when one changes. There
+//! is one watch for each Holdfast namespace of each cluster.
 //!
-//! An ear only says when to look. While it hears nothing because its cluster does not answer, it asks for a look at all of its keys
-//! every few seconds.
+//! An event is only a trigger: the reconcile reads the key itself. While a watch fails, all of its keys are
+//! reconciled every few seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,32 +23,33 @@ use crate::config::reconciler::ConfigReconciler;
 use crate::kubernetes::{CallError, failed};
 use crate::members::ServiceClientError;
 
-/// How often there is an ear opened for each place that has none: also the time between two looks at keys that none can hear of.
+/// How often missing watches are started. This is also the polling interval for the keys of a failing watch.
 const RESTART_INTERVAL: Duration = Duration::from_secs(10);
-/// How often an ear looks whether its keys are others by now.
+/// How often a watch checks whether its set of keys has changed.
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The service says every second that it is there. An ear that hears nothing for so long hears nothing at all.
+/// A watch without any event for this long is dead, because the server sends a progress notification every
+/// second.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Prefixes of one watch; the service takes a few more.
+/// Limit of the prefixes in one watch, a little below the server's.
 const PREFIXES_MAX: usize = 100;
-/// Bytes of all of them together: they are part of the request's first line.
+/// Limit of their total size, because they are part of the request line.
 const PREFIX_BYTES_MAX: usize = 4_096;
 
-/// What an ear is for.
+/// The scope of one watch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct WatchScope {
-    /// The namespace of the resources and of their `HoldfastCluster`.
+    /// The Kubernetes namespace of the resources and of their `HoldfastCluster`.
     kube_namespace: String,
-    /// The name of that.
+    /// The name of the `HoldfastCluster`.
     cluster: String,
-    /// The namespace in it.
+    /// The Holdfast namespace.
     namespace: String,
 }
 
-/// The keys of a place, each with the names of the resources that want it.
+/// The keys of a scope, each with the names of the resources that manage it.
 type WatchedKeys = BTreeMap<String, BTreeSet<String>>;
 
-/// Why an ear hears nothing.
+/// The cause for which a watch ended.
 #[derive(Debug, thiserror::Error)]
 enum KeyWatchError {
     #[error(transparent)]
@@ -63,7 +64,7 @@ enum KeyWatchError {
     ControllerStopped,
 }
 
-/// Keeps an ear open for every place that has keys. Never ends.
+/// Keeps a watch running for every scope that has keys. Never returns.
 pub(super) async fn watch_keys(
     reconciler: Arc<ConfigReconciler>,
     triggers: mpsc::Sender<ObjectRef<GuardedConfig>>,
@@ -88,7 +89,7 @@ pub(super) async fn watch_keys(
     }
 }
 
-/// Hears until it cannot, and then asks for a look at everything that it may have missed.
+/// Runs a watch. If it fails, triggers a reconcile of all its keys, because it may have missed changes.
 async fn watch_or_poll(
     reconciler: Arc<ConfigReconciler>,
     scope: WatchScope,
@@ -103,7 +104,7 @@ async fn watch_or_poll(
     }
 }
 
-/// Listens while the place has keys and its cluster is there.
+/// Watches a scope while it has keys and its cluster exists.
 async fn watch_scope(
     reconciler: &ConfigReconciler,
     scope: &WatchScope,
@@ -125,7 +126,7 @@ async fn watch_scope(
             Some(position) => events.after(position),
             None => events,
         };
-        // What happened to them before the first event was not heard.
+        // Added keys may have changed before the watch started, so its first event triggers them too.
         let added = wanted.iter().filter(|(key, _)| !watched.contains_key(*key)).flat_map(|(_, names)| names);
         let mut added: Vec<String> = added.cloned().collect();
         watched = wanted;
@@ -182,7 +183,8 @@ fn keys(objects: &Store<GuardedConfig>, scope: &WatchScope) -> WatchedKeys {
     keys
 }
 
-/// Prefixes that have all the keys: the keys themselves while that is few enough, else the folders that they are in, and so on.
+/// Returns prefixes that cover all keys: the keys themselves if they are within the limits, otherwise their
+/// parents, and so on.
 fn prefixes<'k>(keys: impl Iterator<Item = &'k String>) -> Vec<String> {
     let mut prefixes: BTreeSet<&str> = keys.map(String::as_str).collect();
     while PREFIXES_MAX < prefixes.len()
@@ -193,7 +195,7 @@ fn prefixes<'k>(keys: impl Iterator<Item = &'k String>) -> Vec<String> {
     prefixes.into_iter().map(ToOwned::to_owned).collect()
 }
 
-/// The folder that a key or a folder is in, with its slash; the outermost has none.
+/// Returns the parent of a key or prefix, with its trailing slash. The root is the empty string.
 fn parent_prefix(prefix: &str) -> &str {
     let inner = prefix.strip_suffix('/').unwrap_or(prefix);
     inner.rfind('/').map_or("", |slash| &inner[..=slash])

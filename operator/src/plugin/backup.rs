@@ -1,4 +1,4 @@
-//! `kubectl holdfast backup`: a backup into a file here, or by a `HoldfastBackup` into a volume there.
+//! `kubectl holdfast backup`: writes a backup to a local file, or to a PVC through a `HoldfastBackup`.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -22,15 +22,15 @@ use crate::plugin::error::PluginError;
 use crate::plugin::output::{self, OutputFormat};
 use crate::plugin::target::KubeTarget;
 
-/// How often a backup in a volume is looked at.
+/// Polling interval of a `HoldfastBackup`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the operator may take to notice it. An operator that is not there never does.
+/// How long to wait for the operator to pick up a `HoldfastBackup`. No operator may be running.
 const PICKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
 ///
 /// # Errors
-/// [`PluginError`] says why there is no backup.
+/// [`PluginError`] if no backup was written.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,
@@ -51,7 +51,7 @@ pub(super) async fn run(
     }
 }
 
-/// A backup that is in a file.
+/// A backup that was written to a local file.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct BackupFile {
@@ -101,7 +101,7 @@ async fn into_file(
                 "retry the command; the partial download is not a usable backup",
             )
         })?;
-        // Only a whole backup ends without an error.
+        // The stream ends without an error only if the backup is complete.
         let Some(chunk) = chunk else { break };
         draft.write(&chunk).map_err(|error| not_written(path, &error))?;
         hash.update(&chunk);
@@ -123,7 +123,7 @@ fn not_written(path: &Path, error: &io::Error) -> PluginError {
     PluginError::new(exit, format!("cannot write {}: {error}", path.display()))
 }
 
-/// Lets the operator write the backup, and waits until it is done.
+/// Creates a `HoldfastBackup` and waits until it has finished.
 async fn into_volume(
     target: &KubeTarget,
     cluster: &str,
@@ -164,7 +164,7 @@ async fn into_volume(
     }
 }
 
-/// The resource that asks for a backup. What is left out is as the definition has it.
+/// Builds the `HoldfastBackup`, with the CRD's defaults for all other fields.
 fn resource(cluster: &str, claim: &str) -> HoldfastBackup {
     let spec: HoldfastBackupSpec = serde_json::from_value(json!({"clusterRef": cluster, "claimName": claim}))
         .expect("these are the fields that have no default");
@@ -172,16 +172,16 @@ fn resource(cluster: &str, claim: &str) -> HoldfastBackup {
     HoldfastBackup { metadata: ObjectMeta { generate_name, ..ObjectMeta::default() }, spec, status: None }
 }
 
-/// Where a backup stands.
+/// Progress of a `HoldfastBackup`.
 #[derive(Debug, PartialEq, Eq)]
 enum BackupProgress {
-    /// The operator has said nothing yet.
+    /// The operator has not written its status yet.
     NotReconciled,
-    /// It waits or is written, and what there is to say about that.
+    /// It is pending or running. Holds the operator's message.
     Waiting(String),
-    /// It is there.
+    /// It has completed.
     Completed,
-    /// There is none, and why.
+    /// It has failed. Holds the cause.
     Failed(String),
 }
 

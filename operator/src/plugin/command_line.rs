@@ -67,7 +67,7 @@ fn timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// What is to be done.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(super) enum PluginCommand {
     /// Show a cluster's members, their health and the evidence for it
@@ -160,20 +160,21 @@ pub(super) struct BackupArgs {
     stale: bool,
 }
 
-/// Where a backup goes.
+/// The destination of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Destination {
-    /// A file on this machine.
+    /// A local file.
     File { path: PathBuf, is_replaced: bool, is_stale: bool },
-    /// The volume of a claim.
+    /// A PVC.
     Claim(String),
 }
 
 impl BackupArgs {
-    /// The cluster, if one is named, and where its backup goes. A single word is the file, unless there is a claim.
+    /// Returns the cluster's name, if given, and the destination. A single argument is the file, unless
+    /// `--claim` is set.
     ///
     /// # Errors
-    /// What is wrong with the arguments together.
+    /// A message, if the combination of arguments is invalid.
     pub(super) fn read(self) -> Result<(Option<String>, Destination), &'static str> {
         let Self { first, second, claim, force, stale } = self;
         let file =

@@ -1,4 +1,4 @@
-//! How a command ends: its exit code, what went wrong, and what to do about it. The codes are those of `holdfast`.
+//! The plugin's errors, each with its exit code, cause and remedy.
 
 use std::error::Error;
 
@@ -9,28 +9,29 @@ use holdfast_crds::names;
 use crate::exit::ExitReason;
 use crate::kubernetes::{describe_error, root_cause};
 
-/// A command that failed.
+/// The failure of a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub(super) struct PluginError {
-    /// In which way.
+    /// Determines the exit code.
     pub(super) exit: ExitReason,
-    /// Why, and what to do.
+    /// The cause and the remedy.
     pub(super) reason: String,
 }
 
 impl PluginError {
-    /// A failure with nothing more to say.
+    /// Creates an error without a remedy.
     pub(super) fn new(exit: ExitReason, reason: impl Into<String>) -> Self {
         Self { exit, reason: reason.into() }
     }
 
-    /// A failure that somebody can do something about. `what` follows "cannot", as in "read the pods".
+    /// Creates an error with a remedy. `what` follows "cannot", as in "read the pods".
     pub(super) fn with_advice(exit: ExitReason, what: &str, why: &str, next: &str) -> Self {
         Self::new(exit, format!("cannot {what}: {why}\n  next:  {next}"))
     }
 
-    /// What the Kubernetes API refused or did not answer. `may` is what a role must allow for it, as in "get secrets".
+    /// Converts a failed request to the API server. `may` is the RBAC permission that it needs, as in "get
+    /// secrets".
     pub(super) fn of_kubernetes(what: &str, may: &str, error: &kube::Error) -> Self {
         let why = describe_error(error);
         let kube::Error::Api(status) = error else {
@@ -52,7 +53,8 @@ impl PluginError {
         Self::new(exit, format!("cannot {what}: {why}"))
     }
 
-    /// What the members of a cluster refused or did not answer. `extra` is what else is known, such as what a port-forward said.
+    /// Converts a failed request to the members. `extra` is further context, such as the error of a
+    /// port-forward.
     pub(super) fn of_members(cluster: &str, what: &str, error: &ClientError, extra: Option<&str>) -> Self {
         let mut reason = format!("cannot {what}: {error}");
         if let ClientError::OutcomeUnknown { last, .. } | ClientError::Unreachable { last, .. } = error
@@ -75,7 +77,8 @@ impl PluginError {
     }
 }
 
-/// How a command ends after this. Codes that no request of the plugin can meet are told by their status alone.
+/// Maps a client error to an exit reason. The HTTP status is enough for nearly all errors that the plugin can
+/// get.
 fn exit_reason_of(error: &ClientError) -> ExitReason {
     match error {
         ClientError::Problem(problem) if problem.code() == ErrorCode::RouteNotFound => ExitReason::Refused,
@@ -94,7 +97,7 @@ fn exit_reason_of(error: &ClientError) -> ExitReason {
     }
 }
 
-/// What to do about it, where there is more to say than the message does.
+/// Returns the remedy, if the error's own message lacks one.
 fn advice(cluster: &str, error: &ClientError) -> Option<String> {
     match error {
         ClientError::Problem(problem) => advice_on(cluster, problem.code()),
@@ -123,7 +126,8 @@ fn why_hint(cluster: &str) -> String {
     format!("run `kubectl holdfast why {cluster}` to see the operator's plan")
 }
 
-/// What is at the bottom of a failed attempt, such as "Connection refused". The attempt's own source is part of its message.
+/// Returns the root cause of a failed attempt, such as "Connection refused". Skips the direct source, which
+/// the attempt's message includes.
 fn cause_of(attempt: &AttemptError) -> Option<String> {
     Some(root_cause(attempt.source()?.source()?))
 }

@@ -1,4 +1,4 @@
-//! Ports of this machine that lead to the API of a pod, through the API server, as `kubectl port-forward` does it.
+//! Local port-forwards to pods through the API server, like `kubectl port-forward`.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,7 +11,8 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::kubernetes::describe_error;
 
-/// A port on loopback that leads to a port of a pod, until it is dropped. Each connection to it is one to the pod.
+/// A loopback port that is forwarded to a pod until this is dropped. Each connection opens one stream to the
+/// pod.
 #[derive(Debug)]
 pub(super) struct PortForward {
     address: SocketAddr,
@@ -20,10 +21,10 @@ pub(super) struct PortForward {
 }
 
 impl PortForward {
-    /// Listens. Nothing is asked of the pod before somebody connects.
+    /// Starts listening. The pod is contacted only when a client connects.
     ///
     /// # Errors
-    /// When there is no port to listen on.
+    /// If no local port can be bound.
     pub(super) async fn to(pods: Api<Pod>, pod: String, port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
@@ -33,7 +34,7 @@ impl PortForward {
             loop {
                 tokio::select! {
                     accepted = listener.accept() => {
-                        // Without a listener the next connection is refused, which its client tells.
+                        // Dropping the listener refuses the next connection, which its client reports.
                         let Ok((local, _)) = accepted else { return };
                         connections.spawn(relay(local, pods.clone(), pod.clone(), port));
                     }
@@ -48,12 +49,12 @@ impl PortForward {
         Ok(Self { address, task, last_error })
     }
 
-    /// Where it listens.
+    /// Returns the local address.
     pub(super) const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What went wrong last, if anything did. Whoever uses the port only sees that its connection ends.
+    /// Returns the last forwarding error. A client of the port sees only that its connection closes.
     pub(super) fn last_error(&self) -> Option<String> {
         self.last_error.borrow().clone()
     }
@@ -65,12 +66,12 @@ impl Drop for PortForward {
     }
 }
 
-/// Passes on what one connection sends either way, until both ends are done.
+/// Relays one connection in both directions until both sides have closed it.
 async fn relay(mut local: TcpStream, pods: Api<Pod>, pod: String, port: u16) -> Result<(), String> {
     let mut forwarder = pods.portforward(&pod, &[port]).await.map_err(|error| describe_error(&error))?;
     let mut remote = forwarder.take_stream(port).expect("the port was asked for, and is taken once");
     let refused = forwarder.take_error(port).expect("the port was asked for, and is taken once");
-    // How the stream ends says less than the two below.
+    // The two results below are more informative than the error of the copy.
     let _ = tokio::io::copy_bidirectional(&mut local, &mut remote).await;
     drop(remote);
     let ended = forwarder.join().await;

@@ -1,4 +1,4 @@
-//! `kubectl holdfast locks`: who holds locks, who waits, and for how long.
+//! `kubectl holdfast locks`: lists lock holders and waiters, with their durations.
 
 use holdfast_api::client::ClientError;
 use holdfast_api::duration;
@@ -13,7 +13,7 @@ use crate::plugin::target::KubeTarget;
 /// Runs the command.
 ///
 /// # Errors
-/// [`PluginError`] says what failed, and what to do.
+/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,
@@ -33,7 +33,7 @@ pub(super) async fn run(
         list.items.extend(page.items);
         list.next_cursor = page.next_cursor;
     }
-    // A list has the first of those who wait; the lock itself has more.
+    // A list truncates long queues, so read those locks individually.
     for lock in list.items.iter_mut().filter(|lock| QUEUE_SHOWN_IN_LIST_MAX <= lock.queue.len()) {
         let whole = members.client.get_lock(namespace, &lock.name, &ReadQuery::default()).await;
         *lock = whole.map_err(failed)?.value;
@@ -49,7 +49,7 @@ const fn is_free(lock: &LockView) -> bool {
     lock.holders.is_empty() && lock.queue.is_empty()
 }
 
-/// One row for each holder, then one for each who waits, with the lock's name in each, so that `grep` finds all.
+/// Formats one row for each holder, then one for each waiter. Every row has the lock's name, for `grep`.
 fn text(list: &LockList) -> String {
     let rows = list.items.iter().flat_map(|lock| {
         let holders = lock.holders.iter().map(move |holder| held(lock, holder));

@@ -1,12 +1,15 @@
-//! `kubectl holdfast`: looks after clusters from a terminal. The operator's own program is it under the name
-//! `kubectl-holdfast`, because it has all that this needs: the resources, the evidence and the client of the members.
+//! `kubectl holdfast`, the plugin that inspects and manages clusters from a terminal.
 //!
-//! ```text
-//!   command_line ──▶ target ──▶ status · why                   the resource, and the evidence that the operator goes by
-//!                      └─ forward ──▶ locks · transfer · backup   the members, through the API server or directly
-//! ```
+//! It is the operator's binary under the name `kubectl-holdfast`, because that has all it needs: the resource
+//! types, the assessment of members and their client. It changes nothing that the operator decides.
 //!
-//! It changes nothing that the operator decides. `output` is the only place that prints, `ending` has the exit codes.
+//! | Module | Job |
+//! |---|---|
+//! | `command_line` | Parses the arguments. |
+//! | `target`, `forward` | Select the cluster, and reach its members through port-forwards or directly. |
+//! | `status`, `why`, `warnings` | Show the resource, the evidence and the plan. |
+//! | `locks`, `transfer`, `backup` | Send requests to the members. |
+//! | `output`, `error` | Print results, and map errors to exit codes. |
 
 mod command_line;
 
@@ -35,10 +38,10 @@ use crate::plugin::command_line::{CommandLine, PluginCommand};
 use crate::plugin::error::PluginError;
 use crate::plugin::target::KubeTarget;
 
-/// The exit code of a command that was stopped by Ctrl-C, as shells have it.
+/// The exit code after Ctrl-C, by shell convention.
 const INTERRUPTED: u8 = 130;
 
-/// Runs the command that the arguments name. They begin after the name of the program.
+/// Runs the plugin. `arguments` excludes the program name.
 #[must_use]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let line = CommandLine::parse_from(arguments);
@@ -54,11 +57,11 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let outcome = runtime.block_on(async {
         tokio::select! {
             outcome = Box::pin(run(line)) => Some(outcome),
-            // A command that is dropped removes what it has half written.
+            // Dropping the command removes its partial files.
             Ok(()) = tokio::signal::ctrl_c() => None,
         }
     });
-    // Nothing that is left of it is worth waiting for.
+    // No remaining task needs to finish.
     runtime.shutdown_background();
     match outcome {
         Some(Ok(())) => ExitCode::SUCCESS,
@@ -89,7 +92,7 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Plugin
     }
 }
 
-/// Says why a command failed, and gives its exit code.
+/// Prints an error and returns its exit code.
 fn report_error(error: &PluginError) -> ExitCode {
     if error.exit != ExitReason::ReaderGone {
         output::note(&format!("error: {error}"));

@@ -1,7 +1,7 @@
-//! What the commands print: the only place of the plugin that writes to standard output and standard error.
+//! The only module of the plugin that writes to standard output and standard error.
 //!
-//! Data goes to standard output, everything else to standard error. A reader that has gone away
-//! (`kubectl holdfast … | head`) ends the command without a complaint.
+//! Data goes to standard output, and everything else to standard error. A closed pipe (`kubectl holdfast … |
+//! head`) ends the command silently.
 
 use std::io::{ErrorKind, Write};
 
@@ -24,10 +24,10 @@ pub(super) enum OutputFormat {
     Yaml,
 }
 
-/// Prints a command's answer: for people as `text` words it, or as a document.
+/// Prints a command's result as JSON, as YAML, or as the table that `text` formats.
 ///
 /// # Errors
-/// [`PluginError`] when standard output does not take it.
+/// [`PluginError`] if standard output cannot be written.
 pub(super) fn print_result<T: Serialize>(
     format: OutputFormat,
     value: &T,
@@ -55,7 +55,7 @@ fn print(text: &str) -> Result<(), PluginError> {
 
 /// Prints to standard error.
 pub(super) fn note(text: &str) {
-    // There is nobody left to tell when standard error is closed.
+    // A failure to write to standard error cannot be reported.
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
@@ -64,8 +64,8 @@ pub(super) fn warning(text: &str) {
     note(&format!("warning: {text}"));
 }
 
-/// How long ago something was, in whole seconds: Kubernetes keeps no more of a time. The clocks of two machines differ, so
-/// what is yet to come was just now.
+/// Formats the time since `since` in whole seconds, the resolution of Kubernetes timestamps. A time in the
+/// future, caused by clock skew, counts as now.
 pub(super) fn age(since: Timestamp, now: Timestamp) -> String {
     let seconds = u64::try_from(now.duration_since(since).as_secs()).unwrap_or(0);
     if seconds == 0 { "0s".to_owned() } else { duration::brief(seconds.saturating_mul(1_000)) }

@@ -1,5 +1,5 @@
-//! `kubectl holdfast status`: who belongs to a cluster, how each member does, and who says so. The verdicts are the operator's
-//! own: the same function makes them of the same observations.
+//! `kubectl holdfast status`: shows a cluster's members, their health and the evidence for it. It observes
+//! and assesses them with the same functions as the operator.
 
 use std::time::Duration;
 
@@ -25,15 +25,15 @@ use crate::plugin::output::{self, OutputFormat};
 use crate::plugin::target::{KubeTarget, MemberPod};
 use crate::plugin::why;
 
-/// How long a member may take to answer through a port-forward, which needs some round trips before the question is asked.
+/// Timeout of a member's response. A port-forward needs several round trips before the request is sent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The role of those who count for the quorum.
+/// The role that counts toward the quorum.
 const VOTER: &str = "voter";
 
 /// Runs the command.
 ///
 /// # Errors
-/// [`PluginError`] says what failed, and what to do.
+/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,
@@ -59,16 +59,16 @@ pub(super) async fn run(
     output::print_result(format, &report, |report| report.text(now))
 }
 
-/// Looks as the operator does, and asks the members.
+/// Observes a cluster as the operator does, and assesses its members.
 ///
 /// # Errors
-/// Why that is not possible, such as a right that is missing.
+/// The cause if that is impossible, such as a missing permission.
 async fn observe_cluster(
     target: &KubeTarget,
     cluster: &HoldfastCluster,
     now: Timestamp,
 ) -> Result<(Observed, Vec<MemberEvidence>, ClusterLevels), String> {
-    // No verdict depends on the image, and only the operator knows its own.
+    // The assessment does not depend on the image, and only the operator knows its default.
     let some = Some("unknown".to_owned());
     let image = ImageSpec { repository: some.clone(), tag: some, ..ImageSpec::default() };
     let desired = validate(cluster, &image).map_err(|faults| {
@@ -92,7 +92,7 @@ async fn observe_cluster(
     Ok((observed, evidence, levels))
 }
 
-/// What the node in a pod answers.
+/// Requests the status and the levels of the member in a pod.
 async fn query_member(
     target: &KubeTarget,
     members: &Members,
@@ -110,12 +110,12 @@ async fn query_member(
     responses
 }
 
-/// What is told of a cluster.
+/// The output of the command.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct StatusReport {
     cluster: String,
-    /// Whether the members were asked just now. Else all is as the operator last wrote it down.
+    /// Whether the members were just queried. If not, all values are those that the operator last recorded.
     is_live: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     phase: Option<String>,
@@ -171,7 +171,7 @@ const fn state_name(state: MemberState) -> &'static str {
     }
 }
 
-/// Who says what of a member, in a word or two.
+/// The report of each source about a member, in a few words.
 #[derive(Debug, Serialize)]
 struct EvidenceSummary {
     raft: String,
@@ -184,7 +184,7 @@ struct EvidenceSummary {
 }
 
 impl StatusReport {
-    /// What the resource says by itself.
+    /// Builds the report from the resource's status alone.
     fn of_status(cluster: &HoldfastCluster) -> Self {
         let status = cluster.status.clone().unwrap_or_default();
         let leader = status.leader.map(|leader| LeaderSummary {
@@ -206,7 +206,7 @@ impl StatusReport {
         }
     }
 
-    /// The same with what the members say now.
+    /// Builds the report from the status and a fresh observation.
     fn of_observation(cluster: &HoldfastCluster, observed: &Observed, members: Vec<MemberEvidence>) -> Self {
         let leader_view = observed.led();
         let leader = leader_view.map(|leader_view| LeaderSummary {

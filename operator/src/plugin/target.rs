@@ -1,4 +1,4 @@
-//! What a command works on: a `HoldfastCluster`, the pods of it, and the way to them.
+//! The target of a command: a `HoldfastCluster`, its pods, and the routes to them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,15 +22,16 @@ use crate::plugin::error::PluginError;
 use crate::plugin::forward::PortForward;
 use crate::plugin::output;
 
-/// How long a call is tried: several elections fit in, and a person still waits for the answer.
+/// Deadline of a call with its retries. It spans several elections, and is still short enough for an
+/// interactive command.
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
-/// How long the API server may be silent before the user is warned.
+/// How long the API server may take to respond before the user is warned.
 const SLOW_RESPONSE: Duration = Duration::from_secs(2);
-/// What to do where no cluster is.
+/// The remedy if the namespace has no such cluster.
 const OTHER_NAMESPACES: &str =
     "list the clusters of all namespaces with `kubectl get hfc -A`, then select a namespace with -n";
 
-/// A Kubernetes namespace, and who asks.
+/// A Kubernetes namespace, with the user's client.
 pub(super) struct KubeTarget {
     /// The client of the Kubernetes API.
     pub(super) kube: kube::Client,
@@ -40,15 +41,15 @@ pub(super) struct KubeTarget {
     pub(super) timeout: Option<Duration>,
     /// The URL of the API server.
     server: String,
-    /// Whether this process runs in a pod, and so reaches others directly.
+    /// Whether this process runs in a pod, and so reaches other pods directly.
     is_in_cluster: bool,
 }
 
 impl KubeTarget {
-    /// The place that the flags, the kubeconfig or the pod of this process names.
+    /// Resolves the target from the flags, the kubeconfig or the in-cluster configuration.
     ///
     /// # Errors
-    /// [`PluginError`] when none of them does.
+    /// [`PluginError`] if none of them is usable.
     pub(super) async fn of(globals: &Globals) -> Result<Self, PluginError> {
         let (config, is_in_cluster) = config(globals).await?;
         let namespace = globals.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
@@ -70,12 +71,12 @@ impl KubeTarget {
         request.await
     }
 
-    /// The name of the cluster that is meant: the one that is given, or that of the only one.
+    /// Returns the name of the selected cluster: the given one, or the only one in the namespace.
     ///
-    /// Only metadata is read, so that a resource which this program does not understand keeps nobody from its members.
+    /// It reads only metadata, so the members stay reachable even if this version cannot parse the resource.
     ///
     /// # Errors
-    /// [`PluginError`] when there is no such cluster, or when there are several and none was named.
+    /// [`PluginError`] if the cluster does not exist, or if there are several and none was named.
     pub(super) async fn cluster_name(&self, named: Option<&str>) -> Result<String, PluginError> {
         let (clusters, namespace) = (self.clusters(), &self.namespace);
         if let Some(name) = named {
@@ -88,10 +89,10 @@ impl KubeTarget {
         only_one(namespace, listed.iter().map(ResourceExt::name_any).collect())
     }
 
-    /// The cluster that is meant.
+    /// Reads the selected cluster.
     ///
     /// # Errors
-    /// As [`KubeTarget::cluster_name`].
+    /// As for [`KubeTarget::cluster_name`].
     pub(super) async fn cluster(&self, named: Option<&str>) -> Result<HoldfastCluster, PluginError> {
         let name = match named {
             Some(name) => name.to_owned(),
@@ -110,10 +111,10 @@ impl KubeTarget {
         no_cluster(&format!("get cluster {name} in namespace {}", self.namespace), error)
     }
 
-    /// The pods of a cluster that run a node, in the order of their slots.
+    /// Returns the running member pods of a cluster, ordered by slot.
     ///
     /// # Errors
-    /// [`PluginError`] when they may not be read.
+    /// [`PluginError`] if the pods cannot be listed.
     pub(super) async fn pods(&self, cluster: &str) -> Result<Vec<MemberPod>, PluginError> {
         let of_cluster = ListParams::default().labels(&format!("{}={cluster}", names::LABEL_CLUSTER));
         let pods = self.pod_api().list(&of_cluster).await;
@@ -123,13 +124,13 @@ impl KubeTarget {
         Ok(found)
     }
 
-    /// The members of a cluster behind one client, which shows them the admin token if the caller may read it.
+    /// Creates one client for all members of a cluster. It sends the admin token if the user may read it.
     ///
     /// # Errors
-    /// [`PluginError`] when no pod runs, or when the caller may not reach them.
+    /// [`PluginError`] if no pod runs, or the user may not reach the pods.
     pub(super) async fn connect(&self, cluster: &str) -> Result<MemberConnection, PluginError> {
         let mut pods = self.pods(cluster).await?;
-        // Those that take requests first; the others can still give what they have.
+        // Ready pods first. The others can still serve their local state.
         pods.sort_by_key(|pod| !pod.is_ready);
         let Some(first) = pods.first() else {
             let what = format!("connect to cluster {cluster}");
@@ -161,10 +162,10 @@ impl KubeTarget {
         Ok(MemberConnection { client, routes, cluster: cluster.to_owned() })
     }
 
-    /// The way to the API of a pod.
+    /// Returns the route to a pod's REST port.
     ///
     /// # Errors
-    /// [`PluginError`] when there is no port to listen on.
+    /// [`PluginError`] if no local port can be bound.
     pub(super) async fn route_to(&self, pod: &MemberPod) -> Result<PodRoute, PluginError> {
         if self.is_in_cluster {
             return Ok(PodRoute::Direct(SocketAddr::new(pod.ip, API_PORT)));
@@ -175,7 +176,7 @@ impl KubeTarget {
         })
     }
 
-    /// The admin token; none where the caller may not read it, or the cluster has none.
+    /// Reads the admin token. Returns `None` if the user may not read it, or the cluster has none.
     async fn admin_token(&self, cluster: &str) -> Result<Option<String>, PluginError> {
         let secrets: Api<Secret> = Api::namespaced(self.kube.clone(), &self.namespace);
         let secret = match secrets.get_opt(&names::keys_secret(cluster)).await {
@@ -192,10 +193,11 @@ impl KubeTarget {
         Api::namespaced(self.kube.clone(), &self.namespace)
     }
 
-    /// Finds out whether the caller may reach pods at all. Else every call would be tried in vain until its time is over.
+    /// Checks that the user may port-forward. Without this check, every call would be retried until its
+    /// deadline.
     ///
     /// # Errors
-    /// [`PluginError`] names the right that is missing.
+    /// [`PluginError`] that names the missing permission.
     pub(super) async fn check_port_forward(&self, pod: &MemberPod) -> Result<(), PluginError> {
         if self.is_in_cluster {
             return Ok(());
@@ -205,7 +207,7 @@ impl KubeTarget {
                 let what = format!("port-forward to pod {}", pod.name);
                 Err(PluginError::of_kubernetes(&what, "get and create pods/portforward", &error))
             }
-            // A pod that cannot be reached is no reason to ask no other.
+            // One unreachable pod is no reason to skip the others.
             Err(_) => Ok(()),
             Ok(forwarder) => {
                 forwarder.abort();
@@ -228,7 +230,7 @@ impl UnreportedPods {
     }
 }
 
-/// The configuration of the Kubernetes client, and whether it is that of the pod in which this process runs.
+/// Loads the configuration of the Kubernetes client, and returns whether it is the in-cluster one.
 async fn config(globals: &Globals) -> Result<(Config, bool), PluginError> {
     let Globals { context, kubeconfig, .. } = globals;
     let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
@@ -248,7 +250,7 @@ async fn config(globals: &Globals) -> Result<(Config, bool), PluginError> {
     }
 }
 
-/// The one cluster that is meant when none was named.
+/// Selects the only cluster of a namespace, for a command that names none.
 fn only_one(namespace: &str, clusters: Vec<String>) -> Result<String, PluginError> {
     let what = "select a cluster";
     match <[String; 1]>::try_from(clusters) {
@@ -264,12 +266,12 @@ fn only_one(namespace: &str, clusters: Vec<String>) -> Result<String, PluginErro
     }
 }
 
-/// Why a cluster could not be read.
+/// Converts the error of reading a cluster.
 fn no_cluster(what: &str, error: &kube::Error) -> PluginError {
     if let kube::Error::Api(status) = error
         && status.is_not_found()
     {
-        // Where the kind itself is missing, Kubernetes names no object.
+        // If the CRD is missing, the error names no object.
         let is_kind_known = status.details.as_ref().is_some_and(|details| !details.name.is_empty());
         return if is_kind_known {
             PluginError::with_advice(ExitReason::NotFound, what, "not found", OTHER_NAMESPACES)
@@ -295,20 +297,19 @@ fn no_cluster(what: &str, error: &kube::Error) -> PluginError {
     PluginError::of_kubernetes(what, "get and list holdfastclusters", error)
 }
 
-/// A pod that runs a node.
+/// A running member pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberPod {
-    /// Its number.
+    /// Its StatefulSet ordinal.
     pub(super) slot: u32,
-    /// Its name, which is also the node's.
+    /// Its name, which is also the member's.
     pub(super) name: String,
     ip: IpAddr,
-    /// Whether it takes requests.
     is_ready: bool,
 }
 
 impl MemberPod {
-    /// The pod, if it runs a node of this cluster.
+    /// Returns `None` unless the pod is a running member of this cluster.
     fn of(cluster: &str, pod: &Pod) -> Option<Self> {
         let name = pod.name_any();
         let slot = names::slot_of_pod(cluster, &name)?;
@@ -319,17 +320,17 @@ impl MemberPod {
     }
 }
 
-/// How the API of a pod is reached.
+/// The route to a pod's REST port.
 #[derive(Debug)]
 pub(super) enum PodRoute {
-    /// By its address.
+    /// Directly to its IP address.
     Direct(SocketAddr),
     /// Through the API server.
     Forwarded(PortForward),
 }
 
 impl PodRoute {
-    /// What the client is given.
+    /// Returns the endpoint for a client.
     pub(super) fn endpoint(&self) -> String {
         match self {
             Self::Direct(address) => address.to_string(),
@@ -346,17 +347,17 @@ impl PodRoute {
     }
 }
 
-/// The members of a cluster, within reach until this is dropped.
+/// A connection to the members of a cluster. Dropping it closes its port-forwards.
 #[derive(Debug)]
 pub(super) struct MemberConnection {
-    /// Asks whichever of them answers.
+    /// A client that fails over between the members.
     pub(super) client: Client,
     routes: Vec<PodRoute>,
     cluster: String,
 }
 
 impl MemberConnection {
-    /// Why a call failed. `what` follows "cannot", as in "look at lock x".
+    /// Converts a failed call. `what` follows "cannot", as in "list the locks".
     pub(super) fn failed(&self, what: &str, error: &ClientError) -> PluginError {
         let last_error = self.routes.iter().find_map(PodRoute::last_error);
         PluginError::of_members(&self.cluster, what, error, last_error.as_deref())

@@ -1,4 +1,4 @@
-//! `kubectl holdfast transfer-leader`: hands the leadership to another voter.
+//! `kubectl holdfast transfer-leader`: transfers leadership to another voter.
 
 use holdfast_api::client::ClientError;
 use holdfast_api::cluster::{ClusterView, MemberRole, NodeId, TransferRequest, TransferView};
@@ -12,7 +12,7 @@ use crate::plugin::target::KubeTarget;
 /// Runs the command.
 ///
 /// # Errors
-/// [`PluginError`] says what failed, and what to do.
+/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,
@@ -34,7 +34,8 @@ pub(super) async fn run(
     output::print_result(format, &transferred, |transferred| text(&view, transferred))
 }
 
-/// The voter of this name or id. A pod whose disk was lost may have two ids for a while, of which one votes.
+/// Finds a voter by name or node ID. After a disk loss, two node IDs may share a name for a while, but only
+/// one votes.
 fn voter(view: &ClusterView, what: &str, named: &str) -> Result<NodeId, PluginError> {
     let voters = || view.members.iter().filter(|member| member.role == MemberRole::Voter);
     let found = voters().find(|member| member.name == named || member.id.to_string() == named);

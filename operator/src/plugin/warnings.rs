@@ -1,5 +1,5 @@
-//! What an operator has warned of lately. Some of it stands nowhere else: an operator that may not touch a cluster leaves its
-//! status alone, and says so in an event.
+//! Reads the operator's recent warning events. Some problems appear nowhere else: an operator that does not
+//! own a cluster never writes its status, and reports that only in an event.
 
 use std::cmp::Reverse;
 
@@ -15,21 +15,22 @@ use crate::kubernetes::describe_error;
 use crate::plugin::output;
 use crate::plugin::target::KubeTarget;
 
-/// Kubernetes keeps events for an hour, which is longer than most of them are of interest.
+/// Older events are omitted. Kubernetes keeps them for an hour, by which time most are irrelevant.
 const MAX_AGE_SECONDS: i64 = 600;
 
-/// An event that somebody should look at.
+/// A warning event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct WarningEvent {
-    /// Of what kind it is.
+    /// The event's reason.
     pub(super) reason: String,
-    /// What happened.
+    /// The event's message.
     pub(super) message: String,
-    /// When it was last so.
+    /// The time of its last occurrence.
     pub(super) seen: Time,
 }
 
-/// The warnings about a cluster, the newest first. If the events cannot be read, says so and returns none.
+/// Returns the warnings about a cluster, newest first. If events cannot be read, prints a warning and returns
+/// none.
 pub(super) async fn about(
     target: &KubeTarget,
     cluster: &HoldfastCluster,
@@ -50,7 +51,7 @@ pub(super) async fn about(
     }
 }
 
-/// The newest of each kind, if it is not too old.
+/// Returns the newest recent warning of each reason.
 fn latest(events: Vec<Event>, now: Timestamp) -> Vec<WarningEvent> {
     let mut warnings: Vec<WarningEvent> = events.into_iter().filter_map(WarningEvent::of).collect();
     warnings.retain(|warning| now.duration_since(warning.seen.0).as_secs() < MAX_AGE_SECONDS);

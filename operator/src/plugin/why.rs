@@ -1,4 +1,4 @@
-//! `kubectl holdfast why`: what the operator does next with a cluster, or what keeps it from that, in its own words.
+//! `kubectl holdfast why`: shows the operator's next step for a cluster, or what blocks it, from the status.
 
 use holdfast_api::terminal::{printable, table};
 use holdfast_crds::HoldfastCluster;
@@ -13,8 +13,8 @@ use crate::plugin::output::{self, OutputFormat};
 use crate::plugin::target::KubeTarget;
 use crate::plugin::warnings::{self, WarningEvent};
 
-/// Conditions that say that something is wrong or stands still, each with the status by which it does. `Secured` is none: it is
-/// about the network, not about what the operator does.
+/// The conditions that indicate a problem, each with the status in which it does. `Secured` is omitted: it
+/// concerns the network and not the operator's plan.
 const CONCERNS: [(&str, &str); 9] = [
     ("Stalled", "True"),
     ("Available", "False"),
@@ -27,13 +27,13 @@ const CONCERNS: [(&str, &str); 9] = [
     ("RepairAllowed", "False"),
 ];
 
-/// Shows whether an operator runs.
+/// The command that shows whether an operator runs.
 const OPERATORS: &str = "kubectl get pods -A -l app.kubernetes.io/name=holdfast-operator";
 
 /// Runs the command.
 ///
 /// # Errors
-/// [`PluginError`] says what failed, and what to do.
+/// [`PluginError`] with the cause and the remedy.
 pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,
@@ -45,12 +45,12 @@ pub(super) async fn run(
     output::print_result(format, &PlanReport::of(&cluster, warnings), |why| why.text(now))
 }
 
-/// What the operator says of its plan.
+/// The output of the command.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct PlanReport {
     cluster: String,
-    /// Whether all that follows is about the resource as it is.
+    /// Whether the status describes the current generation of the resource.
     is_current: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     phase: Option<String>,
@@ -69,7 +69,7 @@ impl PlanReport {
         let HoldfastClusterStatus {
             observed_generation, phase, plan, intent, past_steps, conditions, ..
         } = status;
-        // What holds the operator back is a warning as well.
+        // A guard is also published as a warning. Show it only once.
         warnings.retain(|warning| !plan.blocked_by.iter().any(|blocked| blocked.guard == warning.reason));
         Self {
             cluster: cluster.name_any(),
@@ -112,7 +112,7 @@ impl PlanReport {
         if next_step.is_empty() && intent.is_none() && !is_stalled {
             text.push_str("No changes are pending.\n");
         }
-        // A step that is under way is also the next one, unless something holds it back.
+        // A step in progress is also the next step, so repeat it only if it is blocked.
         if !next_step.is_empty() && (intent.is_none() || !blocked_by.is_empty()) {
             text.push_str(&format!("Next: {}\n", printable(next_step)));
         }
@@ -141,7 +141,7 @@ impl PlanReport {
     }
 }
 
-/// What there is to say of a resource that no operator has looked at.
+/// Returns the text for a resource that no operator has reconciled.
 pub(super) fn not_reconciled_text(cluster: &str) -> String {
     format!(
         "No operator has reconciled {cluster} yet. If this persists, check that one is running and watches \
@@ -155,7 +155,7 @@ fn intent_text(intent: &Intent, now: Timestamp) -> String {
     printable(&text) + "\n"
 }
 
-/// The conditions that say more than the plan does of what somebody should know.
+/// Returns the conditions that indicate a problem and do not merely repeat a guard's message.
 fn concerns(conditions: Vec<Condition>, blocked_by: &[BlockedBy]) -> Vec<Condition> {
     let is_concern = |condition: &Condition| {
         CONCERNS.contains(&(condition.type_.as_str(), condition.status.as_str()))
@@ -164,7 +164,7 @@ fn concerns(conditions: Vec<Condition>, blocked_by: &[BlockedBy]) -> Vec<Conditi
     conditions.into_iter().filter(is_concern).collect()
 }
 
-/// Conditions in their own words. Those may have several lines, such as commands that help.
+/// Formats conditions with their full messages, which may have several lines, such as recovery commands.
 fn conditions_text(concerns: &[Condition], now: Timestamp) -> String {
     let mut text = String::new();
     for condition in concerns {

@@ -1,11 +1,12 @@
-//! The first cluster: the chart cannot hold a `HoldfastCluster` itself, because a resource cannot come in the release
-//! that brings its definition. It holds a ConfigMap with one, which is applied here, once for each text that it has.
+//! Applies the chart's first cluster. Helm cannot install a CRD and a resource of that kind in one release,
+//! so the chart ships the `HoldfastCluster` in a ConfigMap. The operator applies each version of its text
+//! once.
 //!
-//! So `kubectl scale` and the like stay in force until the chart's values change, and a cluster that was deleted stays
+//! Edits such as `kubectl scale` therefore last until the chart's values change, and a deleted cluster stays
 //! deleted.
 //!
-//! Helm never sees that cluster. So that `helm install --wait` fails if the API server rejects it, a new operator pod is
-//! not Ready until a dry run has passed.
+//! Helm never sees that cluster. So that `helm install --wait` fails if the API server rejects it, a new
+//! operator pod is not Ready until a dry run has passed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,18 +25,19 @@ use tracing::{info, warn};
 use crate::controller::publish_event;
 use crate::kubernetes::{CallError, failed};
 
-/// The key of the ConfigMap.
+/// The ConfigMap key that holds the manifest.
 const KEY: &str = "cluster.yaml";
 /// Annotation of the ConfigMap: the hash of the text that was applied last.
 const ANNOTATION_APPLIED: &str = "holdfast.dev/applied";
-/// Who applies it: another one than who else changes clusters, so that what the chart no longer says goes away.
+/// The field manager of the apply. It differs from the operator's own, so that fields removed from the
+/// chart's values are removed from the cluster.
 const MANAGER: &str = "holdfast-first-cluster";
-/// Between two looks at the ConfigMap.
+/// Polling interval of the ConfigMap.
 const PERIOD: Duration = Duration::from_secs(15);
-/// Between two dry runs. The first ones fail if the CRD is not established yet.
+/// Interval between dry runs. The first ones fail if the CRD is not established yet.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
 
-/// Why there is no first cluster.
+/// Failure to apply the first cluster.
 #[derive(Debug, thiserror::Error)]
 enum FirstClusterError {
     #[error(transparent)]
@@ -139,7 +141,7 @@ fn hash(config_map: &ConfigMap) -> String {
     format!("{:x}", Sha256::digest(text(config_map).unwrap_or_default()))
 }
 
-/// The cluster as it is applied: only what the text says, so that everything else stays free to change.
+/// Parses the manifest without adding defaults, so that the apply owns no field that the text omits.
 fn cluster(text: &str) -> Result<Value, FirstClusterError> {
     let mut cluster: Value = serde_yaml::from_str(text)?;
     let kind = ApiResource::erase::<HoldfastCluster>(&());
@@ -147,7 +149,7 @@ fn cluster(text: &str) -> Result<Value, FirstClusterError> {
         return Err(FirstClusterError::NoCluster);
     }
     cluster["apiVersion"] = Value::String(kind.api_version);
-    // It stands beside its ConfigMap, where this copy may make it.
+    // The cluster goes into the namespace of its ConfigMap, where the operator has permission to create it.
     if let Some(metadata) = cluster["metadata"].as_object_mut() {
         metadata.remove("namespace");
     }

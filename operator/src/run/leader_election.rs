@@ -1,12 +1,10 @@
-//! Which copy of the operator acts: the one that holds a Lease.
+//! Leader election among operator replicas, with a Lease.
 //!
-//! ```text
-//!   free ──► taken ──► renewed every 2 s ──► not renewed for 10 s: it stops all that it does, and tries again
-//!                                        └─► not renewed for 15 s: another copy takes it
-//! ```
+//! The holder renews the Lease every 2 s. After 10 s without a renewal it stops its controllers and becomes a
+//! candidate again. After 15 s another replica may acquire the Lease.
 //!
-//! A copy that waits never compares clocks: it counts from when it saw the last renewal itself. Two copies that act at
-//! once do no harm, because every change names what it is about; this only keeps them from doing everything twice.
+//! A candidate never compares clocks: it measures from the moment at which it saw the last renewal. Two active
+//! replicas would be safe, because every step names its objects. The election only avoids duplicate work.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,33 +21,33 @@ use tracing::{debug, info, warn};
 use crate::kubernetes::{CallError, failed, post_params};
 use crate::metrics::OperatorMetrics;
 
-/// For how long a Lease that is not renewed belongs to its holder.
+/// How long a Lease stays valid without a renewal.
 const LEASE_SECONDS: i32 = 15;
-/// How long its holder acts without having renewed it.
+/// How long the holder stays active without a renewal.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
-/// Between two tries to take or renew it.
+/// Interval between attempts to acquire or renew the Lease.
 const RETRY_PERIOD: Duration = Duration::from_secs(2);
-/// How long one try may take while somebody else may hold it.
+/// Timeout of an attempt to acquire or release the Lease.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One copy of the operator that would act.
+/// This replica, as a candidate in the election.
 pub(crate) struct Candidate {
     pub(crate) leases: Api<Lease>,
     /// The name of the Lease.
     pub(crate) lease: String,
-    /// The name of this copy.
+    /// The name of this replica.
     pub(crate) identity: String,
     pub(crate) metrics: Arc<OperatorMetrics>,
-    /// Whether the API server has ever answered.
+    /// Whether the API server has ever responded.
     pub(crate) is_ready: Arc<AtomicBool>,
 }
 
-/// What somebody else's Lease looked like, and when it last changed.
+/// Another replica's Lease as last seen, and the local time at which it last changed.
 #[derive(Debug, Default)]
 struct ObservedLease(Option<(LeaseSpec, Instant)>);
 
 impl ObservedLease {
-    /// Whether the Lease may be taken.
+    /// Whether the Lease is free, this replica's own, or expired.
     fn may_acquire(&mut self, lease: &LeaseSpec, identity: &str, now: Instant) -> bool {
         let holder = lease.holder_identity.as_deref().unwrap_or_default();
         if holder.is_empty() || holder == identity {
@@ -66,11 +64,11 @@ impl ObservedLease {
     }
 }
 
-/// Does the work whenever this copy holds the Lease, until `stop`. The work is told to end when the Lease is lost, and
-/// is begun again with the next one.
+/// Runs `work` whenever this replica holds the Lease, until `stop`. The work is cancelled when the Lease is
+/// lost, and started again when it is reacquired.
 ///
 /// # Errors
-/// The work ended by itself, which it never should.
+/// [`ControllersStopped`] if the work ends by itself, which is a defect.
 pub(crate) async fn run_while_leader<Work, Working>(
     candidate: &Candidate,
     stop: &CancellationToken,
@@ -87,7 +85,7 @@ where
         let term = stop.child_token();
         let mut working = tokio::spawn(work(term.clone()));
         let ended = tokio::select! {
-            // First: when all is to stop, the work ends as well, and that is no trouble.
+            // Check `stop` first: it also ends the work, which is then no error.
             biased;
             () = stop.cancelled() => None,
             () = candidate.keep_renewing(renewed) => None,
@@ -101,7 +99,7 @@ where
                 ended.map_or_else(|error| error.to_string(), |()| "no error reported".to_owned()),
             ));
         }
-        // Whatever it is at may end anywhere, and that it was aborted is no news.
+        // The work is safe to abort at any point, and the resulting join error is expected.
         working.abort();
         drop(working.await);
         if stop.is_cancelled() {
@@ -112,13 +110,14 @@ where
     }
 }
 
-/// The work of a leader ended by itself.
+/// The controllers ended while this replica held the Lease.
 #[derive(Debug, thiserror::Error)]
 #[error("the controllers stopped unexpectedly: {0}")]
 pub(crate) struct ControllersStopped(String);
 
 impl Candidate {
-    /// Waits until this copy holds the Lease. Returns since when it counts.
+    /// Waits until this replica holds the Lease. Returns the start of the successful attempt, from which the
+    /// Lease's time runs.
     async fn acquire(&self) -> Instant {
         let (mut observed, mut was_logged) = (ObservedLease::default(), false);
         loop {
@@ -139,7 +138,7 @@ impl Candidate {
         }
     }
 
-    /// Renews the Lease, and returns when it is somebody else's or may be soon.
+    /// Renews the Lease until another replica holds it or the renew deadline passes.
     async fn keep_renewing(&self, mut renewed: Instant) {
         loop {
             sleep(RETRY_PERIOD).await;
@@ -157,7 +156,7 @@ impl Candidate {
         }
     }
 
-    /// Tries once to take or renew the Lease.
+    /// Makes one attempt, and returns whether this replica holds the Lease.
     async fn try_acquire_or_renew(&self, observed: &mut ObservedLease) -> Result<bool, CallError> {
         let found = self.leases.get_opt(&self.lease).await.map_err(failed("read the Lease"))?;
         self.is_ready.store(true, Ordering::Relaxed);
@@ -172,7 +171,7 @@ impl Candidate {
         lease.spec = Some(renewed(spec, &self.identity, Timestamp::now()));
         match self.write(&lease).await {
             Ok(()) => Ok(true),
-            // Another copy was faster.
+            // Another replica wrote it first.
             Err(error) if error.is_stale() => Ok(false),
             Err(error) => Err(error),
         }
@@ -188,7 +187,7 @@ impl Candidate {
         Ok(())
     }
 
-    /// Gives the Lease back, so that another copy need not wait until it expires.
+    /// Releases the Lease, so that another replica need not wait for it to expire.
     async fn release(&self) {
         match timeout(ATTEMPT_TIMEOUT, self.clear_holder()).await {
             Ok(Ok(())) => {}
@@ -207,7 +206,7 @@ impl Candidate {
     }
 }
 
-/// A Lease that this copy has taken or renewed now.
+/// Returns the Lease as acquired or renewed by `identity` at `now`.
 fn renewed(spec: LeaseSpec, identity: &str, now: Timestamp) -> LeaseSpec {
     let is_mine = spec.holder_identity.as_deref() == Some(identity);
     let transitions = spec.lease_transitions.unwrap_or(0);
@@ -235,7 +234,7 @@ mod tests {
     fn a_lease_is_acquired_once_it_has_expired() {
         let (began, mut observed) = (Instant::now(), ObservedLease::default());
         let after = |seconds| began + Duration::from_secs(seconds);
-        // Its own clock is far off, and does not matter.
+        // The holder's clock is far off, which must not matter.
         let theirs = renewed(LeaseSpec::default(), "other", Timestamp::UNIX_EPOCH);
         assert!(!observed.may_acquire(&theirs, "me", after(0)), "it was never seen before");
         assert!(!observed.may_acquire(&theirs, "me", after(14)));

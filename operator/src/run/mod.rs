@@ -1,4 +1,4 @@
-//! The process of the operator: its parts, and how it ends.
+//! The operator process: starts its parts, and shuts them down.
 
 mod first_cluster;
 mod leader_election;
@@ -30,7 +30,7 @@ use crate::run::leader_election::{Candidate, run_while_leader};
 use crate::run::ops::{OpsState, serve};
 use crate::{backup, config, telemetry};
 
-/// Is the operator until it is told to stop.
+/// Runs the operator until it receives SIGTERM or SIGINT.
 #[must_use]
 pub fn main(args: &RunArgs) -> ExitCode {
     telemetry::start(&args.log_level, args.log_format);
@@ -40,7 +40,7 @@ pub fn main(args: &RunArgs) -> ExitCode {
         Err(error) => return FatalError::Defect(format!("start the async runtime: {error}")).report(),
     };
     let ended = runtime.block_on(run(args));
-    // Calls that are under way may end anywhere.
+    // Requests in progress are safe to abandon.
     runtime.shutdown_background();
     match ended {
         Ok(()) => {
@@ -96,7 +96,7 @@ async fn run(args: &RunArgs) -> Result<(), FatalError> {
     }
 }
 
-/// Cancels when the process is told to end. Returns only if it can never be told.
+/// Cancels `stop` on SIGTERM or SIGINT. Returns only if the signal handlers cannot be installed.
 async fn cancel_on_signal(stop: &CancellationToken) -> std::io::Error {
     let signals = signal(SignalKind::terminate())
         .and_then(|terminate| Ok((terminate, signal(SignalKind::interrupt())?)));
@@ -112,7 +112,7 @@ async fn cancel_on_signal(stop: &CancellationToken) -> std::io::Error {
     pending().await
 }
 
-/// All that the copy does that acts.
+/// Everything that runs while this replica holds the Lease.
 #[derive(Clone)]
 struct Controllers {
     args: RunArgs,
@@ -124,7 +124,7 @@ struct Controllers {
 }
 
 impl Controllers {
-    /// Does it until the end of the term. Nothing is kept from one term to the next.
+    /// Runs the controllers until `term` is cancelled. No state carries over to the next term.
     async fn run(self, term: CancellationToken) {
         let Self { args, kube, namespace, identity, metrics, first_cluster } = self;
         let context = ClusterContext {
@@ -146,7 +146,8 @@ impl Controllers {
                 None => pending().await,
             }
         };
-        // None of them ends before the term does. If one did, nobody would do its work, so then all end.
+        // None of them should return before the term ends. If one does, stop them all, so that its work is
+        // not silently left undone.
         tokio::select! {
             () = Box::pin(controller::run(Arc::new(context), &namespaces, term.clone())) => {}
             () = Box::pin(config::run(shared.clone(), term.clone())) => {}

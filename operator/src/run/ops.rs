@@ -1,6 +1,7 @@
-//! The operator's own port: health checks and metrics, plain HTTP.
+//! The operator's health checks and metrics, over plain HTTP.
 //!
-//! Neither check asks whether this copy acts. One that waits is as healthy, and has to be there when the other one ends.
+//! Neither check depends on the Lease. A standby replica is just as healthy, and must be available to take
+//! over.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,21 +17,21 @@ use tokio::sync::watch;
 
 use crate::metrics::OperatorMetrics;
 
-/// What the port tells.
+/// The state that the endpoints report.
 #[derive(Clone)]
 pub(crate) struct OpsState {
     pub(crate) metrics: Arc<OperatorMetrics>,
-    /// Whether the API server has ever answered. It may go away later: the operator waits for it, and a restart would
-    /// not help.
+    /// Whether the API server has ever responded. A later outage does not reset it: the operator waits, and a
+    /// restart would not help.
     pub(crate) is_ready: Arc<AtomicBool>,
     /// Why the first cluster has not passed its dry run.
     pub(crate) first_cluster_error: watch::Receiver<Option<String>>,
 }
 
-/// Answers until the process ends.
+/// Serves the endpoints until the process ends.
 ///
 /// # Errors
-/// When the socket fails.
+/// If the socket fails.
 pub(crate) async fn serve(listener: TcpListener, state: OpsState) -> std::io::Result<()> {
     axum::serve(listener, router(state)).await
 }

@@ -14,7 +14,7 @@ use crate::cluster::build::{matching, owned, selector_labels};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
 
-/// The numbers that a budget is made of.
+/// The counts from which a PodDisruptionBudget is computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Headcount {
     /// The voters.

@@ -1,7 +1,7 @@
-//! The objects of a whole cluster, byte for byte, and what they have to do with each other.
+//! Compares all objects of a cluster with golden files, and tests how the objects relate.
 //!
-//! A difference here may restart every pod of every cluster, and a StatefulSet refuses another selector or claim template. Run
-//! with `HOLDFAST_BLESS=1` to accept it, and say so in the commit.
+//! A difference may restart every pod of every cluster, and a StatefulSet's selector and PVC template are
+//! immutable. Run with `HOLDFAST_BLESS=1` to accept a difference, and explain it in the commit.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use super::{
 use crate::cluster::desired::Desired;
 use crate::cluster::validate::validate;
 
-/// The package's own folder, also when another checkout built the test.
+/// The package directory, also if the test was built in another checkout.
 fn package() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into()).into()
 }
@@ -25,7 +25,7 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()))
 }
 
-/// What the resource in a folder of golden files wants.
+/// The desired state of the resource in a directory of golden files.
 fn desired(name: &str) -> Desired {
     let text = read(&package().join("tests/golden").join(name).join("cluster.yaml"));
     let cluster: HoldfastCluster = serde_yaml::from_str(&text).expect("the file is a cluster");
@@ -41,7 +41,7 @@ fn yaml(object: &impl Serialize) -> String {
     serde_yaml::to_string(object).expect("an object is plain data")
 }
 
-/// Every object that the operator makes for a resource.
+/// Every object that the operator creates for a resource, as YAML.
 fn objects(desired: &Desired) -> String {
     let voters = desired.size.voters();
     let random = [[1; 32], [2; 32], [3; 32]];
@@ -81,7 +81,7 @@ fn a_full_resource_matches_its_golden_file() {
     check("full");
 }
 
-/// A setting that a node does not know changes nothing, and nobody notices.
+/// A member ignores an unknown variable, so a misspelled one would go unnoticed.
 #[test]
 fn a_member_reads_every_variable_of_its_pod() {
     let sources =

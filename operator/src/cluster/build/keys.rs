@@ -1,4 +1,4 @@
-//! The Secret with what guards a cluster.
+//! The Secret with a cluster's keys and admin token.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use k8s_openapi::api::core::v1::Secret;
 use crate::cluster::build::owned;
 use crate::cluster::desired::Desired;
 
-/// The Secret with the keys of peers and gossip and the admin token, of 32 random bytes each. It is made once: nodes that have
-/// other keys than the rest cannot speak to them.
+/// Builds the Secret with the peer key, the gossip key and the admin token, 32 random bytes each. It is
+/// created only once, because members with different keys cannot communicate.
 #[must_use]
 pub fn keys(desired: &Desired, random: [[u8; 32]; 3]) -> Secret {
     let [peer, gossip, admin] = random;
     let texts = BTreeMap::from([
         (SECRET_PEER_KEY.to_owned(), STANDARD.encode(peer)),
         (SECRET_GOSSIP_KEY.to_owned(), STANDARD.encode(gossip)),
-        // People paste it into shells and headers.
+        // URL-safe, because users paste it into shells and headers.
         (SECRET_ADMIN_TOKEN.to_owned(), URL_SAFE_NO_PAD.encode(admin)),
     ]);
     Secret {

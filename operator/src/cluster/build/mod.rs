@@ -1,15 +1,16 @@
-//! The objects of a cluster, as pure functions of what is wanted.
+//! Builds the Kubernetes objects of a cluster, as pure functions of the desired state.
 //!
-//! ```text
-//!   keys            Secret: what guards the cluster; made once
-//!   service         Services: `<cluster>` for clients, `<cluster>-nodes` with a name for each node; ServiceMonitor
-//!   stateful_set    StatefulSet and claims          pod    the template, and the hash by which an outdated pod is known
-//!   budget          PodDisruptionBudget: how many pods must stay available
-//!   restore         Job: a backup becomes the data of the first node
-//! ```
+//! | Module | Objects |
+//! |---|---|
+//! | `keys` | The Secret with the keys and the admin token. |
+//! | `service` | The client Service, the headless Service and the ServiceMonitor. |
+//! | `stateful_set` | The StatefulSet and its PVCs. |
+//! | `pod` | The pod template, and the hash that identifies an outdated pod. |
+//! | `budget` | The PodDisruptionBudget. |
+//! | `restore` | The Job that restores a backup as the first member's data. |
 //!
-//! Nothing here is of one version of the operator: another version that renders another pod template restarts every cluster. The
-//! golden files in `tests/golden` show each object as it is.
+//! No object may depend on the operator's version: a release that renders a different pod template restarts
+//! every cluster. The golden files in `tests/golden` show each object.
 
 mod budget;
 mod keys;
@@ -39,11 +40,11 @@ pub use restore::restore_job;
 pub use service::{client_service, nodes_service, service_monitor};
 pub use stateful_set::{first_claim, stateful_set};
 
-/// The label that says what something is.
+/// The label that names an object's component.
 const LABEL_NAME: &str = "app.kubernetes.io/name";
 
-/// The labels of a cluster's nodes, their claims, and all that leads to them. A StatefulSet never changes those of its claims, so
-/// these never change either.
+/// Returns the labels of a cluster's pods, PVCs and other objects. They must never change, because a
+/// StatefulSet does not update the labels of its PVCs.
 #[must_use]
 pub fn labels(identity: &Identity) -> BTreeMap<String, String> {
     let mut labels = selector_labels(identity);
@@ -52,7 +53,7 @@ pub fn labels(identity: &Identity) -> BTreeMap<String, String> {
     labels
 }
 
-/// Selects the pods of a cluster's nodes, and their claims.
+/// Returns the label selector for a cluster's member pods and PVCs.
 #[must_use]
 pub fn selector(identity: &Identity) -> String {
     let equal: Vec<String> =
@@ -60,7 +61,8 @@ pub fn selector(identity: &Identity) -> String {
     equal.join(",")
 }
 
-/// The labels by which nodes are found. The pods of Jobs have the cluster's label too, and serve nobody.
+/// The labels that select members. The cluster label alone is not enough: the pod of the restore Job has it
+/// too.
 fn selector_labels(identity: &Identity) -> BTreeMap<String, String> {
     BTreeMap::from([
         (LABEL_NAME.to_owned(), "holdfast-node".to_owned()),
@@ -68,12 +70,12 @@ fn selector_labels(identity: &Identity) -> BTreeMap<String, String> {
     ])
 }
 
-/// Selects what has all these labels.
+/// Builds a selector that requires all of these labels.
 fn matching(labels: BTreeMap<String, String>) -> LabelSelector {
     LabelSelector { match_labels: Some(labels), ..LabelSelector::default() }
 }
 
-/// The metadata of an object that goes with its `HoldfastCluster`.
+/// Builds the metadata of an object that its `HoldfastCluster` owns.
 fn owned(identity: &Identity, name: String) -> ObjectMeta {
     let owner = OwnerReference {
         api_version: HoldfastCluster::api_version(&()).into_owned(),

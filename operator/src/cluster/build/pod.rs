@@ -1,7 +1,7 @@
-//! The pod of a node.
+//! The pod template of the members.
 //!
-//! Its template has nothing of how many nodes there are, who is a member, or which version the operator and the chart are: a pod
-//! that was made from another template is outdated and gets restarted.
+//! It must not depend on the replica count, the membership, or the version of the operator or the chart,
+//! because a pod with a different template is outdated and gets restarted.
 
 use std::collections::BTreeMap;
 
@@ -23,20 +23,21 @@ use crate::cluster::build::port::{self, Port};
 use crate::cluster::build::{labels, matching, selector_labels};
 use crate::cluster::desired::{Identity, PodShape, SpecHash};
 
-/// Where a node's volume is mounted.
+/// Mount path of a member's data volume.
 const VOLUME_PATH: &str = "/var/lib/holdfast";
-/// The data directory. It is below, because a volume may come with a `lost+found`, and a restore puts things beside it.
+/// The data directory. It is a subdirectory because a volume may contain `lost+found`, and a restore writes
+/// temporary files beside it.
 pub(super) const DATA_DIR: &str = "/var/lib/holdfast/data";
-/// Where the Secret's keys are mounted.
+/// Mount path of the keys Secret.
 pub(crate) const KEYS_PATH: &str = "/etc/holdfast/keys";
-/// The name of that volume.
+/// Name of the volume for the keys Secret.
 const KEYS_VOLUME: &str = "keys";
-/// The user that the image is made for, and the group of the volumes' files.
+/// The image's user, and the group of the files in the volumes.
 const USER: i64 = 65_532;
-/// Hex digits of a hash: enough to tell templates of one cluster apart.
+/// Length of a template hash in hex digits, enough to distinguish the templates of one cluster.
 const HASH_DIGITS: usize = 16;
 
-/// The template of a cluster's pods, with its own hash as an annotation.
+/// Builds the pod template, with its own hash as an annotation.
 #[must_use]
 pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
     let mut pod_labels = shape.own.labels.clone();
@@ -54,8 +55,8 @@ pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
     template
 }
 
-/// The hash of a template as it is here, without the annotation that has it. An API server adds defaults to a template, other
-/// ones in other versions: what comes back from there has no such hash.
+/// Hashes a template without its hash annotation. This is meaningful only for a template built here: an API
+/// server adds defaults that vary between its versions.
 #[must_use]
 pub fn spec_hash(template: &PodTemplateSpec) -> SpecHash {
     let mut hashed = template.clone();
@@ -72,20 +73,21 @@ fn annotations_of(template: &mut PodTemplateSpec) -> Option<&mut BTreeMap<String
     template.metadata.as_mut()?.annotations.as_mut()
 }
 
-/// The pod of a node.
+/// Builds the pod spec of a member.
 fn member_pod(identity: &Identity, shape: &PodShape) -> PodSpec {
     let container = Container {
         command: Some(vec!["holdfast".to_owned(), "serve".to_owned()]),
         env: Some(environment(identity, shape)),
         ports: Some(Vec::from(port::ALL.map(Port::container_port))),
-        // An election is over before this says no: it must not take all members out of the client Service.
+        // Outlasts an election, which must not remove all members from the client Service.
         readiness_probe: Some(Probe {
             period_seconds: Some(2),
             failure_threshold: Some(3),
             timeout_seconds: Some(2),
             ..probe("/readyz")
         }),
-        // Answered before the stores are open, however long that takes, so that no startup probe is needed.
+        // A member serves this before its stores are open, however long that takes, so it needs no startup
+        // probe.
         liveness_probe: Some(Probe {
             period_seconds: Some(10),
             failure_threshold: Some(6),
@@ -116,20 +118,20 @@ fn member_pod(identity: &Identity, shape: &PodShape) -> PodSpec {
         affinity: anti_affinity(identity, shape.scheduling.spread_nodes),
         topology_spread_constraints: zone_spread(identity, shape.scheduling.spread_zones),
         tolerations: Some(tolerations),
-        // Handing over the leadership and ending streams takes a node up to 25 seconds.
+        // Transferring leadership and closing streams takes a member up to 25 seconds.
         termination_grace_period_seconds: Some(60),
         ..pod(shape)
     }
 }
 
-/// What all pods have that work on a node's data.
+/// Builds the pod settings that members and the restore Job share.
 pub(super) fn pod(shape: &PodShape) -> PodSpec {
     let secrets = shape.image.pull_secrets.iter().map(|name| LocalObjectReference { name: name.clone() });
     let secrets: Vec<LocalObjectReference> = secrets.collect();
     let tolerations = &shape.scheduling.tolerations;
     PodSpec {
         automount_service_account_token: Some(false),
-        // They would put a variable for each Service of the namespace beside the node's own.
+        // Service links would add variables for each Service in the namespace, beside the member's own.
         enable_service_links: Some(false),
         image_pull_secrets: (!secrets.is_empty()).then_some(secrets),
         node_selector: non_empty(&shape.scheduling.node_selector),
@@ -140,14 +142,14 @@ pub(super) fn pod(shape: &PodShape) -> PodSpec {
     }
 }
 
-/// What a pod may that has to do with a node's data: no more than the strictest standard of Kubernetes allows.
+/// The security context of every pod that handles data. It meets the `restricted` Pod Security Standard.
 pub(crate) fn pod_security() -> PodSecurityContext {
     PodSecurityContext {
         run_as_non_root: Some(true),
         run_as_user: Some(USER),
         run_as_group: Some(USER),
         fs_group: Some(USER),
-        // A look at every file of a large volume would keep the pod from starting.
+        // Changing the owner of every file in a large volume would delay the pod's start.
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         seccomp_profile: Some(SeccompProfile {
             type_: "RuntimeDefault".to_owned(),
@@ -157,7 +159,7 @@ pub(crate) fn pod_security() -> PodSecurityContext {
     }
 }
 
-/// The same for its containers.
+/// The security context of their containers.
 pub(crate) fn container_security() -> SecurityContext {
     SecurityContext {
         allow_privilege_escalation: Some(false),
@@ -167,7 +169,7 @@ pub(crate) fn container_security() -> SecurityContext {
     }
 }
 
-/// An image as Kubernetes names it: its repository with what says which one it is. There is none without a repository.
+/// Formats an image reference: the repository with its digest or tag. Returns `None` without a repository.
 pub(crate) fn image_reference(image: &ImageSpec) -> Option<String> {
     let ImageSpec { repository, tag, digest, pull_policy: _, pull_secrets: _ } = image;
     let repository = repository.as_ref()?;
@@ -178,7 +180,7 @@ pub(crate) fn image_reference(image: &ImageSpec) -> Option<String> {
     })
 }
 
-/// When an image is fetched, as Kubernetes has it.
+/// Returns the Kubernetes name of a pull policy.
 pub(crate) const fn pull_policy(policy: PullPolicy) -> &'static str {
     match policy {
         PullPolicy::Always => "Always",
@@ -187,7 +189,7 @@ pub(crate) const fn pull_policy(policy: PullPolicy) -> &'static str {
     }
 }
 
-/// What all containers have that work on a node's data.
+/// Builds the container settings that members and the restore Job share.
 pub(super) fn container(shape: &PodShape) -> Container {
     Container {
         name: names::CONTAINER.to_owned(),
@@ -198,19 +200,20 @@ pub(super) fn container(shape: &PodShape) -> Container {
             limits: non_empty(&shape.resources.limits),
             ..ResourceRequirements::default()
         }),
-        // A node says why it ends, and the log's last lines do where it could not.
+        // A member writes a termination message. If it could not, the end of its log is used.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         security_context: Some(container_security()),
         ..Container::default()
     }
 }
 
-/// The volume of the node's claim.
+/// The mount of a member's data volume.
 pub(super) fn data_mount() -> VolumeMount {
     VolumeMount { name: DATA_VOLUME.to_owned(), mount_path: VOLUME_PATH.to_owned(), ..VolumeMount::default() }
 }
 
-/// All settings of a node. Each pod knows itself by its name, and the others by that of their Service.
+/// Builds the environment that configures a member. A member takes its name from its pod, and finds the
+/// others through the headless Service.
 fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
     let nodes = format!("{}.{}.svc", names::nodes_service(&identity.name), identity.namespace);
     let everywhere = |port: Port| format!("0.0.0.0:{}", port.number);
@@ -234,7 +237,7 @@ fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
         }),
         ..EnvVarSource::default()
     };
-    // Kubernetes fills in `$(…)` from what stands above it.
+    // Must come first: Kubernetes expands `$(…)` only from earlier variables.
     let name = EnvVar { name: "HOLDFAST_NAME".to_owned(), value_from: Some(own_name), ..EnvVar::default() };
     let values = [
         ("HOLDFAST_ADVERTISE_HOST", format!("$(HOLDFAST_NAME).{nodes}")),
@@ -270,8 +273,8 @@ fn probe(path: &str) -> Probe {
     }
 }
 
-/// Stays on a machine that does not answer, for as long as that takes. Kubernetes would delete the pod after five minutes, past
-/// every disruption budget, and the data is on that machine or bound to the pod that runs there.
+/// Tolerates a Kubernetes node's taint without a time limit. By default the pod would be evicted after five
+/// minutes, regardless of any disruption budget, although its data is on that node or attached to it.
 fn tolerate_forever(taint: &str) -> Toleration {
     Toleration {
         key: Some(format!("node.kubernetes.io/{taint}")),
@@ -281,8 +284,9 @@ fn tolerate_forever(taint: &str) -> Toleration {
     }
 }
 
-/// Keeps the nodes on machines of their own. Not by a topology spread constraint: one of those lets two pods onto a machine once
-/// each has one, and has no say at all about machines that lack the label of another, as those without a zone do.
+/// Spreads members across Kubernetes nodes with pod anti-affinity. A topology spread constraint would allow a
+/// second pod on a node once each has one, and would ignore nodes that lack the label of another constraint,
+/// such as the zone.
 fn anti_affinity(identity: &Identity, spread: Spread) -> Option<Affinity> {
     let others = PodAffinityTerm {
         label_selector: Some(matching(selector_labels(identity))),
@@ -306,7 +310,7 @@ fn anti_affinity(identity: &Identity, spread: Spread) -> Option<Affinity> {
     Some(Affinity { pod_anti_affinity: Some(apart), ..Affinity::default() })
 }
 
-/// Spreads the nodes evenly over zones: there may be more nodes than zones.
+/// Spreads members evenly across zones. Anti-affinity would not do, as there may be more members than zones.
 fn zone_spread(identity: &Identity, spread: Spread) -> Option<Vec<TopologySpreadConstraint>> {
     let otherwise = match spread {
         Spread::Required => "DoNotSchedule",
@@ -322,7 +326,7 @@ fn zone_spread(identity: &Identity, spread: Spread) -> Option<Vec<TopologySpread
     }])
 }
 
-/// A map, unless it is empty: leaving it out is how Kubernetes writes that.
+/// Returns `None` for an empty map, because Kubernetes omits empty maps.
 fn non_empty<Value: Clone>(map: &BTreeMap<String, Value>) -> Option<BTreeMap<String, Value>> {
     (!map.is_empty()).then(|| map.clone())
 }

@@ -1,9 +1,9 @@
-//! The ports of a node. Objects name them, so that none of them repeats a number.
+//! The ports of a member. Other objects refer to them by name, so that no number is repeated.
 
 use k8s_openapi::api::core::v1::{ContainerPort, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-/// A port of a node.
+/// A port of a member.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Port {
     pub(super) name: &'static str,
@@ -13,20 +13,20 @@ pub(super) struct Port {
 
 /// The REST API.
 pub(super) const API: Port = Port { name: "api", number: 7700, protocol: "TCP" };
-/// Replication.
+/// Raft replication.
 pub(super) const PEER: Port = Port { name: "peer", number: 7701, protocol: "TCP" };
-/// Gossip, as long as it fits into a datagram.
+/// Gossip messages that fit into a datagram.
 pub(super) const GOSSIP: Port = Port { name: "gossip", number: 7702, protocol: "UDP" };
-/// Gossip that does not.
+/// Larger gossip messages.
 pub(super) const GOSSIP_TCP: Port = Port { name: "gossip-tcp", number: GOSSIP.number, protocol: "TCP" };
 /// Health checks and metrics.
 pub(super) const OPS: Port = Port { name: "ops", number: 7703, protocol: "TCP" };
 
-/// All of them.
+/// All ports.
 pub(super) const ALL: [Port; 5] = [API, PEER, GOSSIP, GOSSIP_TCP, OPS];
 
 impl Port {
-    /// As a container opens it.
+    /// Returns the port as a container declares it.
     pub(super) fn container_port(self) -> ContainerPort {
         ContainerPort {
             name: Some(self.name.to_owned()),
@@ -36,7 +36,7 @@ impl Port {
         }
     }
 
-    /// As a Service leads to it, by the same number.
+    /// Returns the port as a Service exposes it, under the same number.
     pub(super) fn service_port(self) -> ServicePort {
         ServicePort {
             name: Some(self.name.to_owned()),

@@ -1,4 +1,4 @@
-//! The Job that makes the first node's data from a backup.
+//! The Job that restores a backup as the first member's data.
 
 use holdfast_crds::cluster::FromBackup;
 use holdfast_crds::names::{self, DATA_VOLUME};
@@ -12,19 +12,19 @@ use crate::cluster::build::pod::{DATA_DIR, container, data_mount, pod};
 use crate::cluster::build::{LABEL_NAME, labels, owned};
 use crate::cluster::desired::Desired;
 
-/// Where the backup's claim is mounted, and the name of that volume.
+/// Mount path and name of the backup volume.
 const BACKUP_PATH: &str = "/backup";
 const BACKUP_VOLUME: &str = "backup";
-/// How often it is tried again. What is wrong with a backup stays wrong; a machine that fails does not.
+/// Retries of the Job. They help after a Kubernetes node fails, but never with a bad backup.
 const RETRIES: i32 = 3;
 
-/// The Job that mounts the first claim and that of a backup, and restores. It may run any number of times: a directory that has
-/// this backup already, and whose node never started, is left as it is, and one that is half made is made again.
+/// Builds the Job that mounts the first PVC and the backup's PVC, and restores the backup. It is idempotent:
+/// it keeps a data directory that has this backup and whose member never started, and replaces a partial one.
 #[must_use]
 pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
     let identity = &desired.identity;
     let mut own_labels = labels(identity);
-    // No Service and no budget may take it for a node.
+    // No Service or disruption budget may select it as a member.
     own_labels.insert(LABEL_NAME.to_owned(), "holdfast-restore".to_owned());
     let (file, node) = (format!("{BACKUP_PATH}/{}", backup.file), names::pod(&identity.name, 0));
     let command = ["holdfast", "restore", &file, "--data-dir", DATA_DIR, "--name", &node];
@@ -45,7 +45,7 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
         metadata: Some(ObjectMeta { labels: Some(own_labels.clone()), ..ObjectMeta::default() }),
         spec: Some(PodSpec {
             containers: vec![container],
-            // A failed pod stays, with its log.
+            // Keep a failed pod for its log.
             restart_policy: Some("Never".to_owned()),
             volumes: Some(vec![
                 pvc_volume(DATA_VOLUME, names::claim(&identity.name, 0)),

@@ -1,4 +1,4 @@
-//! The Services, and what tells Prometheus of them.
+//! The Services and the ServiceMonitor of a cluster.
 
 use holdfast_crds::cluster::ServiceType;
 use holdfast_crds::names;
@@ -10,7 +10,7 @@ use crate::cluster::build::port::{self, Port};
 use crate::cluster::build::{matching, owned, selector_labels};
 use crate::cluster::desired::Desired;
 
-/// The Service through which clients reach members that take requests.
+/// Builds the Service through which clients reach Ready members.
 #[must_use]
 pub fn client_service(desired: &Desired) -> Service {
     let kind = match desired.service.kind {
@@ -29,7 +29,8 @@ pub fn client_service(desired: &Desired) -> Service {
     }
 }
 
-/// The headless Service that gives each node a name, ready or not: nodes find each other before they can be ready.
+/// Builds the headless Service that gives each member a DNS name. It includes pods that are not Ready,
+/// because members must find each other to become Ready.
 #[must_use]
 pub fn nodes_service(desired: &Desired) -> Service {
     Service {
@@ -43,8 +44,8 @@ pub fn nodes_service(desired: &Desired) -> Service {
     }
 }
 
-/// The `ServiceMonitor` by which the Prometheus operator finds all nodes, ready or not: of the Services, only the headless one
-/// has a port of that name.
+/// Builds the ServiceMonitor. It scrapes all members, Ready or not, because only the headless Service has the
+/// `ops` port.
 #[must_use]
 pub fn service_monitor(desired: &Desired) -> serde_json::Value {
     json!({

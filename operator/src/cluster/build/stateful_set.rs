@@ -1,4 +1,4 @@
-//! The StatefulSet and the claims that it makes.
+//! The StatefulSet and its PVCs.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::cluster::build::{labels, matching, owned, pod_template, selector_labels};
 use crate::cluster::desired::{Desired, Identity};
 
-/// The StatefulSet with so many pods. It only makes pods that are missing: which pod goes, and when, is the operator's decision.
+/// Builds the StatefulSet. It only creates missing pods: the operator decides which pod is deleted, and when.
 ///
-/// `cluster_id` is the Holdfast cluster that has begun in it, and `operator` the installation that owns it.
+/// `cluster_id` is the ID of the bootstrapped cluster, and `operator` the installation that owns it.
 #[must_use]
 pub fn stateful_set(
     desired: &Desired,
@@ -34,7 +34,7 @@ pub fn stateful_set(
             ..owned(identity, names::stateful_set(&identity.name))
         },
         spec: StatefulSetSpec {
-            // Never left out: Kubernetes would make it 1, and delete the other pods.
+            // Always set: Kubernetes would default it to 1 and delete the other pods.
             replicas: Some(i32::try_from(replicas).unwrap_or(i32::MAX)),
             selector: matching(selector_labels(identity)),
             service_name: Some(names::nodes_service(&identity.name)),
@@ -51,7 +51,7 @@ pub fn stateful_set(
     }
 }
 
-/// The claim of slot 0 as the StatefulSet would make it, for a backup that is restored before there is one.
+/// Builds the PVC of slot 0 as the StatefulSet would, for a restore that runs before the StatefulSet exists.
 #[must_use]
 pub fn first_claim(desired: &Desired) -> PersistentVolumeClaim {
     let mut pvc = pvc(desired, names::claim(&desired.identity.name, 0));
@@ -59,7 +59,8 @@ pub fn first_claim(desired: &Desired) -> PersistentVolumeClaim {
     pvc
 }
 
-/// A claim of a node's data. Nobody owns it: data outlives the resource unless that says otherwise.
+/// Builds a data PVC. It has no owner reference, because data outlives the resource unless the spec says
+/// otherwise.
 fn pvc(desired: &Desired, name: String) -> PersistentVolumeClaim {
     let size = BTreeMap::from([("storage".to_owned(), desired.storage.size.clone())]);
     PersistentVolumeClaim {
@@ -82,7 +83,7 @@ fn pvc(desired: &Desired, name: String) -> PersistentVolumeClaim {
     }
 }
 
-/// The annotation by which data is known to be this resource's, and not that of an earlier one of the same name.
+/// The annotation that distinguishes this resource's data from that of an earlier resource of the same name.
 fn owner_annotation(identity: &Identity) -> BTreeMap<String, String> {
     BTreeMap::from([(ANNOTATION_CLUSTER_UID.to_owned(), identity.uid.clone())])
 }

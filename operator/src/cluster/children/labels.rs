@@ -1,6 +1,6 @@
-//! Marks on pods: a role label and conditions, for people who look at pods.
+//! Sets a role label and conditions on each pod, for users who inspect pods.
 //!
-//! They say what the leader says. While nobody leads, they stay as they are.
+//! The values come from the leader's view. Without a leader they stay unchanged.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::cluster::observe::Observation;
 use crate::cluster::observed::{Observed, Slot};
 use crate::kubernetes::{CallError, failed, patch_params};
 
-/// What a pod is to be marked with.
+/// The desired role label and conditions of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PodLabels {
     role: &'static str,
@@ -28,7 +28,7 @@ struct PodLabels {
     is_gossip_alive: bool,
 }
 
-/// Marks the pods that are marked otherwise. A pod that has changed in the meantime gets its marks with the next look.
+/// Updates the pods whose label or conditions differ. After a conflict, the next reconcile updates the pod.
 pub(crate) async fn label_pods(
     kube: &kube::Client,
     observation: &Observation,
@@ -65,7 +65,7 @@ async fn write(pods: &Api<Pod>, pod: &Pod, desired: PodLabels, now: Timestamp) -
     Ok(())
 }
 
-/// The conditions that a pod does not have as they are to be.
+/// Returns the conditions that a pod lacks or has with the wrong status.
 fn missing_conditions(pod: &Pod, desired: PodLabels, now: Timestamp) -> Vec<Value> {
     let present = pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     let wanted = [
@@ -82,7 +82,7 @@ fn missing_conditions(pod: &Pod, desired: PodLabels, now: Timestamp) -> Vec<Valu
     missing.collect()
 }
 
-/// What each pod is to be marked with; nothing while nobody leads.
+/// Returns the desired label and conditions of each pod. Empty without a leader.
 fn desired_labels(observed: &Observed, cluster: &str) -> BTreeMap<Slot, PodLabels> {
     let Some(leader_view) = observed.led() else { return BTreeMap::new() };
     let leader =
@@ -111,13 +111,13 @@ fn desired_labels(observed: &Observed, cluster: &str) -> BTreeMap<Slot, PodLabel
     desired_labels.collect()
 }
 
-/// The member in a pod that does not answer: a voter if there is one of that name.
+/// Finds the member of an unresponsive pod by name, preferring a voter.
 fn member_by_name<'a>(leader_view: &'a ClusterView, pod: &str) -> Option<&'a MemberView> {
     let of_pod = || leader_view.members.iter().filter(|member| member.name == pod);
     of_pod().find(|member| member.role == MemberRole::Voter).or_else(|| of_pod().next())
 }
 
-/// The value of the label.
+/// Returns the value of the role label.
 const fn role(role: MemberRole) -> &'static str {
     match role {
         MemberRole::Voter => "voter",
@@ -139,10 +139,11 @@ mod tests {
     #[test]
     fn pods_are_labelled_by_the_member_that_runs_in_them() {
         let mut observed = observed(&desired(|_| {}), 3);
-        // The disk of slot 1 was emptied: its new node is nobody yet, though the old one of that name still votes.
+        // The disk of slot 1 was wiped: its new node ID is not a member, while the old one of that name still
+        // votes.
         let emptied = observed.slots.get_mut(&Slot(1)).and_then(|slot| slot.answer.as_mut()).unwrap();
         emptied.cluster.node_id = NodeId(99);
-        // The node of slot 2 does not answer and still counts.
+        // The member in slot 2 does not respond, but is still a voter.
         observed.slots.get_mut(&Slot(2)).unwrap().answer = None;
         let desired_labels = desired_labels(&observed, NAME);
         assert_eq!(

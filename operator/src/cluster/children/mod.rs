@@ -1,8 +1,9 @@
-//! What stands around the pods: Services, keys, the disruption budget, a ServiceMonitor, and marks on the pods.
+//! Applies a cluster's supporting objects: Services, the keys Secret, the PodDisruptionBudget, the
+//! ServiceMonitor, and labels on pods.
 //!
-//! None of it decides anything, and nothing here keeps a member from being repaired: what fails is told and tried again
-//! with the next look. A cluster shares its name with some of these, and so may somebody else's objects: those are left
-//! as they are.
+//! No plan depends on this module, and a failure here never blocks a repair: it is reported and retried in
+//! the next reconcile. Some of these objects are named after the cluster, so an unrelated object may have the
+//! same name. Such an object is never modified.
 
 mod labels;
 mod monitor;
@@ -27,24 +28,22 @@ use crate::kubernetes::{ApiCapabilities, CallError, failed, is_forbidden, patch_
 pub(crate) use labels::label_pods;
 pub(crate) use monitor::Monitor;
 
-/// Why something around the pods is not as it is wanted.
+/// Failure to apply a supporting object.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChildError {
-    /// The API server refused, or did not answer.
+    /// A request to the API server failed.
     #[error(transparent)]
     Kubernetes(#[from] CallError),
-    /// An object of that name is there, and was not made for a cluster.
+    /// An object of that name exists and does not belong to the cluster.
     #[error(
         "{operation}: an object named {name} already exists and does not belong to this cluster; delete it, or \
          use another name for the HoldfastCluster"
     )]
     Foreign {
-        /// What could not be done.
         operation: &'static str,
-        /// The name.
         name: String,
     },
-    /// This Kubernetes has no such kind of object.
+    /// The ServiceMonitor CRD is not installed.
     #[error(
         "spec.monitoring.serviceMonitor is set, but the ServiceMonitor CRD is not installed; install the \
          Prometheus operator, or unset the field"
@@ -53,7 +52,7 @@ pub(crate) enum ChildError {
 }
 
 impl ChildError {
-    /// Whether another look will find it done, or do it.
+    /// Whether the object changed concurrently, so that the next reconcile resolves the error.
     pub(crate) fn is_stale(&self) -> bool {
         match self {
             Self::Kubernetes(error) => error.is_stale(),
@@ -71,9 +70,8 @@ impl ChildError {
     }
 }
 
-/// Makes everything around the pods as it is wanted. `headcount` is unknown without a leader.
-///
-/// Returns what could not be done.
+/// Applies the Services, the PodDisruptionBudget and the ServiceMonitor, and returns the errors. `headcount`
+/// is unknown without a leader.
 pub(crate) async fn apply(
     kube: &kube::Client,
     capabilities: &ApiCapabilities,
@@ -100,8 +98,8 @@ fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
-/// Applies an object, unless there is one of its name that is no cluster's. That one would not do any more what it is
-/// for, and would be deleted with the cluster.
+/// Applies an object unless a foreign one has its name. Taking that one over would break its purpose, and it
+/// would be deleted with the cluster.
 async fn apply_owned<K>(
     api: &Api<K>,
     desired: &Desired,
@@ -127,7 +125,7 @@ async fn budget(
     desired: &Desired,
     headcount: Option<Headcount>,
 ) -> Result<(), ChildError> {
-    // Nobody knows how many vote: then the budget stays as strict as it is.
+    // While the number of voters is unknown, the budget stays unchanged.
     let (Some(kind), Some(headcount)) = (&capabilities.budgets, headcount) else { return Ok(()) };
     let Some(budget) = build::budget_for(desired, headcount) else {
         return remove(kube, kind, desired, &names::stateful_set(&desired.identity.name)).await;
@@ -157,7 +155,7 @@ fn objects(kube: &kube::Client, kind: &ApiResource, desired: &Desired) -> Api<Dy
     Api::namespaced_with(kube.clone(), &desired.identity.namespace, kind)
 }
 
-/// Deletes an object that is not wanted, if it is the cluster's own.
+/// Deletes an obsolete object if the cluster owns it.
 async fn remove(
     kube: &kube::Client,
     kind: &ApiResource,
@@ -168,7 +166,7 @@ async fn remove(
     let found = match objects.get_metadata_opt(name).await {
         Ok(Some(found)) => found,
         Ok(None) => return Ok(()),
-        // Who may not look has never made one.
+        // An operator that may not read this kind has never created one.
         Err(error) if is_forbidden(&error) => return Ok(()),
         Err(error) => {
             return Err(failed("check for an obsolete PodDisruptionBudget or ServiceMonitor")(error).into());
@@ -186,17 +184,17 @@ async fn remove(
     }
 }
 
-/// Whether keys may be made: there are none, and no node runs that has others.
+/// Whether keys may be generated: none exist, and no running member has earlier ones.
 pub(crate) fn may_create_keys(observed: &Observed) -> bool {
-    // A pod gets its address when its volumes are mounted, the keys among them.
+    // A pod gets its IP address only after its volumes are mounted, the keys included.
     let runs = observed.slots.values().any(|slot| slot.pod.as_ref().is_some_and(|pod| pod.ip.is_some()));
     !observed.has_keys && !runs
 }
 
-/// Makes the Secret with the keys, once and for ever: nothing is ever written over it.
+/// Creates the keys Secret. An existing one is never overwritten.
 ///
 /// # Errors
-/// [`CallError`], also when it exists by now.
+/// [`CallError`], also if the Secret exists.
 pub(crate) async fn create_keys(kube: &kube::Client, desired: &Desired) -> Result<(), CallError> {
     let secrets: Api<Secret> = Api::namespaced(kube.clone(), &desired.identity.namespace);
     let random = [(); 3].map(|()| rand::random::<[u8; 32]>());

@@ -45,7 +45,7 @@ struct PolledCluster {
 }
 
 impl Monitor {
-    /// Takes over the result of a reconcile.
+    /// Replaces the polled state of a cluster with the observation of a reconcile.
     pub(crate) fn update(&self, desired: &Desired, observation: &Observation) {
         let (namespace, name) = (&desired.identity.namespace, &desired.identity.name);
         if desired.is_paused || desired.is_deleting || observation.pods.len() < 2 {

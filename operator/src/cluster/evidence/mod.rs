@@ -1,21 +1,20 @@
-//! How each member does, by all who could know.
+//! Assesses the health of each member from four sources: the leader, gossip, Kubernetes and the member itself.
 //!
-//! ```text
-//!   leader hears it   gossip       Kubernetes        the node answers   verdict     what may follow
-//!   ───────────────   ──────────   ───────────────   ────────────────   ─────────   ─────────────────────────────────────
-//!   yes               any          any               any                Alive       nothing
-//!   no                alive        any               any                Suspect     waiting: somebody does hear it
-//!   no                dead         pod is ready      any                Suspect     its pod is started again, data is kept
-//!   no                dead         pod is not        no                 Down        the same; never is its data deleted
-//!   no                any          volume lost, or the server said that   DataLost    it is replaced, after a grace period
-//!                                  its data is damaged, and has not been
-//!                                  ready since
-//!   nobody leads      any          any               yes                Suspect     an election, as a rule
-//!   nobody leads      any          any               no                 Unknown     nothing that destroys
-//! ```
+//! | Leader reaches it | Gossip | Kubernetes | Member responds | State | Consequence |
+//! |---|---|---|---|---|---|
+//! | yes | any | any | any | `Alive` | None. |
+//! | no | alive | any | any | `Suspect` | The operator waits. |
+//! | no | dead | Ready | any | `Suspect` | Its pod may be restarted; its data is kept. |
+//! | no | dead | not Ready | no | `Down` | The same. |
+//! | no | any | data loss | no | `DataLost` | It is replaced after a grace period. |
+//! | no leader | any | any | yes | `Suspect` | Usually an election is in progress. |
+//! | no leader | any | any | no | `Unknown` | Nothing destructive. |
 //!
-//! "Dead" by gossip takes a majority of **all** other voters, not of those that can be reached. A deleted Node object is no
-//! lost disk: a volume on it counts as lost only after the same grace period as a machine that does not answer.
+//! Data loss means that the volume is lost, or that the member exited because its data is damaged and has not
+//! been Ready since. No other exit code counts, in particular not 13, which follows a downgrade.
+//!
+//! "Dead" needs a majority of **all** other voters, including those that the operator cannot reach. A deleted
+//! Node object does not prove a lost disk: its volumes count as lost only after the grace period.
 
 mod sources;
 
@@ -31,31 +30,31 @@ pub use sources::{GossipEvidence, PodEvidence, RaftEvidence, SelfReport, Sources
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::{Observed, ObservedSlot, Slot, Termination, VolumeState};
 
-/// How a node ends that finds its data damaged: exit code, and `ending` of its last words.
+/// The exit code, and the `ending` in the termination message, of a member that found its data damaged.
 const DATA_DAMAGED: (i32, &str) = (14, "data-damaged");
 
-/// How a member does, and why that is believed.
+/// The assessed state of a member, and the evidence for it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MemberEvidence {
-    /// The name of its pod.
+    /// Name of its pod.
     pub name: String,
-    /// Its slot; none of a member whose place another node has taken.
+    /// Its slot. `None` if it runs in no pod of the cluster, as when another node ID has taken its slot.
     pub slot: Option<Slot>,
-    /// Its id, as far as known.
+    /// Its node ID, if known.
     pub node: Option<NodeId>,
-    /// Its part in the cluster; none of a node that is no member.
+    /// Its Raft role. `None` if it is not in the membership.
     pub role: Option<MemberRole>,
-    /// The verdict.
+    /// The assessed state.
     pub state: MemberState,
-    /// Since when it is so.
+    /// Time at which it entered this state.
     pub since: Timestamp,
-    /// Why, in a few words.
+    /// Short explanation of the state.
     pub reason: String,
-    /// Who says what.
+    /// The report of each source.
     pub sources: Sources,
 }
 
-/// How every member does: first what is in each slot, then members whose slot has another node.
+/// Assesses every slot, and then every member that is in no slot.
 #[must_use]
 pub fn assess(desired: &Desired, observed: &Observed, now: Timestamp) -> Vec<MemberEvidence> {
     let assessment = Assessment {
@@ -74,14 +73,14 @@ pub fn assess(desired: &Desired, observed: &Observed, now: Timestamp) -> Vec<Mem
     members
 }
 
-/// Who belongs to the cluster: as its leader says, or else as the node that has the newest word of it.
+/// Returns the view with the best membership: the leader's, or else the one with the newest log.
 fn membership(observed: &Observed) -> Option<&ClusterView> {
     let responses = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
     let members = responses.map(|response| &response.cluster).filter(|view| !view.members.is_empty());
     observed.led().or_else(|| members.max_by_key(|view| (view.term, view.applied_index)))
 }
 
-/// What all verdicts rest on.
+/// The inputs of all assessments.
 struct Assessment<'a> {
     cluster: &'a str,
     grace_seconds: i64,
@@ -96,7 +95,8 @@ impl<'a> Assessment<'a> {
         self.membership.map(|view| view.members.as_slice()).unwrap_or_default()
     }
 
-    /// Every slot with a pod, a claim or a member. While nobody answers, the last look knows who the members are.
+    /// Returns every slot with a pod, a PVC or a member. If no member responds, the status supplies the
+    /// members.
     fn slots(&self) -> BTreeSet<Slot> {
         let seen = self.observed.slots.keys().copied();
         let named = self.members().iter().filter_map(|member| names::slot_of_pod(self.cluster, &member.name));
@@ -117,7 +117,8 @@ impl<'a> Assessment<'a> {
         let remembered = before.and_then(|member| member.node_id.as_deref()?.parse::<NodeId>().ok());
         let answered = seen.and_then(|seen| seen.answer.as_ref()).map(|response| response.cluster.node_id);
         let mut named = self.members().iter().filter(|member| member.name == name);
-        // Two members of one name are two lives of one slot. The last look knows which of them is there.
+        // Two members of one name are successive occupants of a slot. The status records which one is
+        // current.
         let by_name = named.clone().find(|member| Some(member.id) == remembered).or_else(|| named.next());
         let node = answered.or_else(|| by_name.map(|member| member.id)).or(remembered);
         let member = self.members().iter().find(|member| Some(member.id) == node);
@@ -140,13 +141,13 @@ impl<'a> Assessment<'a> {
         MemberEvidence { name, slot: Some(slot), node, role, state, since, reason, sources }
     }
 
-    /// What the last look said of a node. Another one in the same slot has another past.
+    /// Returns the recorded status of a member. That of an earlier member in the same slot does not count.
     fn previous(&self, name: &str, node: Option<NodeId>) -> Option<&'a MemberStatus> {
         let id = node.map(|node| node.to_string());
         self.observed.status.members.iter().find(|member| member.name == name && member.node_id == id)
     }
 
-    /// A member that is not in the slot of its name.
+    /// Assesses a member that is not in the slot of its name.
     fn of_displaced(&self, member: &MemberView) -> MemberEvidence {
         let raft = RaftEvidence::of(self.leader_view, Some(member));
         let is_elsewhere = names::slot_of_pod(self.cluster, &member.name).is_none();
@@ -209,7 +210,7 @@ impl<'a> Assessment<'a> {
         }
     }
 
-    /// A node that is no member has nothing that anybody could miss.
+    /// Assesses a slot that is not in the membership, so that the cluster does not depend on its data.
     fn assess_non_member(
         &self,
         seen: Option<&ObservedSlot>,
@@ -235,7 +236,8 @@ impl<'a> Assessment<'a> {
         }
     }
 
-    /// A machine that left may come back, and a volume on it with it.
+    /// Chooses between `Down` and `DataLost`. A deleted Kubernetes node may return with its volume during the
+    /// grace period.
     fn down_or_lost(
         &self,
         seen: Option<&ObservedSlot>,
@@ -256,7 +258,7 @@ impl<'a> Assessment<'a> {
         }
     }
 
-    /// Since when a state lasts. What was down and turns out to be lost has been so all the time.
+    /// Returns the time at which a state began. A change between `Down` and `DataLost` keeps the time.
     fn since(&self, previous: Option<&MemberStatus>, state: MemberState) -> Timestamp {
         let is_out = |state: MemberState| matches!(state, MemberState::Down | MemberState::DataLost);
         let lasts = |last: &&MemberStatus| last.state == state || (is_out(last.state) && is_out(state));
@@ -264,7 +266,8 @@ impl<'a> Assessment<'a> {
     }
 }
 
-/// Proof that the data of a slot is gone or damaged. Nothing else is one: no crash, no missing image, no length of time.
+/// Returns the proof that a slot's data is lost or damaged. A crash, a missing image or downtime is never
+/// proof.
 fn data_loss(seen: Option<&ObservedSlot>) -> Option<String> {
     let Some(seen) = seen else { return Some("its pod and PVC no longer exist".to_owned()) };
     match (&seen.pod, &seen.claim) {
@@ -278,7 +281,7 @@ fn data_loss(seen: Option<&ObservedSlot>) -> Option<String> {
     }
 }
 
-/// Whether a node's last words were that its data is damaged.
+/// Whether a termination message reports damaged data.
 fn reports_damage(end: &Termination) -> bool {
     (end.exit_code, end.ending.as_deref()) == (DATA_DAMAGED.0, Some(DATA_DAMAGED.1))
 }
@@ -290,7 +293,7 @@ fn deleted_kube_node(seen: Option<&ObservedSlot>) -> Option<&str> {
     }
 }
 
-/// A role as `status` has it; `none` of a node that is no member.
+/// Returns a role as the status spells it: `none` for a slot that is not in the membership.
 pub(crate) const fn role_to_text(role: Option<MemberRole>) -> &'static str {
     match role {
         Some(MemberRole::Voter) => "voter",
@@ -300,7 +303,7 @@ pub(crate) const fn role_to_text(role: Option<MemberRole>) -> &'static str {
     }
 }
 
-/// The role that [`role_to_text`] has written.
+/// The inverse of [`role_to_text`].
 fn role_from_text(role: &str) -> Option<MemberRole> {
     match role {
         "voter" => Some(MemberRole::Voter),

@@ -1,4 +1,4 @@
-//! Who says what of a member: four witnesses, none of whom is believed alone.
+//! The four sources of evidence about a member. The operator relies on none of them alone.
 
 use std::fmt;
 
@@ -8,83 +8,84 @@ use jiff::Timestamp;
 
 use crate::cluster::observed::{KubeNode, KubeNodeState, Observed, ObservedPod, ObservedSlot};
 
-/// What each of those who could know says of a member.
+/// The report of each source about one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sources {
-    /// The leader.
+    /// The leader's view.
     pub raft: RaftEvidence,
-    /// The other voters, by gossip.
+    /// The other voters' view, through gossip.
     pub gossip: GossipEvidence,
-    /// Kubernetes, of its pod.
+    /// The state of its pod.
     pub kubernetes: PodEvidence,
-    /// The node itself, when the operator asks it.
+    /// Its own response to the operator.
     pub node: SelfReport,
 }
 
-/// What the leader says.
+/// The leader's view of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftEvidence {
-    /// It acknowledges and has nearly all of the log.
+    /// It responds and has nearly the whole log.
     Hears,
-    /// It acknowledges and lacks so many entries.
+    /// It responds and lacks this many entries.
     Lags(u64),
-    /// It acknowledges, but its state is not that of the majority.
+    /// It responds, but its state hash differs from the quorum's.
     Differs,
-    /// It does not acknowledge.
+    /// It does not respond.
     Silent,
-    /// It is no member.
+    /// It is not in the membership.
     NoMember,
-    /// Nobody leads.
+    /// There is no leader.
     NoLeader,
 }
 
-/// What the other voters say. Those who cannot be asked count as well: they are what a majority is a majority of.
+/// The other voters' gossip view of a member. Voters that the operator cannot reach still count toward the
+/// total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GossipEvidence {
-    /// So many do not hear it.
+    /// Number of voters that report it dead.
     pub dead_by: usize,
-    /// So many do.
+    /// Number of voters that report it alive.
     pub alive_by: usize,
-    /// So many other voters there are.
+    /// Number of other voters.
     pub of: usize,
 }
 
-/// What Kubernetes says.
+/// The state of a member's pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodEvidence {
-    /// Its pod takes requests.
+    /// The pod is Ready.
     Ready,
-    /// Its pod does not, and why.
+    /// The pod is not Ready. Holds the cause.
     NotReady(String),
-    /// Its pod is being deleted.
+    /// The pod is terminating.
     Ending,
-    /// It has no pod.
+    /// There is no pod.
     NoPod,
-    /// The machine of its pod does not answer.
+    /// The pod's Kubernetes node is NotReady.
     MachineSilent {
-        /// The machine.
+        /// Name of the Kubernetes node.
         machine: String,
-        /// Since when.
+        /// Time at which it became NotReady.
         since: Timestamp,
     },
-    /// The machine of its pod is no longer part of the Kubernetes cluster.
+    /// The pod's Node object was deleted.
     MachineGone {
-        /// The machine.
+        /// Name of the Kubernetes node.
         machine: String,
     },
 }
 
-/// What a node says when the operator asks it.
+/// A member's own response to the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SelfReport {
-    /// What it is doing.
+    /// It responded with this phase.
     Does(Phase),
-    /// Nothing.
+    /// It did not respond.
     Nothing,
 }
 
 impl RaftEvidence {
-    /// What the leader's view has of a member.
+    /// Reads the health of a member from the leader's view.
     pub(super) fn of(leader_view: Option<&ClusterView>, member: Option<&MemberView>) -> Self {
         if leader_view.is_none() {
             return Self::NoLeader;
@@ -98,7 +99,7 @@ impl RaftEvidence {
         }
     }
 
-    /// Whether the leader hears it.
+    /// Whether the member responds to the leader.
     #[must_use]
     pub const fn is_heard(self) -> bool {
         match self {
@@ -109,7 +110,7 @@ impl RaftEvidence {
 }
 
 impl GossipEvidence {
-    /// Asks all voters but the node itself.
+    /// Counts the gossip views of all voters except the member itself.
     pub(super) fn of(observed: &Observed, membership: Option<&ClusterView>, node: Option<NodeId>) -> Self {
         let members = membership.map(|view| view.members.as_slice()).unwrap_or_default();
         let others =
@@ -129,25 +130,26 @@ impl GossipEvidence {
         report
     }
 
-    /// Whether more than half of all other voters do not hear it.
+    /// Whether a majority of all other voters report the member dead.
     #[must_use]
     pub const fn is_dead(self) -> bool {
         self.of / 2 < self.dead_by
     }
 }
 
-/// Whether a voter hears a node. One that hears nobody at all is cut off itself and cannot say.
+/// Whether a voter's gossip has a member alive. `None` if it knows neither that member nor any live peer,
+/// because the voter may be partitioned itself.
 fn reports_alive(gossip: &GossipView, voter: NodeId, node: NodeId) -> Option<bool> {
     if let Some(known) = gossip.nodes.iter().find(|known| known.id == node) {
         return Some(known.status != NodeStatus::Dead);
     }
-    // A voter that was started after the node had died never heard of it.
+    // A voter that started after the member died has no record of it.
     let is_live_peer = |known: &GossipNode| known.id != voter && known.status == NodeStatus::Alive;
     gossip.nodes.iter().any(is_live_peer).then_some(false)
 }
 
 impl PodEvidence {
-    /// What there is of a pod.
+    /// Reads the state of a slot's pod.
     pub(super) fn of(slot: Option<&ObservedSlot>) -> Self {
         let Some(pod) = slot.and_then(|slot| slot.pod.as_ref()) else { return Self::NoPod };
         match &pod.machine {
@@ -170,7 +172,7 @@ impl PodEvidence {
     }
 }
 
-/// Why a pod does not take requests, as far as Kubernetes tells.
+/// Describes why a pod is not Ready, as far as Kubernetes reports it.
 fn not_ready_reason(pod: &ObservedPod) -> String {
     if pod.is_pending {
         let cause = pod.obstacle.as_ref().map(|obstacle| format!(" ({obstacle})")).unwrap_or_default();
@@ -189,7 +191,7 @@ fn not_ready_reason(pod: &ObservedPod) -> String {
 }
 
 impl SelfReport {
-    /// What a node answered.
+    /// Reads the response of the member in a slot.
     pub(super) fn of(slot: Option<&ObservedSlot>) -> Self {
         let response = slot.and_then(|slot| slot.answer.as_ref());
         response.map_or(Self::Nothing, |response| Self::Does(response.cluster.phase))

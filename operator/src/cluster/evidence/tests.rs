@@ -1,4 +1,4 @@
-//! Each verdict, and what is not enough for it.
+//! Tests each member state, and the evidence that is not enough for it.
 
 use holdfast_crds::cluster::MemberState;
 use jiff::SignedDuration;

@@ -1,4 +1,5 @@
-//! How a cluster begins: exactly one node is told to, and everything that could tell of it later is written down.
+//! Steps that bootstrap a cluster. Exactly one member is authorized, and the cluster ID is recorded on every
+//! object from which it may later have to be recovered.
 
 use holdfast_api::cluster::{BootstrapRequest, NodeId};
 use holdfast_crds::HoldfastClusterStatus;
@@ -19,11 +20,11 @@ use crate::cluster::observed::Slot;
 use crate::cluster::plan::{Blocked, Guard};
 use crate::kubernetes::{failed, post_params};
 
-/// The slot that a cluster begins in.
+/// The slot of the member that bootstraps the cluster.
 const FIRST: Slot = Slot(0);
 
-/// Draws the cluster's id and writes who may begin it. Of two operators that do so at once, one finds the resource
-/// changed.
+/// Generates the cluster ID and authorizes slot 0 to bootstrap. If two operators do so at once, one gets a
+/// conflict.
 pub(super) async fn grant(context: StepContext<'_>) -> Result<StepOutcome, StepError> {
     let status = status(context);
     if status.grant.is_some() || status.cluster_id.is_some() {
@@ -36,7 +37,7 @@ pub(super) async fn grant(context: StepContext<'_>) -> Result<StepOutcome, StepE
     Ok(StepOutcome::Done)
 }
 
-/// Writes which disk and which node it is. From then on no other one can be meant.
+/// Records the PVC and node ID of the authorized member. No other member can bootstrap after that.
 pub(super) async fn bind_grant(
     context: StepContext<'_>,
     claim_uid: &str,
@@ -58,7 +59,8 @@ pub(super) async fn bind_grant(
     Ok(StepOutcome::Done)
 }
 
-/// Tells the node. It refuses if it is another one, or belongs to another cluster; the same call again changes nothing.
+/// Sends the bootstrap request, which is idempotent. The member rejects it if its node ID differs or it
+/// belongs to another cluster.
 pub(super) async fn bootstrap(
     context: StepContext<'_>,
     slot: Slot,
@@ -70,8 +72,8 @@ pub(super) async fn bootstrap(
     membership::outcome("bootstrap the cluster", response)
 }
 
-/// Writes the cluster's id onto the StatefulSet and the claims of its members, and then into `status`: who finds it
-/// there finds it everywhere.
+/// Records the cluster ID on the members' PVCs and the StatefulSet. The status comes last, so an ID in the
+/// status implies that the other objects have it.
 pub(super) async fn record_cluster_id(
     context: StepContext<'_>,
     cluster_id: &str,
@@ -102,7 +104,7 @@ pub(super) async fn record_cluster_id(
     Ok(StepOutcome::Done)
 }
 
-/// Makes the first claim, and the Job that restores the backup into it.
+/// Creates the first PVC and the Job that restores the backup into it.
 pub(super) async fn restore(context: StepContext<'_>) -> Result<StepOutcome, StepError> {
     let Some(backup) = &context.desired.from_backup else {
         return Err(StepError::Stale("spec.bootstrap.fromBackup is no longer set"));
@@ -112,7 +114,7 @@ pub(super) async fn restore(context: StepContext<'_>) -> Result<StepOutcome, Ste
     let created = jobs.create(&post_params(), &build::restore_job(context.desired, backup)).await;
     match created.map_err(failed("create the restore Job")) {
         Ok(_) => Ok(StepOutcome::Done),
-        // The last look found none of this cluster's.
+        // The observation found no restore Job of this cluster, so the existing Job is foreign.
         Err(error) if error.is_stale() => {
             let advice = "delete that Job if it is not needed, or use another name for the HoldfastCluster";
             let reason = format!("{error}; {advice}");

@@ -1,4 +1,4 @@
-//! Steps that are refused, or meet another world than the one that they were chosen for.
+//! Tests steps that the API server rejects, or whose objects have changed since they were planned.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::fixtures::api_server::ApiServer;
 use crate::fixtures::{cluster, desired, observed};
 use crate::members::Members;
 
-/// A look at three nodes that do well, whatever the API server has by now.
+/// An observation of three healthy members, independent of the objects in the API server.
 struct StepFixture {
     kube: kube::Client,
     desired: Desired,
@@ -39,7 +39,7 @@ impl StepFixture {
     }
 }
 
-/// The pod of the second node and its claim, with these uids.
+/// The pod and PVC of slot 1, with these UIDs.
 fn second(pod: &str, pvc: &str) -> [(&'static str, Value); 2] {
     let object = |name: &str, uid: &str| json!({"metadata": {"name": name, "uid": uid}});
     [
@@ -52,7 +52,7 @@ fn delete_pod(way: DeletionWay) -> Step {
     Step::DeletePod { slot: Slot(1), pod_uid: "p1".to_owned(), way, reason: PodReason::Outdated }
 }
 
-/// The guard that holds a step back which the API server refuses like this.
+/// Returns the guard that blocks a step if the API server rejects it with this status.
 async fn blocking_guard(step: &Step, code: u16, reason: &'static str) -> Guard {
     let server = ApiServer::with(second("p1", "c1")).on_request(move |asked, _| {
         let refused = Status::failure("it may not be", reason).with_code(code);

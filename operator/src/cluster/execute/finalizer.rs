@@ -1,4 +1,5 @@
-//! The finalizer: it is there only where the data is to go with the resource, because only then something is left to do.
+//! The finalizer of a `HoldfastCluster`. It is set only if the PVCs are to be deleted with the resource,
+//! because nothing else needs the operator during a deletion.
 
 use holdfast_crds::HoldfastCluster;
 use kube::api::Patch;
@@ -7,13 +8,13 @@ use serde_json::json;
 
 use crate::kubernetes::{CallError, failed, patch_params};
 
-/// Keeps a resource until the volumes of its nodes are deleted.
+/// Delays the deletion of a resource until its PVCs are deleted.
 pub(crate) const FINALIZER: &str = "holdfast.dev/data";
 
-/// Adds the finalizer or takes it away. Returns whether that changed anything.
+/// Adds or removes the finalizer. Returns whether the resource changed.
 ///
 /// # Errors
-/// [`CallError`], also when somebody else changed the resource since it was read.
+/// [`CallError`], also if the resource was modified since it was read.
 pub(crate) async fn set_finalizer(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
@@ -29,7 +30,7 @@ pub(crate) async fn set_finalizer(
     Ok(true)
 }
 
-/// The finalizers that are to be, if they are not.
+/// Returns the new list of finalizers, or `None` if it needs no change.
 fn with_finalizer(current: &[String], is_wanted: bool) -> Option<Vec<String>> {
     let is_present = current.iter().any(|finalizer| finalizer == FINALIZER);
     if is_present == is_wanted {

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster: its leader is asked, and refuses by itself what is not safe.
+//! Steps that change the Raft membership or the leader. The leader also rejects unsafe changes by itself.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::cluster::execute::{StepContext, StepError, StepOutcome};
 use crate::cluster::observed::Slot;
 use crate::cluster::plan::{Blocked, Guard};
 
-/// How long a change may take: it is an entry in the log of both memberships, with perhaps an election in between.
+/// Timeout of a membership change, which must commit in both configurations and may span an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What the cluster refuses for the moment, and the guard that says the same.
+/// Errors that are temporary, each with the equivalent guard.
 const TRANSIENT_ERRORS: [(ErrorCode, Guard); 6] = [
     (ErrorCode::ChangeInFlight, Guard::InFlight),
     (ErrorCode::IdempotencyInFlight, Guard::InFlight),
@@ -22,7 +22,7 @@ const TRANSIENT_ERRORS: [(ErrorCode, Guard); 6] = [
     (ErrorCode::LastVoter, Guard::QuorumMargin),
     (ErrorCode::NoLeader, Guard::QuorumLost),
 ];
-/// What it refuses because something has changed.
+/// Errors that mean that the membership changed since the step was planned.
 const STALE_ERRORS: [ErrorCode; 2] = [ErrorCode::MembershipChanged, ErrorCode::MemberNotFound];
 
 pub(super) async fn add(
@@ -78,14 +78,14 @@ pub(super) async fn transfer(
     outcome("transfer leadership", leader(context)?.transfer_leader(&request).await)
 }
 
-/// A client of the node that leads.
+/// Returns a client of the leader.
 fn leader(context: StepContext<'_>) -> Result<Client, StepError> {
     let observed = &context.observation.observed;
     let slot = observed.led().and_then(|leader_view| observed.slot_of(leader_view.node_id));
     client(context, slot.ok_or(StepError::Stale("the cluster no longer has a leader"))?)
 }
 
-/// A client of the node in a slot, for calls that change something.
+/// Returns a client of the member in a slot, with the timeout for changes.
 pub(super) fn client(context: StepContext<'_>, slot: Slot) -> Result<Client, StepError> {
     let pod = context.observation.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
     let address = pod
@@ -99,7 +99,8 @@ pub(super) fn client(context: StepContext<'_>, slot: Slot) -> Result<Client, Ste
         .with_deadline(CHANGE_TIMEOUT))
 }
 
-/// What an answer means for the step. One that was lost is found out by the next look.
+/// Maps a member's response to the step's outcome. If the response was lost, the next reconcile observes the
+/// result.
 pub(super) fn outcome<T>(
     operation: &'static str,
     response: Result<Answer<T>, ClientError>,
@@ -112,7 +113,7 @@ pub(super) fn outcome<T>(
     if code.is_some_and(|code| STALE_ERRORS.contains(&code)) {
         return Err(StepError::Stale("the membership has changed"));
     }
-    // What a proxy refuses, it refuses again, and no look will tell.
+    // A proxy would reject the request again, and no later observation would reveal that.
     let is_of_cluster = !matches!(error, ClientError::Protocol { .. });
     if is_of_cluster && error.applied() == Applied::Unknown {
         return Ok(StepOutcome::InProgress);

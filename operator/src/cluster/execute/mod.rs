@@ -1,8 +1,8 @@
-//! Carries one step out: one change at the API server, or one call to the members.
+//! Executes one step: one change at the API server or one request to a member.
 //!
-//! By now the step is written down in `status`, everything was read again and the invariants hold. Each step names what
-//! it is about by uid or id, so that it changes nothing else, and may be repeated: whoever finds it half done does it
-//! again.
+//! The caller has recorded the step in the status, observed the cluster again and checked the invariants.
+//! Each step names its objects by UID or node ID, so it cannot affect their successors. Steps are idempotent:
+//! an operator that finds one half done repeats it.
 
 mod bootstrap;
 mod finalizer;
@@ -31,70 +31,68 @@ use crate::kubernetes::{CallError, failed, patch_params, post_params};
 
 pub(crate) use finalizer::{FINALIZER, set_finalizer};
 
-/// Where a step is taken.
+/// Everything that a step needs to execute.
 #[derive(Clone, Copy)]
 pub(crate) struct StepContext<'a> {
     pub(crate) kube: &'a kube::Client,
-    /// This installation of the operator.
+    /// ID of this operator installation.
     pub(crate) operator: &'a str,
     pub(crate) desired: &'a Desired,
-    /// The resource as it was read last, with the step in its status.
+    /// The resource as last read, with the step in `status.intent`.
     pub(crate) cluster: &'a HoldfastCluster,
-    /// The look after that.
+    /// The observation made after that read.
     pub(crate) observation: &'a Observation,
 }
 
-/// How it went.
+/// Outcome of a step that did not fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StepOutcome {
-    /// It was asked for, and not refused.
+    /// The request was accepted.
     Done,
-    /// It was asked for before, and takes its time.
+    /// The step was requested, and has not finished or has an unknown outcome.
     InProgress,
-    /// Somebody who has a say in it refuses for the moment.
+    /// The API server or the leader rejects the step for now.
     Blocked(Blocked),
 }
 
-/// Why a step was not taken.
+/// Failure of a step.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
-    /// What it is about has changed since the last look.
+    /// The step's objects have changed since they were observed.
     #[error("{0}")]
     Stale(&'static str),
-    /// The API server refused, or did not answer.
+    /// A request to the API server failed.
     #[error(transparent)]
     Kubernetes(#[from] CallError),
-    /// A member refused, or did not answer.
+    /// A request to a member failed.
     #[error("{operation}: {source}")]
     Member {
-        /// What it was asked for.
         operation: &'static str,
-        /// What it said.
         #[source]
         source: Box<ClientError>,
     },
-    /// A member cannot even be asked.
+    /// No client could be created for the member.
     #[error("create a client for a member: {0}")]
     Client(#[from] BuildError),
 }
 
 impl StepError {
-    /// Whether another look will tell what to do instead.
+    /// Whether the step is outdated, so that the next reconcile plans a better one.
     pub(crate) fn is_stale(&self) -> bool {
         match self {
             Self::Stale(_) => true,
             Self::Kubernetes(error) => error.is_stale(),
-            // A node that went away or lost the lead: the next look knows who leads.
+            // The member stopped or lost leadership. The next reconcile finds the new leader.
             Self::Member { source, .. } => source.is_retryable(),
             Self::Client(_) => false,
         }
     }
 }
 
-/// Takes a step.
+/// Executes a step.
 ///
 /// # Errors
-/// [`StepError`] says why it was not taken, or why nobody knows.
+/// [`StepError`] if the step failed or its outcome is unknown.
 pub(crate) async fn run(context: StepContext<'_>, step: &Step) -> Result<StepOutcome, StepError> {
     match step {
         Step::Grant => bootstrap::grant(context).await,
@@ -137,10 +135,10 @@ pub(crate) async fn run(context: StepContext<'_>, step: &Step) -> Result<StepOut
     }
 }
 
-/// Writes a status, unless somebody else has changed the resource since it was read. Returns the resource as it is then.
+/// Writes the status unless the resource was modified since it was read, and returns the updated resource.
 ///
 /// # Errors
-/// [`CallError`], which is stale when somebody was faster.
+/// [`CallError`], which is stale after a concurrent modification.
 pub(crate) async fn write_status(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
@@ -156,7 +154,7 @@ pub(crate) async fn write_status(
 }
 
 impl StepContext<'_> {
-    /// Objects of the cluster's namespace.
+    /// Returns the API for a kind of object in the cluster's namespace.
     fn api<K>(self) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope>,
@@ -166,7 +164,7 @@ impl StepContext<'_> {
     }
 }
 
-/// Makes an object, unless it is there.
+/// Creates an object unless it exists.
 async fn create_if_missing<K>(api: &Api<K>, object: &K, operation: &'static str) -> Result<(), StepError>
 where
     K: Clone + DeserializeOwned + serde::Serialize + Debug,
@@ -176,7 +174,7 @@ where
     if exists { Ok(()) } else { Err(failed(operation)(error).into()) }
 }
 
-/// Deletes the object that has this uid, and no other one of its name.
+/// Deletes the object with this UID, but no other object of the same name.
 async fn delete<K>(
     api: &Api<K>,
     name: &str,
@@ -192,7 +190,7 @@ where
     Ok(StepOutcome::Done)
 }
 
-/// Reads the object that has this uid.
+/// Reads an object, and fails as stale if its UID differs.
 async fn read<K>(api: &Api<K>, name: &str, uid: &str, operation: &'static str) -> Result<K, StepError>
 where
     K: Resource + Clone + DeserializeOwned + Debug,
@@ -205,7 +203,7 @@ where
     }
 }
 
-/// Changes an object that was read, unless somebody else has changed it since.
+/// Patches an object unless it was modified since it was read.
 async fn patch_observed<K>(
     api: &Api<K>,
     object: &K,

@@ -1,4 +1,5 @@
-//! Pods: the StatefulSet makes them again, so deleting one is how a node gets another template, or a start.
+//! The step that deletes a pod. The StatefulSet recreates it, which restarts the member with the current
+//! template.
 
 use holdfast_crds::names;
 use k8s_openapi::api::core::v1::Pod;
@@ -28,16 +29,17 @@ pub(super) async fn delete(
     let (pods, name): (Api<Pod>, _) = (context.api(), names::pod(&context.desired.identity.name, slot.0));
     match way {
         DeletionWay::Evict => evict(&pods, &name, uid).await,
-        // A pod is never forced: without its kubelet's word it may still run.
+        // Never force the deletion: until the kubelet confirms it, the process may still run.
         DeletionWay::Delete => {
             delete_object(&pods, &name, uid, DeleteParams::default(), "delete the pod").await
         }
     }
 }
 
-/// Asks the eviction API, which counts with the disruption budget.
+/// Evicts a pod through the eviction API, which respects the PodDisruptionBudget.
 ///
-/// The body names no version: the server takes it as the one that it has, `policy/v1` or an older one.
+/// The body has no `apiVersion`, so the server reads it as the version that it serves, `policy/v1` or an
+/// older one.
 async fn evict(pods: &Api<Pod>, name: &str, uid: &str) -> Result<StepOutcome, StepError> {
     let eviction = json!({"metadata": {"name": name}, "deleteOptions": {"preconditions": {"uid": uid}}});
     let evicted = pods.create_subresource::<_, Status>("eviction", name, &post_params(), &eviction).await;

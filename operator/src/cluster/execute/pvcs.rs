@@ -1,4 +1,4 @@
-//! Claims, and the volumes behind them.
+//! Steps that expand or delete a PVC.
 
 use holdfast_crds::names;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -24,7 +24,7 @@ pub(super) async fn grow(
     let pvc = read(&pvcs, &name, uid, "read the PVC").await?;
     let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
     match patch_observed(&pvcs, &pvc, patch, "expand the PVC").await {
-        // A quota is against it, or a storage class that the operator may not read.
+        // A quota forbids it, or a storage class that the operator cannot read.
         Err(StepError::Kubernetes(error)) if error.is_forbidden() => {
             let reason =
                 format!("{error}; fix the cause or revert spec.storage.size (other steps are not blocked)");
@@ -55,7 +55,7 @@ pub(super) async fn delete(
     delete_object(&pvcs, &name, uid, DeleteParams::default(), "delete the PVC").await
 }
 
-/// A volume outlives its claim only if it says so itself.
+/// Sets the reclaim policy of a PVC's volume to `Retain`, so that the volume outlives the PVC.
 async fn retain_volume(kube: &kube::Client, pvc: &PersistentVolumeClaim) -> Result<(), StepError> {
     let Some(name) = pvc.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) else { return Ok(()) };
     let volumes: Api<PersistentVolume> = Api::all(kube.clone());

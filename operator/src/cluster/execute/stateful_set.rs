@@ -1,5 +1,5 @@
-//! The StatefulSet. It is created and changed field by field, never applied: what an apply leaves out gets the server's
-//! default, and one replica by default would delete every other pod.
+//! Steps that change the StatefulSet. They patch single fields and never use server-side apply: a field that
+//! an apply omits gets its default, and the default of one replica would delete all other pods.
 
 use holdfast_crds::names;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -49,8 +49,8 @@ pub(super) async fn update_template(
     }
     let (sets, set) = read_current(context, uid).await?;
     let template = build::pod_template(&context.desired.identity, &context.desired.pods);
-    // The template is replaced as a whole, so that nothing of the last one stays. With the version that was read, the
-    // change is refused if somebody else was faster.
+    // Replace the whole template, so that no field of the old one remains. The resource version makes the
+    // patch fail after a concurrent modification.
     let patch = json!([
         {"op": "replace", "path": "/metadata/resourceVersion", "value": set.resource_version()},
         {"op": "replace", "path": "/spec/template", "value": template},

@@ -1,5 +1,5 @@
-//! Machines, volumes and storage classes: objects of the whole Kubernetes cluster, which the operator may not be
-//! allowed to read. What it may not read is unknown, and unknown is never gone.
+//! Reads the cluster-scoped objects: Nodes, PersistentVolumes and StorageClasses. The operator may lack
+//! permission for them. An object that it cannot read is unknown, and never counts as deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Once;
@@ -18,7 +18,7 @@ use crate::cluster::observe::objects::requested;
 use crate::cluster::observed::{KubeNodeState, Slot, VolumeState};
 use crate::kubernetes::{describe_error, is_forbidden, is_not_found};
 
-/// Says once what the operator does without.
+/// Logs a failed read. A missing permission is logged only once.
 fn log_unreadable(what: &'static str, error: &kube::Error) {
     static LOGGED: Once = Once::new();
     if is_forbidden(error) {
@@ -33,7 +33,7 @@ fn log_unreadable(what: &'static str, error: &kube::Error) {
     }
 }
 
-/// How machines do.
+/// Reads the state of each Kubernetes node.
 pub(super) async fn states(kube: &kube::Client, names: BTreeSet<&str>) -> BTreeMap<String, KubeNodeState> {
     let nodes: &Api<Node> = &Api::all(kube.clone());
     let states = names.into_iter().map(|name| async move {
@@ -63,7 +63,7 @@ fn state(node: &Node) -> KubeNodeState {
     }
 }
 
-/// How the volume of a claim does. One that a ready pod uses is there.
+/// Reads the state of a PVC's volume. A volume that a Ready pod uses needs no check.
 pub(super) async fn volume(kube: &kube::Client, pvc: &PersistentVolumeClaim, is_in_use: bool) -> VolumeState {
     let phase = pvc.status.as_ref().and_then(|status| status.phase.as_deref());
     let name = pvc.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
@@ -102,7 +102,7 @@ async fn bound(kube: &kube::Client, pvc: &PersistentVolumeClaim, name: &str) -> 
     VolumeState::OnGoneMachine(local_node)
 }
 
-/// Whether volumes of the claims' class can grow. Asked only when one has another size than is wanted.
+/// Whether the PVCs' storage class allows expansion. It is read only if a PVC's size differs from the spec.
 pub(super) async fn can_grow(
     kube: &kube::Client,
     cluster: &HoldfastCluster,

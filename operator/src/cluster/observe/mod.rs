@@ -1,11 +1,11 @@
-//! One look at a cluster: quorum reads of its objects, and what its nodes answer. No cache of a watch has a part in it.
+//! Observes a cluster: quorum reads of its objects, and the responses of its members. No watch cache is used.
 //!
-//! ```text
-//!   objects()   StatefulSet · pods · claims · keys · restoring Job     what the API server has
-//!               machines · volumes · storage class                     as far as the operator may look: else "unknown"
-//!               events of objects that are behind                      why Kubernetes makes no progress
-//!   Probes      GET /v1/cluster · /v1/cluster/gossip of each pod       in parallel, 2 s each, by the pod's own address
-//! ```
+//! | Module | Reads |
+//! |---|---|
+//! | `objects` | The StatefulSet, pods, PVCs, keys Secret and restore Job. |
+//! | `kube_nodes`, `affinity` | Nodes, volumes and the storage class. Without permission they are unknown. |
+//! | `obstacles` | The events of objects with which Kubernetes makes no progress. |
+//! | `responses`, `levels` | Each member's cluster, gossip and level views, in parallel, by pod address. |
 
 mod affinity;
 mod kube_nodes;
@@ -33,22 +33,22 @@ pub(crate) use objects::job_state;
 pub(crate) use obstacles::of_job as job_obstacle;
 pub(crate) use responses::{MemberClients, query_status};
 
-/// One look.
+/// One observation of a cluster, with the means to act on it.
 #[derive(Debug)]
 pub struct Observation {
-    /// What decisions rest on.
+    /// The input of the plan.
     pub observed: Observed,
-    /// How the nodes are reached.
+    /// Creates clients of the members.
     pub members: Members,
-    /// The pods as the API server has them.
+    /// The pod objects.
     pub(crate) pods: BTreeMap<Slot, Pod>,
 }
 
-/// Everything that decisions rest on, with what is needed to act. `cluster` has to be read just before: its status is part
-/// of it.
+/// Reads a cluster's objects and queries its members. `cluster` must be freshly read, because its status is
+/// part of the observation.
 ///
 /// # Errors
-/// [`CallError`] names what could not be read. Nodes that do not answer are no error.
+/// [`CallError`] if an object cannot be read. A member that does not respond is no error.
 pub(crate) async fn all(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Observation, CallError> {
     let mut observation = Box::pin(objects(kube, cluster)).await?;
     clients(&observation, cluster).query_all(&mut observation.observed).await;
@@ -73,10 +73,10 @@ fn clients(observation: &Observation, cluster: &HoldfastCluster) -> MemberClient
     MemberClients::new(observation, &cluster.name_any(), &namespace, STATUS_TIMEOUT)
 }
 
-/// What the API server has of a cluster. Nobody was asked for an answer yet.
+/// Reads a cluster's objects from the API server, without querying its members.
 ///
 /// # Errors
-/// [`CallError`] names what could not be read.
+/// [`CallError`] if an object cannot be read.
 pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<Observation, CallError> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let sets: Api<StatefulSet> = Api::namespaced(kube.clone(), &namespace);
@@ -89,7 +89,7 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
             let of_cluster = ListParams::default().labels(&format!("{}={name}", names::LABEL_CLUSTER));
             pods.list(&of_cluster).await.map_err(failed("list the pods"))
         },
-        // By name and not by label: a StatefulSet takes any claim that has the right name, so no such claim may be
+        // Match by name, not by label: a StatefulSet uses any PVC with the right name, so none may be
         // overlooked.
         async { pvcs.list(&ListParams::default()).await.map_err(failed("list the PVCs")) },
         async { secrets.get_opt(&names::keys_secret(&name)).await.map_err(failed("read the keys Secret")) },
@@ -121,7 +121,8 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
     Ok(Observation { observed, members: Members::new(keys.as_ref().and_then(admin_token)), pods })
 }
 
-/// Only a cluster that begins with a backup has one. Somebody else's Job may have that name, and is not ours to delete.
+/// Reads the restore Job of a cluster that is bootstrapped from a backup. Ignores a foreign Job of that name,
+/// which the operator must not delete.
 async fn restore_job(
     kube: &kube::Client,
     cluster: &HoldfastCluster,

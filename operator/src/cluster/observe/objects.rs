@@ -1,4 +1,4 @@
-//! From objects of the API server to what decisions rest on.
+//! Converts Kubernetes objects into the input of the plan.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::cluster::observed::{
     Termination, VolumeState,
 };
 
-/// The finalizer by which Kubernetes keeps a claim while a pod uses it.
+/// The finalizer with which Kubernetes keeps a PVC while a pod uses it.
 const PVC_PROTECTION: &str = "kubernetes.io/pvc-protection";
 
 fn annotation(metadata: &ObjectMeta, name: &str) -> Option<String> {
@@ -30,7 +30,7 @@ fn spec_hash(metadata: &ObjectMeta) -> Option<SpecHash> {
     annotation(metadata, names::ANNOTATION_SPEC_HASH).map(SpecHash)
 }
 
-/// The object that controls this one.
+/// Returns the owner reference of an object's controller.
 fn controller(metadata: &ObjectMeta) -> Option<&OwnerReference> {
     let owners = metadata.owner_references.as_deref().unwrap_or_default();
     owners.iter().find(|owner| owner.controller == Some(true))
@@ -43,7 +43,7 @@ pub(super) fn stateful_set(set: &StatefulSet) -> ObservedStatefulSet {
     ObservedStatefulSet {
         uid: set.uid().unwrap_or_default(),
         is_deleting: set.metadata.deletion_timestamp.is_some(),
-        // The API server fills in 1 where there is none.
+        // The API server defaults it to 1.
         replicas: set.spec.replicas.map_or(1, |replicas| u32::try_from(replicas).unwrap_or(0)),
         spec_hash: template.and_then(spec_hash),
         claim_size: pvcs.first().and_then(requested),
@@ -55,7 +55,7 @@ pub(super) fn stateful_set(set: &StatefulSet) -> ObservedStatefulSet {
     }
 }
 
-/// How large a claim is to be.
+/// The requested size of a PVC.
 pub(super) fn requested(pvc: &PersistentVolumeClaim) -> Option<Quantity> {
     pvc.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage").cloned()
 }
@@ -93,8 +93,9 @@ pub(super) fn is_ready(pod: &Pod) -> bool {
     readiness(pod).is_some_and(|condition| condition.status == "True")
 }
 
-/// Whether a pod has been ready since its container was started. None is ready at that moment, so a later change is one to ready
-/// or back from it, also when the machine no longer answers and Kubernetes takes the readiness back.
+/// Whether a pod has been Ready since its container started. A pod is never Ready at that moment, so any
+/// later transition is to Ready or back from it. That includes the one that Kubernetes makes for an
+/// unreachable node.
 fn has_been_ready(pod: &Pod, container: &ContainerStatus) -> bool {
     let started = container.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.as_ref());
     let changed = readiness(pod).and_then(|condition| condition.last_transition_time.as_ref());
@@ -127,7 +128,7 @@ pub(super) fn pod(pod: &Pod, kube_nodes: &BTreeMap<String, KubeNodeState>) -> Ob
     }
 }
 
-/// The last words of a node, as it writes them for Kubernetes: a line of JSON.
+/// A member's termination message, which is one line of JSON.
 #[derive(Deserialize)]
 struct TerminationMessage {
     ending: String,
@@ -141,14 +142,14 @@ fn last_termination(container: &ContainerStatus) -> Option<Termination> {
     let parsed = text.lines().rev().find_map(|line| serde_json::from_str::<TerminationMessage>(line).ok());
     let (ending, message) = match parsed {
         Some(TerminationMessage { ending, message }) => (Some(ending), message),
-        // Killed, or never begun: then Kubernetes says why.
+        // The container was killed or never started, and Kubernetes gives the reason.
         None if text.trim().is_empty() => (None, end.reason.unwrap_or_default()),
         None => (None, text),
     };
     Some(Termination { exit_code: end.exit_code, ending, message, at: end.finished_at.map(|time| time.0) })
 }
 
-/// Whether all keys are there.
+/// Whether the Secret has both keys and the admin token.
 pub(super) fn has_keys(secret: &Secret) -> bool {
     let data = secret.data.as_ref();
     let has = |key: &str| data.and_then(|data| data.get(key)).is_some_and(|value| !value.0.is_empty());
@@ -159,7 +160,7 @@ pub(super) fn job(job: &Job) -> ObservedJob {
     ObservedJob { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None }
 }
 
-/// How a Job stands, by its conditions.
+/// Derives the state of a Job from its conditions.
 pub(crate) fn job_state(job: &Job) -> JobState {
     let conditions = job.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     let holds = |kind: &str| conditions.iter().find(|one| one.type_ == kind && one.status == "True");
@@ -249,7 +250,7 @@ mod tests {
                 .has_been_ready
         };
         let running = json!({"running": {"startedAt": "2025-01-01T00:00:08Z"}});
-        // It was ready until the first container ended, and the second one has not got there.
+        // The pod was Ready until its first container exited, and the second one has not become Ready.
         assert!(!has_been_ready(&running, "2025-01-01T00:00:07Z"));
         assert!(!has_been_ready(&running, "2025-01-01T00:00:08Z"));
         assert!(has_been_ready(&running, "2025-03-01T00:00:00Z"));

@@ -1,4 +1,4 @@
-//! What a node answers.
+//! Requests the status of each member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -76,7 +76,8 @@ impl MemberClients {
     }
 }
 
-/// What a node answers, if it does in time.
+/// Requests a member's cluster view and gossip view. Returns `None` if the cluster view does not arrive in
+/// time.
 pub(crate) async fn query_status(client: &Client, pod: &str) -> Option<MemberResponse> {
     let (cluster, gossip) = tokio::join!(Box::pin(client.cluster()), Box::pin(client.gossip()));
     let cluster = cluster.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?;

@@ -1,14 +1,14 @@
-//! How a cluster begins: once, and only where there is no data.
+//! Rules for bootstrapping a cluster, which happens once and only if no data exists.
 //!
 //! ```text
-//!   Grant ─▶ CreateStatefulSet(1) ─▶ BindGrant ─▶ Bootstrap ─▶ Latch
-//!     └────▶ Restore ─▶ CreateStatefulSet(1) ─▶ Latch ─▶ DeleteRestoreJob       with a backup
-//!              └◀── DeleteRestoreJob ◀── DeletePod ◀── OrphanStatefulSet        somebody deleted the restored claim
+//!   empty          Grant ─▶ CreateStatefulSet(1) ─▶ BindGrant ─▶ Bootstrap ─▶ Latch
+//!   from a backup  Grant ─▶ Restore ─▶ CreateStatefulSet(1) ─▶ Latch ─▶ DeleteRestoreJob
+//!   if the restored PVC is deleted   OrphanStatefulSet ─▶ DeletePod ─▶ DeleteRestoreJob ─▶ Restore ─▶ …
 //! ```
 //!
-//! The grant says which id the cluster will have, which claim and which node it begins with. It is written before anybody is
-//! told, so two operators tell the same node the same thing. Where there are claims and no grant, `status` was lost: then
-//! the nodes are asked what they have, and nothing is ever begun.
+//! The grant fixes the cluster ID, and the PVC and node ID of the first member. It is recorded before the
+//! bootstrap request, so two operators send the same request to the same member. PVCs without a grant mean that
+//! the status was lost. The operator then asks the members about their data, and never bootstraps.
 
 use holdfast_crds::cluster::{FromBackup, Grant};
 use holdfast_crds::names;
@@ -20,7 +20,7 @@ use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation
 
 const BOOTSTRAP: &str = "bootstrap the cluster";
 
-/// Reached only while no cluster is known and there is no data of one.
+/// Bootstraps the cluster. Reached only while neither the status nor any data has a cluster ID.
 pub(super) fn begin(situation: &Situation<'_>) -> Option<ProposedAction> {
     let status = &situation.observed.status;
     if status.cluster_id.is_some() {
@@ -33,7 +33,7 @@ pub(super) fn begin(situation: &Situation<'_>) -> Option<ProposedAction> {
     })
 }
 
-/// The Job has done its work once the cluster is known.
+/// Deletes the restore Job once the cluster ID is recorded.
 pub(super) fn delete_restore_job(situation: &Situation<'_>) -> Option<ProposedAction> {
     let job = situation.observed.restore.as_ref()?;
     Some(ProposedAction::step(Activity::Restoring, Step::DeleteRestoreJob { job_uid: job.uid.clone() }))
@@ -46,7 +46,7 @@ fn activity(situation: &Situation<'_>) -> Activity {
 fn continue_bootstrap(situation: &Situation<'_>, grant: &Grant) -> ProposedAction {
     let activity = activity(situation);
     let slot = situation.granted_slot();
-    // First of all, because claims that somebody deletes would be made again.
+    // Scale down first, or the StatefulSet would recreate the PVCs that a user deletes.
     if let Some(set) = situation.observed.stateful_set.as_ref().filter(|set| set.replicas != 1) {
         let step = Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 1 };
         return ProposedAction::step(activity, step);
@@ -94,8 +94,8 @@ fn continue_bootstrap(situation: &Situation<'_>, grant: &Grant) -> ProposedActio
     ProposedAction::step(activity, Step::BindGrant { claim_uid: pvc.uid.clone(), node })
 }
 
-/// Somebody deleted the claim that a backup was restored into, so that it is restored once more. The StatefulSet would put an
-/// empty claim in its place.
+/// Prepares another restore after a user has deleted the restored PVC. The StatefulSet must go first, because
+/// it would create an empty PVC.
 fn prepare_restore_retry(situation: &Situation<'_>, slot: Slot) -> Option<ProposedAction> {
     let pvc = situation.pvc(slot);
     if situation.desired.from_backup.is_none() || pvc.is_some_and(|pvc| !pvc.is_deleting) {
@@ -111,7 +111,8 @@ fn prepare_restore_retry(situation: &Situation<'_>, slot: Slot) -> Option<Propos
             Step::delete_pod(slot, pod, PodReason::Replaced),
         ));
     }
-    // The claim is made before the Job, so this one is done, or cannot begin, or was an earlier resource's.
+    // The PVC is created before the Job, so this Job is finished, cannot start, or belongs to an earlier
+    // resource.
     if let Some(job) = &situation.observed.restore {
         let step = Step::DeleteRestoreJob { job_uid: job.uid.clone() };
         return Some(ProposedAction::step(Activity::Restoring, step));
@@ -123,7 +124,7 @@ fn prepare_restore_retry(situation: &Situation<'_>, slot: Slot) -> Option<Propos
     })
 }
 
-/// Restores the backup, if there is one and it is not restored.
+/// Restores the backup, if the spec has one and the restore has not succeeded yet.
 fn restore(situation: &Situation<'_>) -> Option<ProposedAction> {
     let backup = situation.desired.from_backup.as_ref()?;
     let Some(restore) = &situation.observed.restore else {
@@ -152,7 +153,7 @@ fn restore(situation: &Situation<'_>) -> Option<ProposedAction> {
     Some(ProposedAction::hold(Activity::Restoring, "start the restored member", guard, reason))
 }
 
-/// `status` was lost in the middle of a restoration: its Job tells.
+/// Resumes a restore during which the status was lost. The Job is the evidence for it.
 fn resume_restore(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.observed.restore.is_none() || situation.observed.stateful_set.is_some() {
         return None;
@@ -160,7 +161,7 @@ fn resume_restore(situation: &Situation<'_>) -> Option<ProposedAction> {
     restore(situation)
 }
 
-/// There are claims, and nothing says what is in them.
+/// Starts a pod on every PVC whose contents are unknown, so that its member can report them.
 fn identify_data(situation: &Situation<'_>) -> ProposedAction {
     let replicas = replicas_for_pvcs(situation);
     let Some(set) = &situation.observed.stateful_set else {
@@ -182,7 +183,7 @@ fn identify_data(situation: &Situation<'_>) -> ProposedAction {
     }
 }
 
-/// Never is a cluster begun in the place of one that may have been.
+/// Blocks the plan: a new cluster is never bootstrapped in place of one that may have existed.
 pub(super) fn all_data_lost(situation: &Situation<'_>, what: &str) -> ProposedAction {
     let cluster = situation.cluster();
     let reason = format!(

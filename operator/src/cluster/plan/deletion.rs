@@ -1,4 +1,4 @@
-//! The end: for good, or for a while.
+//! Rules for deleting a cluster and for hibernation.
 
 use holdfast_crds::cluster::Deletion;
 
@@ -7,14 +7,15 @@ use crate::cluster::plan::{
     Activity, Decision, DeletionWay, Guard, PodReason, ProposedAction, Situation, Step, kube_node_remedy,
 };
 
-/// The pods end, then the claims go if that is wanted, then the resource. It never asks the members: there may be none left.
+/// Stops the pods and deletes the PVCs if the policy says so, then removes the finalizer. It never depends on
+/// the members, because none may be left.
 pub(super) fn delete_cluster(situation: &Situation<'_>) -> Option<ProposedAction> {
     let step = |step| Some(ProposedAction::step(Activity::Deleting, step));
     if !situation.desired.is_deleting {
         return None;
     }
     if situation.desired.storage.on_cluster_delete == Deletion::Retain {
-        // Everything but the claims belongs to the resource and goes with it.
+        // The resource owns everything but the PVCs, so garbage collection does the rest.
         return step(Step::Release);
     }
     let set = situation.observed.stateful_set.as_ref();
@@ -23,7 +24,7 @@ pub(super) fn delete_cluster(situation: &Situation<'_>) -> Option<ProposedAction
     if let Some(set) = set.filter(|set| is_own(set) && 0 < set.replicas && !set.is_deleting) {
         return step(Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 0 });
     }
-    // The pods of another resource's StatefulSet are not ours to wait for.
+    // Do not wait for the pods of another resource's StatefulSet.
     let has_own_pods = set.is_none_or(is_own);
     if let Some((slot, pod)) = situation.pods().find(|(_, pod)| has_own_pods && !pod.is_deleting) {
         if pod.owner_uid.is_some() {
@@ -32,7 +33,7 @@ pub(super) fn delete_cluster(situation: &Situation<'_>) -> Option<ProposedAction
         let (way, reason) = (DeletionWay::Delete, PodReason::Replaced);
         return step(Step::DeletePod { slot, pod_uid: pod.uid.clone(), way, reason });
     }
-    // Kubernetes keeps each claim until its pod has ended.
+    // Kubernetes keeps each PVC until its pod has terminated.
     let mut pvcs = situation.pvcs().filter(|(_, pvc)| situation.is_own(pvc) && !pvc.is_deleting);
     if let Some((slot, pvc)) = pvcs.next() {
         return step(Step::DeleteClaim { slot, claim_uid: pvc.uid.clone(), keeps_volume: false });
@@ -40,7 +41,8 @@ pub(super) fn delete_cluster(situation: &Situation<'_>) -> Option<ProposedAction
     step(Step::Release)
 }
 
-/// All nodes stop at once, and their data stays. The membership does not change: it is the same cluster when they come back.
+/// Stops all members at once and keeps their data. The membership does not change, so the same cluster
+/// resumes later.
 pub(super) fn hibernate(situation: &Situation<'_>) -> Option<ProposedAction> {
     if !situation.desired.is_hibernating {
         return None;
@@ -48,7 +50,7 @@ pub(super) fn hibernate(situation: &Situation<'_>) -> Option<ProposedAction> {
     let is_free = |pod: &ObservedPod| pod.owner_uid.is_none() && !pod.is_deleting;
     let has_free_pods = situation.pods().any(|(_, pod)| is_free(pod));
     let step = match &situation.observed.stateful_set {
-        // It takes over the pods that nobody owns, and ends them.
+        // A new StatefulSet adopts the orphaned pods and deletes them.
         None if has_free_pods => Step::CreateStatefulSet { replicas: 0 },
         Some(set) if 0 < set.replicas => {
             Step::SetReplicas { stateful_set_uid: set.uid.clone(), from: set.replicas, to: 0 }

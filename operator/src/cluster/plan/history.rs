@@ -1,4 +1,4 @@
-//! What `status` remembers of the last steps.
+//! The history of finished steps in `status.pastSteps`.
 
 use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::{Outcome, PastStep};
@@ -6,15 +6,15 @@ use holdfast_crds::names;
 
 use crate::cluster::plan::{Activity, Situation};
 
-/// What `status.pastSteps` has room for.
+/// The CRD's limit for `status.pastSteps`.
 const STEPS_MAX: usize = 10;
-/// The time over which replacements are counted.
+/// The window in which replacements are counted.
 const HOUR_SECONDS: i64 = 3_600;
-/// The step that destroys data, and is counted.
+/// The step that destroys data, and counts as a replacement.
 const DELETE_PVC: &str = "DeleteClaim";
 
-/// How many slots lost their data to a replacement within the last hour. The claims of slots that are not wanted do not
-/// count, nor do those that went because they were not wanted then.
+/// Counts the PVCs that were deleted to replace a member within the last hour. Those of surplus slots do not
+/// count, nor do those deleted by a scale-in.
 pub(crate) fn replacements(situation: &Situation<'_>) -> usize {
     let is_replacement = |past: &&PastStep| {
         past.step == DELETE_PVC
@@ -27,13 +27,14 @@ pub(crate) fn replacements(situation: &Situation<'_>) -> usize {
     situation.observed.status.past_steps.iter().filter(is_replacement).count()
 }
 
-/// Whether a node was, or may have been, told to begin the cluster.
+/// Whether a bootstrap request was sent, or may have been.
 pub(crate) fn has_bootstrapped(status: &HoldfastClusterStatus) -> bool {
     let intent = status.intent.iter().map(|intent| &intent.step);
     intent.chain(status.past_steps.iter().map(|past| &past.step)).any(|step| step == "Bootstrap")
 }
 
-/// Adds a step to those that are remembered. When there is no room, one goes that nothing is counted by.
+/// Adds a step to the history. If that is full, drops the oldest step that the replacement limit does not
+/// need.
 pub fn remember(past: &mut Vec<PastStep>, step: PastStep) {
     past.insert(0, step);
     while STEPS_MAX < past.len() {

@@ -1,8 +1,7 @@
-//! A step that was begun, and perhaps not finished: by this operator before a crash, or by another one.
+//! Resumes the step in `status.intent`, which this operator or another one began and may not have finished.
 //!
-//! All steps can be taken twice, and each names what it changes. So whoever finds an intent looks whether its effect is
-//! there; if not, it takes the step again, unless something more urgent has come up or the step would break an invariant by
-//! now.
+//! All steps are idempotent and name their objects. The operator checks whether the step has taken effect. If
+//! not, it repeats the step, unless a more urgent one is due or it would violate an invariant.
 
 use holdfast_api::cluster::{MemberRole, NodeId};
 use holdfast_crds::cluster::Intent;
@@ -15,18 +14,18 @@ use crate::cluster::plan::invariants;
 use crate::cluster::plan::scaling::delete_pvc;
 use crate::cluster::plan::{PodReason, Situation, Step, ownership};
 
-/// How a step stands that was begun.
+/// The state of a recorded step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IntentState {
-    /// What it was to bring about is so.
+    /// The step has taken effect.
     Done,
-    /// It is not so yet.
+    /// The step has not taken effect yet.
     Pending,
-    /// What it was about has changed, so it never will be.
+    /// The step can never take effect, because its objects have changed.
     Void,
 }
 
-/// How the step of an intent stands.
+/// Returns the state of the step in an intent.
 #[must_use]
 pub fn intent_state(intent: &Intent, desired: &Desired, observed: &Observed) -> IntentState {
     let status = &observed.status;
@@ -69,7 +68,7 @@ pub fn intent_state(intent: &Intent, desired: &Desired, observed: &Observed) -> 
         },
         "DeletePod" => of_pod(intent, desired, observed),
         "Release" if desired.is_deleting => IntentState::Pending,
-        // A step of another version of the operator, too.
+        // Includes the steps of other operator versions.
         _ => IntentState::Void,
     }
 }
@@ -133,13 +132,14 @@ fn of_pod(intent: &Intent, desired: &Desired, observed: &Observed) -> IntentStat
         return IntentState::Done;
     };
     let was_outdated = intent.target.as_deref() == Some(PodReason::Outdated.name());
-    // The template was changed back.
+    // The template was reverted.
     let is_reverted = was_outdated && pod.spec_hash.as_ref() == Some(&desired.spec_hash);
     if is_reverted { IntentState::Void } else { IntentState::Pending }
 }
 
-/// The step to take when a fresh look leads to this one. Of several that would do, the one that was begun is finished.
-/// Another kind of step means that something more urgent has come up, or that what was begun is no longer wanted.
+/// Returns the pending step instead of `fresh` if both are of the same kind and it is still safe, so that a
+/// begun step is finished first. A different kind means that something is more urgent, or that the pending
+/// step is obsolete.
 pub(super) fn prefer_pending(situation: &Situation<'_>, fresh: Step) -> Step {
     let Situation { desired, observed, .. } = situation;
     let begun = observed.status.intent.as_ref().filter(|intent| intent.step == fresh.name());
@@ -148,7 +148,8 @@ pub(super) fn prefer_pending(situation: &Situation<'_>, fresh: Step) -> Step {
     step.filter(|step| invariants::violations(step, situation).is_empty()).unwrap_or(fresh)
 }
 
-/// The step that an intent is about, where there was a choice. All others follow from what there is.
+/// Rebuilds the step of an intent, for the kinds that involve a choice. All others follow from the observed
+/// state.
 fn step_of(intent: &Intent, situation: &Situation<'_>) -> Option<Step> {
     let membership_log_id = intent.membership_log_id.clone();
     let step = match intent.step.as_str() {

@@ -1,5 +1,6 @@
-//! Who belongs to the cluster. One node at a time joins or leaves, and what is lost leaves before its successor joins: a
-//! dead voter that is removed costs nothing, while a new one beside it would be needed for every write.
+//! Rules for the Raft membership. Members join and leave one at a time. A lost voter is removed before its
+//! replacement joins: removing a dead voter costs nothing, while a new voter beside it would be needed for
+//! every write.
 
 use holdfast_api::cluster::MemberRole;
 use holdfast_crds::cluster::MemberState;
@@ -9,12 +10,12 @@ use crate::cluster::observed::Slot;
 use crate::cluster::plan::bootstrap::all_data_lost;
 use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
-/// Without a leader nothing is changed, and nothing is mended that might not be broken.
+/// Blocks the plan while there is no leader, because the operator cannot know what is really broken.
 pub(super) fn await_leader(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.leader_view.is_some() {
         return None;
     }
-    // Also true if there is none.
+    // Also true if there are no PVCs.
     if situation.pvcs().all(|(slot, _)| situation.waiting(slot).is_some()) {
         return Some(all_data_lost(
             situation,
@@ -25,7 +26,7 @@ pub(super) fn await_leader(situation: &Situation<'_>) -> Option<ProposedAction> 
     Some(ProposedAction::hold(Activity::Idle, "reconcile the cluster once it has a leader", guard, reason))
 }
 
-/// Why nobody leads, and what helps.
+/// Returns the guard for a cluster without a leader, with the cause and the remedy.
 fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
     let voters: Vec<&MemberEvidence> = situation.voters().collect();
     let (answering, silent): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
@@ -35,7 +36,7 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
     let (count, answering, needed) = (voters.len(), answering.len(), voters.len() / 2 + 1);
     let is_new = voters.is_empty() || voters.iter().any(|voter| situation.is_recent(voter));
     if needed <= answering {
-        // Who was elected applies all of its log before it serves.
+        // A new leader applies its whole log before it serves.
         let mut views = situation.slots().filter_map(|(slot, _)| situation.response(slot));
         if is_new || views.any(|view| view.leader.is_some()) {
             return (Guard::InFlight, "the voters are electing a leader".to_owned());
@@ -73,14 +74,14 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
     (Guard::QuorumLost, reason)
 }
 
-/// Says something of each member.
+/// Joins a description of each member, prefixed with its name.
 fn describe_each(members: &[&MemberEvidence], describe: impl Fn(&MemberEvidence) -> String) -> String {
     let parts: Vec<String> =
         members.iter().map(|member| format!("{}: {}", member.name, describe(member))).collect();
     parts.join("; ")
 }
 
-/// A change that a crash left half done is finished by the nodes.
+/// Waits while the cluster is in joint consensus. The members finish an interrupted change by themselves.
 pub(super) fn await_joint_consensus(situation: &Situation<'_>) -> Option<ProposedAction> {
     situation.leader_view?.joint.as_ref()?;
     let reason =
@@ -93,7 +94,8 @@ pub(super) fn await_joint_consensus(situation: &Situation<'_>) -> Option<Propose
     ))
 }
 
-/// Members that never come back, and learners and dead voters that nobody wants.
+/// Removes voters that can never return, surplus voters that are down, and learners that cannot become
+/// voters.
 pub(super) fn remove_lost(situation: &Situation<'_>) -> Option<ProposedAction> {
     let is_out = |member: &MemberEvidence| matches!(member.state, MemberState::Down | MemberState::DataLost);
     let is_lost =
@@ -107,7 +109,7 @@ pub(super) fn remove_lost(situation: &Situation<'_>) -> Option<ProposedAction> {
     remove(situation, member)
 }
 
-/// Waiting nodes become learners, and learners that have caught up vote.
+/// Promotes a learner that has caught up, or adds a waiting member as a learner.
 pub(super) fn add_or_promote(situation: &Situation<'_>) -> Option<ProposedAction> {
     let max = situation.joining_max();
     let learners: Vec<&MemberEvidence> = situation
@@ -135,7 +137,8 @@ pub(super) fn add_or_promote(situation: &Situation<'_>) -> Option<ProposedAction
     Some(ProposedAction::step(joining(situation), Step::AddMember { slot, node, membership_log_id }))
 }
 
-/// Whether those who join are more or others, as the last of the steps tells that lead to either.
+/// Returns the activity of a joining member: a replacement if a removal is more recent than any scaling,
+/// otherwise scaling out.
 pub(super) fn joining(situation: &Situation<'_>) -> Activity {
     let mut past = situation.observed.status.past_steps.iter().map(|past| past.step.as_str());
     match past.find(|step| matches!(*step, "SetReplicas" | "RemoveMember")) {
@@ -144,7 +147,7 @@ pub(super) fn joining(situation: &Situation<'_>) -> Activity {
     }
 }
 
-/// Removes a member. Its node stays where it is until the membership is changed.
+/// Proposes the removal of a member. Its pod keeps running until the membership has changed.
 pub(super) fn remove(situation: &Situation<'_>, member: &MemberEvidence) -> Option<ProposedAction> {
     let is_displaced = member.slot.is_none();
     let activity =
@@ -153,8 +156,8 @@ pub(super) fn remove(situation: &Situation<'_>, member: &MemberEvidence) -> Opti
     Some(ProposedAction::step(activity, step))
 }
 
-/// Hands the leadership to the best of the other voters that stay; one that has the present template need not hand it on
-/// soon.
+/// Proposes a leadership transfer to the best other voter. It prefers one that stays, is healthy and has the
+/// current template, so that no second transfer is needed soon.
 pub(super) fn transfer_leadership(
     situation: &Situation<'_>,
     leader: &MemberEvidence,

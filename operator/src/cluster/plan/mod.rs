@@ -1,19 +1,21 @@
-//! What to do next: exactly one step, or a hold with every reason, or nothing.
+//! Plans the next action for a cluster: one step, a hold with all of its reasons, or nothing.
 //!
-//! The plan is a table. Its rows are read from the top, and the first that has something to say wins. A row says what should
-//! be done, not whether it may be: that is what the invariants are for, and a step that would break one becomes a hold with
-//! their reasons.
+//! The plan is an ordered list of rules, and the first that applies wins. A rule proposes what should be done.
+//! The [`invariants`] decide whether it is safe, and turn an unsafe step into a hold.
 //!
-//! ```text
-//!   deletion      take the cluster down             lineage      mark what belongs to it
-//!   stateful_set  make it, cover every member       membership   leader, joint changes, who joins and who leaves
-//!   volumes       let them grow                     repair       restart, replace
-//!   rollout       another template                  scaling      more or fewer voters
-//!   founding      begin a cluster, once
-//! ```
+//! | Module | Rules for |
+//! |---|---|
+//! | `deletion` | Deleting the cluster, and hibernation. |
+//! | `stateful_set` | Creating the StatefulSet, and giving every member a pod. |
+//! | `volumes` | Expanding volumes. |
+//! | `rollout` | Rolling updates. |
+//! | `bootstrap`, `ownership` | Bootstrapping once, and recording the cluster ID. |
+//! | `membership` | Waiting for a leader, and adding and removing members. |
+//! | `repair` | Restarting and replacing members. |
+//! | `scaling` | Scaling out and in. |
 //!
-//! Nothing but `status` and the world is remembered between two looks, so whatever a crash leaves behind is where the next
-//! look begins.
+//! A plan depends only on the spec, the status and the observed state, so the next reconcile continues from
+//! wherever a crash left off.
 
 mod bootstrap;
 mod deletion;
@@ -42,20 +44,20 @@ pub use step::{DeletionWay, PodReason, Step};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
 
-/// How soon to look again while something is awaited.
+/// Requeue delay while the plan is blocked.
 const REQUEUE_BLOCKED: Duration = Duration::from_secs(3);
-/// How soon to look again when all is well. Watches tell of most changes; members have none.
+/// Requeue delay when there is nothing to do. Watches report changes of objects, but not those of members.
 const REQUEUE_IDLE: Duration = Duration::from_secs(30);
 
-/// What to do next.
+/// The next action for a cluster.
 #[derive(Debug, Clone, PartialEq)]
 #[must_use]
 pub struct Plan {
     /// The decision.
     pub decision: Decision,
-    /// What it is part of, for the conditions.
+    /// The activity that it is part of, for the conditions.
     pub activity: Activity,
-    /// When to look again though nothing was heard.
+    /// The requeue delay, unless a watch triggers a reconcile sooner.
     pub look_again: Duration,
 }
 
@@ -77,66 +79,66 @@ impl Plan {
     }
 }
 
-/// The decision.
+/// The decision of a plan.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
-    /// Take this step.
+    /// Execute this step.
     Step(Step),
-    /// There is something to do, and it may not be done yet.
+    /// There is work to do, but it is blocked.
     Hold(Hold),
-    /// All is as it should be.
+    /// The cluster matches its spec.
     Done,
 }
 
-/// A step that may not be taken yet.
+/// A blocked step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hold {
-    /// What would be done, in words for people.
+    /// Description of the step.
     pub next: String,
-    /// Why not; at least one.
+    /// The guards that block it. Never empty.
     pub reasons: Vec<Blocked>,
 }
 
-/// One reason to wait.
+/// One reason for which a step is blocked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocked {
-    /// The guard that says no.
+    /// The guard.
     pub guard: Guard,
-    /// Why, and what helps.
+    /// The cause and, where there is one, the remedy.
     pub reason: String,
 }
 
-/// What a step is part of. `Progressing` and the events name it.
+/// The operation that a step is part of. The phase and the `Progressing` condition name it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Activity {
-    /// Nothing is under way.
+    /// No operation is in progress.
     Idle,
-    /// The cluster begins.
+    /// The cluster is being bootstrapped.
     Founding,
-    /// It begins with a backup.
+    /// The cluster is being bootstrapped from a backup.
     Restoring,
-    /// Voters join.
+    /// Voters are being added.
     ScalingOut,
-    /// Voters leave.
+    /// Voters are being removed.
     ScalingIn,
-    /// Pods get another template.
+    /// Pods are being restarted with a new template.
     RollingUpdate,
-    /// A lost member is replaced.
+    /// A member that lost its data is being replaced.
     Replacing,
-    /// A member is started again.
+    /// A member is starting or being restarted.
     Restarting,
-    /// Volumes grow.
+    /// Volumes are being expanded.
     GrowingVolumes,
-    /// All nodes are being stopped.
+    /// All members are being stopped.
     Hibernating,
-    /// They come back.
+    /// Members are starting after hibernation.
     Waking,
     /// The resource is being deleted.
     Deleting,
 }
 
 impl Activity {
-    /// Its name, as conditions have it.
+    /// Returns the name used in the status.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -156,7 +158,7 @@ impl Activity {
     }
 }
 
-/// What can keep a step from being taken. Each is a rule that people can look up.
+/// A safety check that can block a step. The CRD documents each by its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Guard {
     /// `spec.paused` is set.
@@ -165,35 +167,36 @@ pub enum Guard {
     InvalidSpec,
     /// Another installation of the operator owns the cluster.
     OwnedByOtherOperator,
-    /// The Secret with the keys is gone while members run.
+    /// The keys Secret is missing while members run.
     KeysMissing,
-    /// Data of another cluster, or of an earlier resource, is in a claim, or somebody else's StatefulSet has the name.
+    /// A PVC holds data of another cluster or an earlier resource, or a foreign StatefulSet has the cluster's
+    /// name.
     ForeignData,
-    /// Every claim is empty though the cluster had begun.
+    /// The cluster was bootstrapped, but no PVC has its data.
     AllDataLost,
     /// There is no quorum.
     QuorumLost,
-    /// The operator reaches too few members to know.
+    /// The operator reaches too few members to decide.
     Unreachable,
     /// A membership change or another step is not finished.
     InFlight,
-    /// One more voter could not be spared.
+    /// The step would leave too few voters for a quorum.
     QuorumMargin,
-    /// A voter does not do well enough for a voluntary step.
+    /// A voter is not healthy enough for a voluntary disruption.
     VoterNotHealthy,
-    /// A node is not there yet, or has not caught up.
+    /// A member is starting, or has not caught up.
     CatchingUp,
-    /// A pod does not become ready with the template that it has.
+    /// A pod does not become Ready with its template.
     UpdateStalled,
-    /// Not all who could know agree that a member is lost, or not for long enough.
+    /// The loss of a member's data is not confirmed, or the grace period has not elapsed.
     Evidence,
-    /// As many members as may be were replaced within the hour.
+    /// The hourly limit of replacements is reached.
     ReplacementRate,
     /// `spec.repair.mode` is `Manual`.
     ManualRepair,
-    /// A claim is being deleted and something keeps it.
+    /// A PVC's deletion is blocked or would destroy data, or a leftover PVC is in the way.
     ClaimTerminating,
-    /// The machine of a pod does not answer.
+    /// A pod's Kubernetes node is unreachable.
     MachineUnreachable,
     /// The volumes cannot be expanded, or an expansion does not finish.
     VolumeExpansion,
@@ -208,7 +211,7 @@ pub enum Guard {
 }
 
 impl Guard {
-    /// Its name, as `status`, events and `kubectl holdfast why` have it.
+    /// Returns the name used in the status, in events and by `kubectl holdfast why`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -239,27 +242,27 @@ impl Guard {
     }
 }
 
-/// A row of the table.
+/// A rule, which proposes an action if it applies.
 type PlanRule = fn(&Situation<'_>) -> Option<ProposedAction>;
 
-/// What should be done, from the most urgent to the least. What needs no leader comes before what does; what brings back a
-/// node comes before what stops one.
+/// The rules, most urgent first. Those that need no leader precede those that do, and those that restore a
+/// member precede those that stop one.
 const RULES: [PlanRule; 31] = [
-    // Nobody needs the cluster, or nobody is to run.
+    // The cluster is being deleted, or no member may start.
     deletion::delete_cluster,
     stateful_set::await_earlier,
     deletion::hibernate,
     stateful_set::await_keys,
-    // Nothing stops by these, and they are what mends a broken template or a full disk.
+    // These stop no working member, and they fix a broken template or a full disk.
     stateful_set::update_template,
     volumes::grow,
     stateful_set::delete_pod_without_pvc,
     rollout::replace_failing,
-    // Whose data is it?
+    // Establish which cluster the data belongs to.
     ownership::adopt,
     bootstrap::begin,
     ownership::reject_foreign_data,
-    // Every member has a pod, and somebody leads.
+    // Give every member a pod, and wait for a leader.
     stateful_set::create,
     stateful_set::scale_to_members,
     membership::await_leader,
@@ -267,7 +270,7 @@ const RULES: [PlanRule; 31] = [
     bootstrap::delete_restore_job,
     membership::await_joint_consensus,
     volumes::update_pvc_template,
-    // The members become whole, then as many as are wanted.
+    // Repair the membership, then scale it.
     membership::remove_lost,
     repair::restart_unresponsive,
     membership::add_or_promote,
@@ -278,18 +281,18 @@ const RULES: [PlanRule; 31] = [
     repair::remove_voter_losing_pvc,
     scaling::remove_surplus,
     scaling::shrink,
-    // Only then does a healthy node stop for another template.
+    // Only then restart a healthy member for a new template.
     rollout::replace_outdated,
     volumes::try_to_grow,
     repair::report,
 ];
 
-/// What a row proposes.
+/// The action that a rule proposes.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ProposedAction {
-    /// What it is part of.
+    /// The activity that it is part of.
     pub(crate) activity: Activity,
-    /// The step, or what has to happen by itself first.
+    /// The step, or the event to wait for.
     pub(crate) decision: Decision,
 }
 
@@ -304,19 +307,19 @@ impl ProposedAction {
     }
 }
 
-/// What to do next.
+/// Plans the next action for a cluster.
 pub fn plan(desired: &Desired, observed: &Observed, now: Timestamp) -> Plan {
     let situation = Situation::new(desired, observed, now);
     enforce_invariants(&situation, proposed(&situation))
 }
 
-/// The first row that has something to say.
+/// Returns the proposal of the first rule that applies.
 pub(crate) fn proposed(situation: &Situation<'_>) -> ProposedAction {
     let proposal = RULES.iter().find_map(|rule| rule(situation));
     proposal.unwrap_or(ProposedAction { activity: Activity::Idle, decision: Decision::Done })
 }
 
-/// A step that would break an invariant waits until it does not.
+/// Turns a proposed step that would violate an invariant into a hold.
 fn enforce_invariants(situation: &Situation<'_>, proposal: ProposedAction) -> Plan {
     let ProposedAction { activity, decision } = proposal;
     let (decision, look_again) = match decision {

@@ -1,5 +1,5 @@
-//! Whose data it is. A cluster's id is drawn once, and then written on `status`, the StatefulSet and the claims: whichever
-//! of them is lost, the others tell which cluster it was.
+//! Rules that establish which cluster the data belongs to. The cluster ID is generated once and recorded in
+//! the status, on the StatefulSet and on the PVCs, so it survives the loss of any of them.
 
 use holdfast_crds::names;
 
@@ -8,8 +8,8 @@ use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
 const ADOPT: &str = "adopt the existing cluster";
 
-/// Data of a cluster that `status` knows nothing of: it begins at this very moment, or `status` was lost, or the data is
-/// older than this resource.
+/// Handles data whose cluster ID is not in the status: the cluster was just bootstrapped, the status was
+/// lost, or the data is older than this resource.
 pub(super) fn adopt(situation: &Situation<'_>) -> Option<ProposedAction> {
     let status = &situation.observed.status;
     if status.cluster_id.is_some() {
@@ -31,7 +31,7 @@ pub(super) fn adopt(situation: &Situation<'_>) -> Option<ProposedAction> {
     match cluster_ids.as_slice() {
         [] => None,
         [one] => {
-            // The node that was granted begins the cluster of the grant, and a restored one begins its own.
+            // A bootstrapped cluster has the ID of the grant, but a restored one generates its own.
             let is_granted = status.grant.as_ref().is_none_or(|grant| grant.cluster_id == *one);
             if !is_granted
                 && situation.desired.from_backup.is_none()
@@ -53,7 +53,7 @@ pub(super) fn adopt(situation: &Situation<'_>) -> Option<ProposedAction> {
     }
 }
 
-/// What has data, or the mark, of which cluster.
+/// Describes which cluster ID each PVC and the StatefulSet has.
 fn holders(situation: &Situation<'_>) -> Vec<String> {
     let set = situation.observed.stateful_set.as_ref().and_then(|set| set.cluster_id.as_deref());
     let name = names::stateful_set(situation.cluster());
@@ -69,7 +69,8 @@ fn holders(situation: &Situation<'_>) -> Vec<String> {
     pvcs.chain(set).collect()
 }
 
-/// A node with the data of another cluster would take part in nothing, and a claim with it is not ours to delete.
+/// Blocks the plan if a PVC holds another cluster's data. Its member could never join, and the operator must
+/// not delete that data.
 pub(super) fn reject_foreign_data(situation: &Situation<'_>) -> Option<ProposedAction> {
     let own = situation.observed.status.cluster_id.as_deref()?;
     let used = situation.replicas().max(situation.wanted());
@@ -88,7 +89,7 @@ pub(super) fn reject_foreign_data(situation: &Situation<'_>) -> Option<ProposedA
     Some(ProposedAction::hold(Activity::Idle, "reconcile the cluster", Guard::ForeignData, reason))
 }
 
-/// The id is written wherever there is data, before anything else is done with it.
+/// Records the cluster ID on every object with data, before any later rule acts on it.
 pub(super) fn record_cluster_id(situation: &Situation<'_>) -> Option<ProposedAction> {
     let own = situation.observed.status.cluster_id.as_ref()?;
     if is_cluster_id_recorded(situation.observed) {
@@ -97,8 +98,8 @@ pub(super) fn record_cluster_id(situation: &Situation<'_>) -> Option<ProposedAct
     Some(ProposedAction::step(Activity::Founding, Step::Latch { cluster_id: own.clone() }))
 }
 
-/// Whether the StatefulSet and the claim of every member that answers say which cluster they belong to. A node that was just
-/// added may not know it yet.
+/// Whether the StatefulSet and the PVC of every responding member have the cluster ID. A member that was just
+/// added may not know the ID yet, and is skipped.
 pub(super) fn is_cluster_id_recorded(observed: &Observed) -> bool {
     let members = observed.led().map(|leader_view| leader_view.members.as_slice()).unwrap_or_default();
     let lacks_cluster_id = |seen: &ObservedSlot| {

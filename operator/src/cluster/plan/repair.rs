@@ -1,12 +1,12 @@
-//! Members that are not well. Most come back by themselves, or after a restart that keeps their data. Only what is proved to
-//! be lost is replaced, and in an order that a crash may cut anywhere:
+//! Rules for unhealthy members. Most recover by themselves, or after a restart that keeps their data. A member
+//! is replaced only if its data is provably lost, in an order that is safe to interrupt at any point:
 //!
 //! ```text
-//!   DeleteClaim ─▶ DeletePod ─▶ (both gone; Kubernetes makes them anew) ─▶ RemoveMember ─▶ AddMember ─▶ Promote
+//!   DeleteClaim ─▶ DeletePod ─▶ (Kubernetes recreates both) ─▶ RemoveMember ─▶ AddMember ─▶ Promote
 //! ```
 //!
-//! The claim is deleted first: while its pod lives it stays, marked, and no pod is made on a claim that is marked. A disk
-//! that was emptied starts at `RemoveMember`.
+//! The PVC is deleted first. It stays terminating while its pod exists, and no new pod can start on it. The
+//! replacement of a wiped disk starts at `RemoveMember`.
 
 use holdfast_api::cluster::MemberRole;
 use holdfast_crds::cluster::MemberState;
@@ -22,12 +22,13 @@ use crate::cluster::plan::{
 };
 use crate::cluster::stalls;
 
-/// A node that runs, and that nobody has heard for so long, is started again.
+/// A running member that gossip reports dead for this long is restarted.
 const UNRESPONSIVE_SECONDS: i64 = 120;
-/// A pod is given so long before it is started again once more.
+/// The minimum age of a pod before it is restarted as unresponsive.
 const RESTART_INTERVAL_SECONDS: i64 = 600;
 
-/// Its data is kept, and as nobody hears it, nobody misses it meanwhile.
+/// Restarts a member that runs but is unresponsive. This keeps its data, and the cluster already works
+/// without it.
 pub(super) fn restart_unresponsive(situation: &Situation<'_>) -> Option<ProposedAction> {
     let hangs = |member: &MemberEvidence, pod: &ObservedPod| {
         let runs = pod.waiting_reason.is_none() && !pod.is_pending && !pod.is_deleting;
@@ -46,7 +47,7 @@ pub(super) fn restart_unresponsive(situation: &Situation<'_>) -> Option<Proposed
     Some(ProposedAction::step(Activity::Restarting, Step::delete_pod(slot, pod, PodReason::Stuck)))
 }
 
-/// A claim that is being deleted waits for its pod to end.
+/// Deletes a pod whose PVC is terminating, so that the PVC's deletion can finish.
 pub(super) fn delete_pod_of_deleted_pvc(situation: &Situation<'_>) -> Option<ProposedAction> {
     let (slot, pod) = situation.pods().find(|(slot, pod)| {
         let is_terminating = situation.pvc(*slot).is_some_and(|pvc| pvc.is_deleting);
@@ -62,7 +63,7 @@ pub(super) fn delete_pod_of_deleted_pvc(situation: &Situation<'_>) -> Option<Pro
     Some(ProposedAction::step(Activity::Replacing, Step::delete_pod(slot, pod, PodReason::Replaced)))
 }
 
-/// Data that is of no use any more makes room for a new node: that of a removed one, or what is lost.
+/// Deletes the PVC of a removed member or of one that lost its data, so that a new member can use the slot.
 pub(super) fn delete_lost_pvc(situation: &Situation<'_>) -> Option<ProposedAction> {
     let end = situation.wanted().min(situation.replicas());
     let pvcs = || {
@@ -76,8 +77,8 @@ pub(super) fn delete_lost_pvc(situation: &Situation<'_>) -> Option<ProposedActio
     Some(ProposedAction::step(Activity::Replacing, delete_pvc(situation, slot, pvc.uid.clone())))
 }
 
-/// A voter whose claim somebody has deleted runs on, and loses its data with its next restart. It leaves before that, while
-/// it can hand over what it does.
+/// Removes a running voter whose PVC a user has deleted. It would lose its data at its next restart, so it
+/// leaves while it can still transfer leadership.
 pub(super) fn remove_voter_losing_pvc(situation: &Situation<'_>) -> Option<ProposedAction> {
     let mut doomed = situation
         .voters()
@@ -90,7 +91,7 @@ pub(super) fn remove_voter_losing_pvc(situation: &Situation<'_>) -> Option<Propo
     }
 }
 
-/// What is not as it should be, and what nothing can be done about but to wait or to tell.
+/// Reports the remaining problems, which the operator can only wait out.
 pub(super) fn report(situation: &Situation<'_>) -> Option<ProposedAction> {
     let blocked = |guard, reason| Blocked { guard, reason };
     let members = situation

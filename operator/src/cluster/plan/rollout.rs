@@ -1,11 +1,12 @@
-//! Pods get another template: one at a time, each only while all others are well. First those that serve nobody, then
-//! followers from the highest slot down, the leader last and after it has handed over.
+//! Rules for rolling updates. Pods restart one at a time, and only while all other voters are healthy: first
+//! those that are not live voters, then followers from the highest slot down, and last the leader, after a
+//! leadership transfer.
 //!
 //! ```text
-//!   UpdateTemplate ─▶ DeletePod ─▶ (ready again) ─▶ DeletePod … ─▶ TransferLeader ─▶ DeletePod
+//!   UpdateTemplate ─▶ DeletePod ─▶ (Ready again) ─▶ DeletePod … ─▶ TransferLeader ─▶ DeletePod
 //! ```
 //!
-//! A template that does not work stops it at the first pod. Changing it back, or to one that works, replaces that pod first.
+//! A broken template stops the update at the first pod. After a fix or a revert, that pod is replaced first.
 
 use std::cmp::Reverse;
 
@@ -16,13 +17,12 @@ use crate::cluster::observed::{ObservedPod, Slot};
 use crate::cluster::plan::membership::transfer_leadership;
 use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation, Step};
 
-/// Pods that do not run with the template that they have get the present one at once: that costs nothing, and needs no
-/// leader.
+/// Restarts an outdated pod that does not work anyway. That costs no availability and needs no leader.
 pub(super) fn replace_failing(situation: &Situation<'_>) -> Option<ProposedAction> {
     let is_stalled = situation.stalled().is_some();
     let failing = situation.pods().filter(|(slot, pod)| {
         let has_pvc = situation.pvc(*slot).is_some_and(|pvc| !pvc.is_deleting);
-        // One that runs, though nobody hears it, does better than one that cannot.
+        // While the current template fails, a pod that at least runs is better off with its old one.
         let may_gain = situation.is_broken(pod) || !is_stalled;
         let can_end = !pod.is_deleting && !Situation::is_unreachable(pod);
         situation.is_outdated(pod) && situation.is_disposable(*slot) && has_pvc && may_gain && can_end
@@ -31,8 +31,8 @@ pub(super) fn replace_failing(situation: &Situation<'_>) -> Option<ProposedActio
     Some(ProposedAction::step(Activity::RollingUpdate, Step::delete_pod(slot, pod, PodReason::Outdated)))
 }
 
-/// The next pod of a rolling change. One that is not well comes before those that are: it may be what the change is to mend,
-/// and no other one may stop while it is so.
+/// Restarts the next pod of a rolling update. An unhealthy pod comes first: the update may be its fix, and no
+/// other pod may stop while it is unhealthy.
 pub(super) fn replace_outdated(situation: &Situation<'_>) -> Option<ProposedAction> {
     let rank = |slot: Slot, pod: &ObservedPod| {
         let node = situation.in_slot(slot);

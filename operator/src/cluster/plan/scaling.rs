@@ -1,12 +1,13 @@
-//! More voters, or fewer.
+//! Rules for scaling.
 //!
 //! ```text
-//!   out   SetReplicas(+1) ─▶ AddMember ─▶ Promote                             from one to three, two learners come first
-//!   in    TransferLeader ─▶ RemoveMember … ─▶ SetReplicas ─▶ DeleteClaim …    no pod ends before all are removed
+//!   out   SetReplicas(+1) ─▶ AddMember ─▶ Promote
+//!   in    TransferLeader ─▶ RemoveMember … ─▶ SetReplicas ─▶ DeleteClaim …
 //! ```
 //!
-//! Nothing is remembered of an operation, so another size takes effect in the middle of it: what is surplus leaves, whatever
-//! it was to become.
+//! From one voter to three, both learners catch up before either is promoted. A scale-in removes all surplus
+//! members before it deletes any pod. No operation is remembered, so a new size takes effect midway, and a
+//! surplus member is removed however far it had come.
 
 use holdfast_api::cluster::MemberRole;
 use holdfast_crds::cluster::ScaleIn;
@@ -16,7 +17,7 @@ use crate::cluster::observed::Slot;
 use crate::cluster::plan::membership::{joining, remove, transfer_leadership};
 use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
-/// The data of slots without pods, whose nodes were removed. A slot that is filled again needs a new claim.
+/// Deletes the PVCs of removed members whose pods are gone. A slot that is used again needs a new PVC.
 pub(super) fn delete_unused_pvcs(situation: &Situation<'_>) -> Option<ProposedAction> {
     let (slot, pvc) = situation.pvcs().find(|(slot, pvc)| {
         let is_left = situation.replicas() <= slot.0 && situation.pod(*slot).is_none();
@@ -26,7 +27,7 @@ pub(super) fn delete_unused_pvcs(situation: &Situation<'_>) -> Option<ProposedAc
     Some(ProposedAction::step(Activity::ScalingIn, delete_pvc(situation, slot, pvc.uid.clone())))
 }
 
-/// Makes the next pod, or waits for those that are on their way.
+/// Adds the next pod, or waits for the new members to join.
 pub(super) fn grow(situation: &Situation<'_>) -> Option<ProposedAction> {
     let votes = |slot: Slot| situation.in_slot(slot).is_some_and(|node| node.role == Some(MemberRole::Voter));
     let open: Vec<Slot> = (0..situation.wanted()).map(Slot).filter(|slot| !votes(*slot)).collect();
@@ -53,18 +54,19 @@ pub(super) fn grow(situation: &Situation<'_>) -> Option<ProposedAction> {
     Some(ProposedAction::hold(joining(situation), "add the next member", guard, reason))
 }
 
-/// Voters leave that are not wanted, the highest slot first.
+/// Removes surplus voters, the highest slot first.
 pub(super) fn remove_surplus(situation: &Situation<'_>) -> Option<ProposedAction> {
     let surplus: Vec<&MemberEvidence> =
         situation.voters().filter(|voter| situation.is_surplus(voter)).collect();
-    // Once, and before the first removal: a cluster on its way to one voter is of two for a moment, which must be short.
+    // Transfer once, before the first removal. A cluster that shrinks to one voter briefly has two, and that
+    // time must be short.
     if let Some(leader) = surplus.iter().find(|voter| situation.is_leader(voter)) {
         return transfer_leadership(situation, leader, Activity::ScalingIn);
     }
     remove(situation, surplus.into_iter().max_by_key(|voter| voter.slot)?)
 }
 
-/// Pods end whose nodes are no members.
+/// Scales the StatefulSet down once the surplus pods have left the membership.
 pub(super) fn shrink(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let to = situation.wanted().max(situation.replicas_required());
@@ -75,7 +77,7 @@ pub(super) fn shrink(situation: &Situation<'_>) -> Option<ProposedAction> {
     Some(ProposedAction::step(Activity::ScalingIn, step))
 }
 
-/// The step that deletes a claim and treats its volume as the resource says.
+/// Builds the step that deletes a PVC, with the volume policy of the spec.
 pub(super) fn delete_pvc(situation: &Situation<'_>, slot: Slot, claim_uid: String) -> Step {
     let keeps_volume = situation.desired.storage.on_scale_in == ScaleIn::RetainVolume;
     Step::DeleteClaim { slot, claim_uid, keeps_volume }

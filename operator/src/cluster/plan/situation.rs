@@ -1,5 +1,5 @@
-//! What is wanted and what there is, with the questions that both the plan and the invariants ask of it. One answer serves
-//! both, so that they cannot disagree.
+//! The desired and observed state, with the predicates that the rules and the invariants share. Both use the
+//! same definitions, so they cannot disagree.
 
 use std::collections::BTreeSet;
 
@@ -16,25 +16,22 @@ use crate::cluster::observed::{
 };
 use crate::exit::ExitReason;
 
-/// A node that ended less than this ago may do so again: the next one waits.
+/// A member that restarted more recently than this may crash again, and does not count as healthy.
 const SETTLED_SECONDS: i64 = 10;
-/// A pod that is not ready for so long, and that nobody hears, does not get there by itself.
+/// A member or pod that has been unhealthy for longer than this is not expected to recover by itself.
 const TRANSIENT_SECONDS: i64 = 60;
-/// A pod may wait so long for a machine, a volume or an image before somebody is asked to see to it: an autoscaler needs
-/// minutes for a new machine, and so does a large image on a slow line. Kubernetes gives a Deployment as long.
+/// How long a pod may wait for a Kubernetes node, a volume or an image before that needs user action. An
+/// autoscaler or a large image takes minutes. This is the default progress deadline of a Deployment.
 const PROGRESS_DEADLINE_SECONDS: i64 = 600;
 
-/// One look at a cluster, with the verdicts about its members.
+/// One observation of a cluster, with the assessment of its members.
 pub(crate) struct Situation<'a> {
-    /// What is wanted.
     pub(crate) desired: &'a Desired,
-    /// What there is.
     pub(crate) observed: &'a Observed,
-    /// When.
     pub(crate) now: Timestamp,
-    /// The cluster as its leader sees it.
+    /// The leader's view of the cluster.
     pub(crate) leader_view: Option<&'a ClusterView>,
-    /// How the members do, and the nodes in slots that are none.
+    /// The assessment of every member, and of every slot that is not in the membership.
     pub(crate) members: Vec<MemberEvidence>,
 }
 
@@ -49,7 +46,7 @@ impl<'a> Situation<'a> {
         }
     }
 
-    // === What is wanted ===
+    // === Desired state ===
 
     pub(crate) fn cluster(&self) -> &'a str {
         &self.desired.identity.name
@@ -63,15 +60,15 @@ impl<'a> Situation<'a> {
         slot.0 < self.wanted()
     }
 
-    /// How many nodes join at once. A cluster of two survives no loss, so both that make three are ready before the first
-    /// votes.
+    /// Returns how many members join at once. Two voters tolerate no failure, so a single voter gets two
+    /// learners before either is promoted.
     pub(crate) fn joining_max(&self) -> usize {
         if self.voters().count() == 1 && 1 < self.wanted() { 2 } else { 1 }
     }
 
-    // === What Kubernetes has ===
+    // === Kubernetes objects ===
 
-    /// The number of pods that the StatefulSet makes.
+    /// Returns the StatefulSet's replica count.
     pub(crate) fn replicas(&self) -> u32 {
         self.observed.stateful_set.as_ref().map_or(0, |set| set.replicas)
     }
@@ -96,44 +93,44 @@ impl<'a> Situation<'a> {
         self.observed.slots.get(&slot)?.claim.as_ref()
     }
 
-    /// Whether the present StatefulSet would make the same pod again.
+    /// Whether a pod's template differs from the desired one.
     pub(crate) fn is_outdated(&self, pod: &ObservedPod) -> bool {
         pod.spec_hash.as_ref() != Some(&self.desired.spec_hash)
     }
 
-    /// Whether this resource made the claim, or the cluster's data is in it.
+    /// Whether this resource created the PVC, or it holds this cluster's data.
     pub(crate) fn is_own(&self, pvc: &ObservedPvc) -> bool {
         let cluster_id = self.observed.status.cluster_id.as_deref();
         let has_our_data = cluster_id.is_some() && pvc.cluster_id.as_deref() == cluster_id;
         has_our_data || pvc.cluster_uid.as_ref() == Some(&self.desired.identity.uid)
     }
 
-    /// The slot of the node that may begin the cluster.
+    /// Returns the slot that is authorized to bootstrap.
     pub(crate) fn granted_slot(&self) -> Slot {
         let granted = self.observed.status.grant.as_ref().map(|grant| grant.slot);
         Slot(granted.and_then(|slot| u32::try_from(slot).ok()).unwrap_or(0))
     }
 
-    // === Who is where ===
+    // === Membership ===
 
-    /// What the node in a slot answers.
+    /// Returns the cluster view of the member in a slot.
     pub(crate) fn response(&self, slot: Slot) -> Option<&'a ClusterView> {
         self.observed.slots.get(&slot)?.answer.as_ref().map(|response| &response.cluster)
     }
 
-    /// The node in a slot that waits to be told what to join.
+    /// Returns the node ID in a slot, if that member waits to join a cluster.
     pub(crate) fn waiting(&self, slot: Slot) -> Option<NodeId> {
         self.response(slot).filter(|view| view.phase == Phase::Waiting).map(|view| view.node_id)
     }
 
-    /// Whether the node in a slot says that it was removed, or the leader does.
+    /// Whether the member in a slot was removed, according to itself or the leader.
     pub(crate) fn is_removed(&self, slot: Slot) -> bool {
         let removed = self.leader_view.map(|leader_view| leader_view.removed.as_slice()).unwrap_or_default();
         self.response(slot)
             .is_some_and(|view| view.phase == Phase::Removed || removed.contains(&view.node_id))
     }
 
-    /// What is known of the node in a slot.
+    /// Returns the assessment of a slot.
     pub(crate) fn in_slot(&self, slot: Slot) -> Option<&MemberEvidence> {
         self.members.iter().find(|member| member.slot == Some(slot))
     }
@@ -150,7 +147,7 @@ impl<'a> Situation<'a> {
         self.of_role(MemberRole::Voter)
     }
 
-    /// Whether a member's place is not among those that are wanted.
+    /// Whether a member has no slot, or one beyond the desired size.
     pub(crate) fn is_surplus(&self, member: &MemberEvidence) -> bool {
         member.slot.is_none_or(|slot| !self.is_wanted(slot))
     }
@@ -159,47 +156,48 @@ impl<'a> Situation<'a> {
         self.leader_view.is_some_and(|leader_view| member.node == Some(leader_view.node_id))
     }
 
-    /// Whether nothing is left of what a member was: another node has its place, or its pod and its claim are gone.
+    /// Whether nothing is left of a member: another node ID has its slot, or both its pod and its PVC are
+    /// gone.
     pub(crate) fn is_gone(&self, member: &MemberEvidence) -> bool {
         let is_empty = |slot: Slot| self.pod(slot).is_none() && self.pvc(slot).is_none();
         member.state == MemberState::DataLost && member.slot.is_none_or(is_empty)
     }
 
-    /// Whether a node's claim is being deleted, and its data with its next restart.
+    /// Whether a member's PVC is terminating, so that its next restart loses its data.
     pub(crate) fn is_losing_pvc(&self, member: &MemberEvidence) -> bool {
         member.slot.and_then(|slot| self.pvc(slot)).is_some_and(|pvc| pvc.is_deleting)
     }
 
-    /// Names the membership in force, for steps that change it.
+    /// Returns the log ID of the current membership, the precondition of a membership change.
     pub(crate) fn membership_log_id(&self) -> Option<String> {
         self.leader_view?.membership_log_id.clone()
     }
 
-    /// The number of pods below which somebody would lose one that has data of the cluster.
+    /// Returns the lowest replica count at which every member keeps its pod.
     pub(crate) fn replicas_required(&self) -> u32 {
         let cluster_id = self.observed.status.cluster_id.as_deref();
         let holds = |slot: &Slot| {
             let is_member = self.in_slot(*slot).is_some_and(|node| node.role.is_some());
-            // Without a leader nobody says who was removed, so every claim with the cluster's data counts.
+            // Without a leader, removals are unknown, so every PVC with the cluster's data counts.
             let has_data = self.pvc(*slot).is_some_and(|pvc| pvc.cluster_id.as_deref() == cluster_id);
             is_member || (self.leader_view.is_none() && cluster_id.is_some() && has_data)
         };
         self.slots().map(|(slot, _)| slot).filter(holds).map(|slot| slot.0 + 1).max().unwrap_or(0)
     }
 
-    // === How they do ===
+    // === Health ===
 
-    /// Whether something is known to have been so for a while.
+    /// Whether `then` is known and at least `seconds` ago.
     pub(crate) fn is_older(&self, then: Option<Timestamp>, seconds: i64) -> bool {
         then.is_some_and(|then| seconds <= self.now.duration_since(then).as_secs())
     }
 
-    /// Whether a member has been as it is for so short that this may pass by itself.
+    /// Whether a member entered its state so recently that it may be transient.
     pub(crate) fn is_recent(&self, member: &MemberEvidence) -> bool {
         !self.is_older(Some(member.since), TRANSIENT_SECONDS)
     }
 
-    /// The machine of a pod, if it does not answer or is gone.
+    /// Returns the pod's Kubernetes node if that is NotReady or deleted.
     pub(crate) fn unreachable_kube_node(pod: &ObservedPod) -> Option<&str> {
         let kube_node = pod.machine.as_ref()?;
         match kube_node.state {
@@ -208,12 +206,12 @@ impl<'a> Situation<'a> {
         }
     }
 
-    /// Whether the machine of a pod does not answer, or is gone.
+    /// Whether the pod's Kubernetes node is NotReady or deleted.
     pub(crate) fn is_unreachable(pod: &ObservedPod) -> bool {
         Self::unreachable_kube_node(pod).is_some()
     }
 
-    /// Why a member could not take over the work of another one at this moment, and what helps if time does not.
+    /// Describes why a member is not fully healthy, with the remedy if it will not recover by itself.
     pub(crate) fn health_problem(&self, member: &MemberEvidence) -> Option<String> {
         Some(self.with_remedy(member, &self.unhealthy_reason(member)?))
     }
@@ -244,10 +242,10 @@ impl<'a> Situation<'a> {
         is_new.then(|| "restarted a few seconds ago".to_owned())
     }
 
-    /// What somebody can do about a member that does not get well by itself.
+    /// Returns the user action for a member that will not recover by itself.
     fn remedy(&self, member: &MemberEvidence) -> Option<String> {
         if member.sources.raft == RaftEvidence::Differs {
-            // The member itself answers nobody.
+            // The command runs on the leader, because the member itself serves no requests.
             let (leader, namespace) = (&self.leader_view?.name, &self.desired.identity.namespace);
             return Some(format!(
                 "rebuild it from the leader's state: kubectl -n {namespace} exec {leader} -c {} -- holdfast \
@@ -284,36 +282,36 @@ impl<'a> Situation<'a> {
         )
     }
 
-    /// Whether a pod does not run with the template that it has, so that it might as well have another one.
+    /// Whether a pod fails to run with its template, so that replacing it loses nothing.
     pub(crate) fn is_broken(&self, pod: &ObservedPod) -> bool {
         match pod.waiting_reason.as_deref() {
-            // So does every pod at first.
+            // Every pod passes through these states.
             Some("ContainerCreating" | "PodInitializing") => self.is_older(pod.created, TRANSIENT_SECONDS),
             Some(_) => true,
             None => pod.is_pending && self.is_older(pod.created, SETTLED_SECONDS),
         }
     }
 
-    /// Whether a pod does not run, and will not unless somebody does something: Kubernetes says what is wrong with its image,
-    /// its configuration or its program, or it has waited for longer than anything takes.
+    /// Whether a pod will not run without user action: Kubernetes reports an error in its image,
+    /// configuration or process, or it has waited beyond the progress deadline.
     pub(crate) fn needs_intervention(&self, pod: &ObservedPod) -> bool {
         let may_come =
             matches!(pod.waiting_reason.as_deref(), None | Some("ContainerCreating" | "PodInitializing"));
         self.is_broken(pod) && (!may_come || self.is_older(pod.created, PROGRESS_DEADLINE_SECONDS))
     }
 
-    /// Whether nobody has had any use of the pod in a slot for a while, so that deleting it costs nothing.
+    /// Whether the pod in a slot has been of no use for a while, so that deleting it costs no availability.
     pub(crate) fn is_disposable(&self, slot: Slot) -> bool {
         let Some(pod) = self.pod(slot) else { return false };
         let is_silent =
             self.in_slot(slot).is_some_and(|node| node.state != MemberState::Alive && !self.is_recent(node));
-        // A voter that has just come back may be what was missing for an election.
+        // A voter that has just returned may complete the quorum for an election.
         let is_settled = self.leader_view.is_some() || !self.voters().any(|voter| self.is_recent(voter));
         !pod.is_ready && (self.is_broken(pod) || (is_silent && is_settled))
     }
 
-    /// Whether a pod keeps no data: it has waited since it was made, and will for ever if its claim is gone. One that has a
-    /// machine keeps a claim that is being deleted, though it never ran itself, and with it the data of those before it.
+    /// Whether deleting a pod cannot lose data, because it has never started. Without its PVC it would wait
+    /// forever. A scheduled pod does protect a terminating PVC, and with it the data of earlier pods.
     pub(crate) fn protects_no_data(&self, slot: Slot, pod: &ObservedPod) -> bool {
         let has_begun =
             pod.is_ready || pod.restarts != 0 || pod.last_end.is_some() || self.response(slot).is_some();
@@ -322,7 +320,8 @@ impl<'a> Situation<'a> {
         waits && !has_begun && self.is_older(pod.created, SETTLED_SECONDS)
     }
 
-    /// A pod that fails because of the present template: another one would fare no better. One without hope goes first.
+    /// Returns a pod that fails with the current template, as any other pod would. Prefers one that needs
+    /// user action.
     pub(crate) fn stalled(&self) -> Option<(Slot, &'a ObservedPod)> {
         // An error about the member's own disk or damaged data is not caused by the template.
         let causes = [ExitReason::Usage, ExitReason::DataNewer, ExitReason::DataOlder].map(ExitReason::name);
@@ -334,7 +333,7 @@ impl<'a> Situation<'a> {
         failing.max_by_key(|(_, pod)| self.needs_intervention(pod))
     }
 
-    /// What is known of a slot, for people.
+    /// Describes the state of a slot for users.
     pub(crate) fn describe_slot(&self, slot: Slot) -> String {
         match self.in_slot(slot) {
             Some(node) => self.with_remedy(node, &node.reason),
@@ -342,23 +341,23 @@ impl<'a> Situation<'a> {
         }
     }
 
-    /// The Holdfast clusters of which there is data, as objects and nodes say.
+    /// Returns the cluster IDs that the StatefulSet, the PVCs and the members have.
     pub(crate) fn cluster_ids(&self) -> BTreeSet<&'a str> {
         let set = self.observed.stateful_set.as_ref().and_then(|set| set.cluster_id.as_deref());
         let slots = self.slots().flat_map(|(slot, _)| self.cluster_ids_in(slot));
         set.into_iter().chain(slots).collect()
     }
 
-    /// Those in one slot: more than one only if its claim and its node disagree.
+    /// Returns the cluster IDs of one slot. There are two only if its PVC and its member disagree.
     pub(crate) fn cluster_ids_in(&self, slot: Slot) -> BTreeSet<&'a str> {
         let pvc = self.pvc(slot).and_then(|pvc| pvc.cluster_id.as_deref());
-        // A node that waits has nothing, whatever it was told.
+        // A waiting member has no data, whatever cluster ID it was given.
         let node = self.response(slot).filter(|view| view.phase != Phase::Waiting);
         pvc.into_iter().chain(node.and_then(|view| view.cluster_id.as_deref())).collect()
     }
 }
 
-/// What helps against a machine that does not answer.
+/// Returns the remedy for an unreachable Kubernetes node.
 pub(crate) fn kube_node_remedy(kube_node: &str) -> String {
     format!(
         "recover Kubernetes node {kube_node}; if it is permanently lost, delete its Node object so that the \

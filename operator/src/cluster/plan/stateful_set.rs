@@ -1,13 +1,13 @@
-//! The StatefulSet. It makes pods and claims, and knows nothing of members: how many pods there are is decided here, never
-//! by its own defaults, so a missing one is created with room for everybody who has data.
+//! Rules for the StatefulSet. It creates pods and PVCs and knows nothing of the membership. Its replica count
+//! is always set here and never defaulted, so a recreated StatefulSet covers every slot with data.
 
 use holdfast_crds::names;
 
 use crate::cluster::observed::Slot;
 use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation, Step};
 
-/// One that is being deleted, or that another resource of this name made, is waited out. One that no resource made is
-/// somebody else's, and is never touched.
+/// Waits for a StatefulSet that is terminating or belongs to an earlier resource of this name. A foreign
+/// StatefulSet is never modified.
 pub(super) fn await_earlier(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let next = "create the StatefulSet";
@@ -28,7 +28,7 @@ pub(super) fn await_earlier(situation: &Situation<'_>) -> Option<ProposedAction>
         return None;
     }
     if situation.desired.storage.adopt_existing {
-        // Its pods go on, and belong to the one that is made next.
+        // Its pods keep running, and the next StatefulSet adopts them.
         let step = Step::OrphanStatefulSet { stateful_set_uid: set.uid.clone() };
         return Some(ProposedAction::step(Activity::Restarting, step));
     }
@@ -40,7 +40,8 @@ pub(super) fn await_earlier(situation: &Situation<'_>) -> Option<ProposedAction>
     Some(ProposedAction::hold(Activity::Idle, next, Guard::EarlierResource, reason))
 }
 
-/// Nodes that are started with other keys than the running ones would not be heard by them.
+/// Blocks the plan while pods exist without the keys Secret. A member with new keys could not reach the
+/// running ones.
 pub(super) fn await_keys(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.observed.has_keys || situation.pods().next().is_none() {
         return None;
@@ -53,8 +54,8 @@ pub(super) fn await_keys(situation: &Situation<'_>) -> Option<ProposedAction> {
     Some(ProposedAction::hold(Activity::Idle, "reconcile the cluster", Guard::KeysMissing, reason))
 }
 
-/// No pod restarts by another template, so it is written at once: a pod that fails with the present one never stands in its
-/// way.
+/// Updates the pod template at once. That restarts no pod, so a pod that fails with the old template never
+/// blocks it.
 pub(super) fn update_template(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let spec_hash = &situation.desired.spec_hash;
@@ -65,7 +66,7 @@ pub(super) fn update_template(situation: &Situation<'_>) -> Option<ProposedActio
     Some(ProposedAction::step(Activity::RollingUpdate, step))
 }
 
-/// A pod whose claim went away before it ran waits for ever. Its successor gets a new one.
+/// Deletes a pod that lost its PVC before it started and would wait forever. Its successor gets a new PVC.
 pub(super) fn delete_pod_without_pvc(situation: &Situation<'_>) -> Option<ProposedAction> {
     let (slot, pod) = situation.pods().find(|(slot, pod)| {
         let has_pvc = situation.pvc(*slot).is_some_and(|pvc| !pvc.is_deleting);
@@ -77,7 +78,7 @@ pub(super) fn delete_pod_without_pvc(situation: &Situation<'_>) -> Option<Propos
     Some(ProposedAction::step(Activity::Replacing, Step::delete_pod(slot, pod, PodReason::ClaimMissing)))
 }
 
-/// One that is missing, be it deleted by hand or by a step of the operator that never came to its end.
+/// Creates a missing StatefulSet, whether a user or an interrupted operation deleted it.
 pub(super) fn create(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.observed.stateful_set.is_some() {
         return None;
@@ -99,8 +100,8 @@ pub(super) fn create(situation: &Situation<'_>) -> Option<ProposedAction> {
     Some(ProposedAction::step(Activity::Restarting, Step::CreateStatefulSet { replicas }))
 }
 
-/// Every member has a pod, also after somebody has scaled the StatefulSet by hand, and when the nodes come back from
-/// hibernation.
+/// Scales the StatefulSet up so that every member has a pod, after hibernation or after a user scaled it
+/// down.
 pub(super) fn scale_to_members(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let held = situation.replicas_required();
@@ -112,7 +113,7 @@ pub(super) fn scale_to_members(situation: &Situation<'_>) -> Option<ProposedActi
     Some(ProposedAction::step(activity, step))
 }
 
-/// The highest slot with a claim, as a number of pods.
+/// Returns the replica count that covers every PVC.
 pub(super) fn replicas_for_pvcs(situation: &Situation<'_>) -> u32 {
     situation.pvcs().map(|(Slot(slot), _)| slot + 1).max().unwrap_or(1)
 }

@@ -1,4 +1,4 @@
-//! The steps. Each names what it changes by uid or id, so that a stale one changes nothing.
+//! The steps. Each names its objects by UID or node ID, so a stale step changes nothing.
 
 use holdfast_api::cluster::NodeId;
 use holdfast_crds::cluster::Intent;
@@ -10,74 +10,74 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::cluster::desired::SpecHash;
 use crate::cluster::observed::{Observed, ObservedPod, Slot};
 
-/// One step: one change at the API server or in the cluster's membership.
+/// One change at the API server or in the Raft membership.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// Write into `status` that slot 0 may begin a cluster with an id that `act` draws. Nothing exists yet.
+    /// Authorize slot 0 to bootstrap, with a cluster ID that is generated on execution. No object exists yet.
     Grant,
-    /// Make the claim of slot 0 and the Job that restores the backup into it.
+    /// Create the PVC of slot 0 and the Job that restores the backup into it.
     Restore,
-    /// Delete the restoring Job, which is done.
+    /// Delete the finished restore Job.
     DeleteRestoreJob { job_uid: String },
-    /// Make the StatefulSet.
+    /// Create the StatefulSet.
     CreateStatefulSet { replicas: u32 },
-    /// Write into the grant which claim and node it is.
+    /// Record the PVC and node ID of the authorized member in the grant.
     BindGrant { claim_uid: String, node: NodeId },
-    /// Tell the granted node to begin the cluster.
+    /// Bootstrap the cluster on the authorized member.
     Bootstrap { slot: Slot, node: NodeId, cluster_id: String },
-    /// Write the cluster's id into `status`, and onto the StatefulSet and every claim of a member.
+    /// Record the cluster ID in the status, on the StatefulSet and on every member's PVC.
     Latch { cluster_id: String },
-    /// Let the StatefulSet make more or fewer pods.
+    /// Scale the StatefulSet.
     SetReplicas { stateful_set_uid: String, from: u32, to: u32 },
-    /// Give the StatefulSet another pod template. No pod restarts by that.
+    /// Update the StatefulSet's pod template. This restarts no pod.
     UpdateTemplate { stateful_set_uid: String, spec_hash: SpecHash },
-    /// Delete the StatefulSet and leave its pods, to make it again with another claim template.
+    /// Delete the StatefulSet but not its pods, to recreate it with another PVC template.
     OrphanStatefulSet { stateful_set_uid: String },
-    /// Let a claim grow.
+    /// Expand a PVC.
     GrowClaim { slot: Slot, claim_uid: String, size: Quantity },
-    /// Let a waiting node join as a learner.
+    /// Add a waiting member as a learner.
     AddMember { slot: Slot, node: NodeId, membership_log_id: String },
-    /// Let a learner that has caught up vote.
+    /// Promote a learner that has caught up.
     Promote { node: NodeId, membership_log_id: String },
-    /// Remove a member for ever.
+    /// Remove a member permanently.
     RemoveMember { node: NodeId, membership_log_id: String },
-    /// Hand the leadership to another voter.
+    /// Transfer leadership to another voter.
     TransferLeader { from: NodeId, to: NodeId },
-    /// Delete a pod. The StatefulSet makes it again, unless it is no longer wanted.
+    /// Delete a pod. The StatefulSet recreates it unless its slot is beyond the replica count.
     DeletePod { slot: Slot, pod_uid: String, way: DeletionWay, reason: PodReason },
-    /// Delete a claim, and so the data of a node that never comes back.
+    /// Delete a PVC, and with it the data of a member that will never return.
     DeleteClaim { slot: Slot, claim_uid: String, keeps_volume: bool },
-    /// Take the finalizer from the resource.
+    /// Remove the finalizer from the resource.
     Release,
 }
 
 /// How a pod is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeletionWay {
-    /// By the eviction API, so that whoever drains a machine at the same time shares one budget with the operator.
+    /// Through the eviction API, so that the operator and a concurrent drain share one disruption budget.
     Evict,
-    /// Directly, because it is not ready and no budget counts it.
+    /// Directly, because the pod is not Ready and the budget does not count it.
     Delete,
 }
 
-/// Why a pod is deleted.
+/// The reason for deleting a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodReason {
-    /// It was made from another template.
+    /// Its template is outdated.
     Outdated,
-    /// It does not run, and a new one might.
+    /// It is unresponsive, and a restart may help.
     Stuck,
-    /// Its node was removed or lost its data, and the claim goes as well.
+    /// Its member was removed or lost its data, and its PVC is being deleted too.
     Replaced,
-    /// Its claim is gone, so it can never start.
+    /// Its PVC is gone, so it can never start.
     ClaimMissing,
 }
 
 impl PodReason {
-    /// All that there are.
+    /// All reasons.
     const ALL: [Self; 4] = [Self::Outdated, Self::Stuck, Self::Replaced, Self::ClaimMissing];
 
-    /// The word for it.
+    /// Returns the name used in `status.intent.target`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -88,20 +88,20 @@ impl PodReason {
         }
     }
 
-    /// The reason of this name.
+    /// The inverse of [`Self::name`].
     pub(super) fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| reason.name() == name)
     }
 }
 
 impl Step {
-    /// Deletes a pod in the way that it takes: a ready one may be counted by a budget.
+    /// Builds the step that deletes a pod. A Ready pod is evicted, because the disruption budget counts it.
     pub(super) fn delete_pod(slot: Slot, pod: &ObservedPod, reason: PodReason) -> Self {
         let way = if pod.is_ready { DeletionWay::Evict } else { DeletionWay::Delete };
         Self::DeletePod { slot, pod_uid: pod.uid.clone(), way, reason }
     }
 
-    /// Its name, as events and `status` have it.
+    /// Returns the name used in the status and in events.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -126,7 +126,7 @@ impl Step {
         }
     }
 
-    /// What it is about, such as `pod prod-1`, or just `prod-1` where it is the member of that name.
+    /// Returns the step's subject, such as `pod prod-1`, or just `prod-1` for the member of that name.
     #[must_use]
     pub fn about(&self, cluster: &str, observed: &Observed) -> String {
         match self {
@@ -148,7 +148,7 @@ impl Step {
         }
     }
 
-    /// What it does, for people.
+    /// Describes the step for users.
     #[must_use]
     pub fn in_words(&self, cluster: &str, observed: &Observed) -> String {
         let about = self.about(cluster, observed);
@@ -183,7 +183,7 @@ impl Step {
         }
     }
 
-    /// What is written down before the step is taken.
+    /// Returns the intent that is recorded before the step is executed.
     #[must_use]
     pub fn intent(&self, now: Timestamp, reason: &str) -> Intent {
         let mut intent = Intent {
@@ -242,13 +242,13 @@ impl Step {
                 intent.node_id = Some(from.to_string());
                 intent.target = Some(to.to_string());
             }
-            // The way follows from the pod.
+            // The way is derived from the pod when the step is resumed.
             Self::DeletePod { slot, pod_uid, way: _, reason } => {
                 intent.slot = number(slot);
                 intent.pod_uid = Some(pod_uid.clone());
                 intent.target = Some(reason.name().to_owned());
             }
-            // What becomes of the volume is for the resource to say, until it is done.
+            // The volume policy follows the current spec until the step is done.
             Self::DeleteClaim { slot, claim_uid, keeps_volume: _ } => {
                 intent.slot = number(slot);
                 intent.claim_uid = Some(claim_uid.clone());
@@ -258,12 +258,12 @@ impl Step {
     }
 }
 
-/// How a step about a node names it: people know pods, and ids only where nobody knows a name.
+/// Names a member by its pod, or by its node ID if the name is unknown.
 fn about_member(observed: &Observed, node: NodeId) -> String {
     observed.name_of(node).map_or_else(|| format!("member {node}"), str::to_owned)
 }
 
-/// How a step about a claim names it.
+/// Names the PVC of a slot.
 fn about_pvc(cluster: &str, slot: Slot) -> String {
     format!("PVC {}", names::claim(cluster, slot.0))
 }

@@ -1,20 +1,20 @@
-//! Volumes of another size. Claims grow and never shrink. Then the StatefulSet is made again, because its claim template, by
-//! which later volumes are made, cannot change.
+//! Rules for resizing volumes. PVCs are expanded and never shrunk. The StatefulSet is then recreated, because
+//! its PVC template is immutable. No pod restarts.
 //!
 //! ```text
-//!   GrowClaim  GrowClaim  …  OrphanStatefulSet  CreateStatefulSet     no pod restarts
+//!   GrowClaim ─▶ GrowClaim … ─▶ OrphanStatefulSet ─▶ CreateStatefulSet
 //! ```
 
 use crate::amount::Amount;
 use crate::cluster::observed::{ObservedPvc, VolumeState};
 use crate::cluster::plan::{Activity, ProposedAction, Situation, Step};
 
-/// Growth that is refused, as by a quota, is tried for so long …
+/// How long a rejected expansion, as by a quota, is retried in each period.
 const ATTEMPT_SECONDS: i64 = 30;
-/// … in each of these, so that all else goes on meanwhile.
+/// The period of those retries. Other steps proceed during the rest of it.
 const RETRY_PERIOD_SECONDS: i64 = 600;
 
-/// Comes early, because a full disk may be what stops the cluster.
+/// Expands a PVC. This rule comes early, because a full disk may be what stops the cluster.
 pub(super) fn grow(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.observed.can_grow_volumes == Some(true) && !is_rejected(situation) {
         expand_next_pvc(situation)
@@ -23,14 +23,14 @@ pub(super) fn grow(situation: &Situation<'_>) -> Option<ProposedAction> {
     }
 }
 
-/// Where nobody may say whether volumes can grow, trying tells. That comes last: if it is refused, nothing else waits for
-/// it.
+/// Attempts an expansion although the storage class cannot be read. This rule comes last, so that a rejection
+/// blocks nothing else.
 pub(super) fn try_to_grow(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.observed.can_grow_volumes == Some(false) { None } else { expand_next_pvc(situation) }
 }
 
-/// Volumes that are made later get the wanted size, also if that is less than it was. While the present ones cannot grow to
-/// it, neither do their successors: what is refused to one would be refused to the other.
+/// Recreates the StatefulSet so that new PVCs get the desired size, even a smaller one. It waits until the
+/// existing PVCs are expanded, because whatever rejects their size would reject new PVCs too.
 pub(super) fn update_pvc_template(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let (made, wanted) =
@@ -49,7 +49,7 @@ fn expand_next_pvc(situation: &Situation<'_>) -> Option<ProposedAction> {
     Some(ProposedAction::step(Activity::GrowingVolumes, step))
 }
 
-/// Whether a claim has been told to grow for a while, and does not. One that may takes it at once.
+/// Whether an expansion has been pending for a while. An accepted one changes the PVC's request at once.
 fn is_rejected(situation: &Situation<'_>) -> bool {
     let begun = situation.observed.status.intent.as_ref().filter(|intent| intent.step == "GrowClaim");
     begun.is_some_and(|intent| {
@@ -58,9 +58,9 @@ fn is_rejected(situation: &Situation<'_>) -> bool {
     })
 }
 
-/// Whether a claim is smaller than wanted, though it may be made larger.
+/// Whether a PVC is smaller than desired and can be expanded.
 pub(super) fn needs_expansion(situation: &Situation<'_>, pvc: &ObservedPvc) -> bool {
-    // One that waits for its volume cannot be changed.
+    // A PVC that is not bound cannot be resized.
     let is_settled = !pvc.is_deleting && pvc.volume != VolumeState::Pending;
     let size = pvc.requested.as_ref().and_then(Amount::of);
     let is_small =

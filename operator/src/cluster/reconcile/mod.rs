@@ -1,13 +1,13 @@
-//! One look at one cluster, and at most one step.
+//! Reconciles one `HoldfastCluster`. Each pass executes at most one step.
 //!
-//! ```text
-//!   read the resource ─► validate ─► observe ─► keys · marks · Services ─► plan ─► write status, with the intent of the step
-//!                                                                                        │
-//!   again at once ◄─ event ◄─ one change ◄─ invariants hold ◄─ observe again ◄─ read the resource again
-//! ```
+//! 1. Read and validate the resource, and observe the cluster.
+//! 2. Apply the keys, the pod labels and the Services.
+//! 3. Plan, and write the status with the planned step as its intent.
+//! 4. Read the resource and observe the cluster again, and check the invariants.
+//! 5. Execute the step, publish an event, and requeue at once.
 //!
-//! It may end anywhere: the process is killed, another copy does the same, the API server goes away. Whoever looks next
-//! goes on from what there is, because nothing is known but what was just read.
+//! A pass may end at any point: the process is killed, another replica interferes, or the API server fails.
+//! The next pass continues from the observed state, because no step depends on anything else.
 
 use std::time::{Duration, Instant};
 
@@ -36,45 +36,43 @@ use crate::cluster::{children, evidence, invalid, stalls};
 use crate::kubernetes::{CallError, failed, now};
 use crate::metrics::ReconcileResult;
 
-/// A resource that may not be one: one bad object holds only itself.
+/// A resource that may fail to deserialize. One invalid object must not break the watch of the others.
 pub(crate) type GuardedCluster = DeserializeGuard<HoldfastCluster>;
 
-/// After a step: its effect is there, or on its way.
+/// Requeue delay after an executed step.
 const REQUEUE_NOW: Duration = Duration::from_millis(50);
-/// After a step that takes its time, or for which something has changed.
+/// Requeue delay after a step that is stale or still in progress.
 const REQUEUE_SOON: Duration = Duration::from_secs(1);
-/// After somebody refused a step for the moment.
+/// Requeue delay after a step that was rejected for now.
 const REQUEUE_REJECTED: Duration = Duration::from_secs(3);
-/// Between two writes of a status that differ in nothing but words.
+/// Minimum interval between status writes that change only messages.
 const TEXT_WRITE_INTERVAL: Duration = Duration::from_secs(10);
-/// Between two looks at a cluster that is left alone: it is somebody else's, or its resource is not valid.
+/// Requeue delay for a cluster that is invalid or belongs to another operator.
 const REQUEUE_UNMANAGED: Duration = Duration::from_secs(300);
 /// How long the status omits the fields that an outdated CRD has pruned. With them it would always differ from
 /// the stored status, and every reconcile would write it.
 const PRUNED_RETRY: Duration = Duration::from_secs(300);
 
-/// Why a look, or its step, came to nothing.
+/// Failure of a reconcile.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReconcileError {
-    /// The API server refused, or did not answer.
+    /// A request to the API server failed.
     #[error(transparent)]
     Kubernetes(#[from] CallError),
-    /// A step was not taken.
+    /// A step failed.
     #[error("{step}: {source}")]
     Step {
-        /// Its name.
         step: &'static str,
-        /// Why.
         #[source]
         source: StepError,
     },
-    /// It took so long that somebody does not answer.
+    /// The reconcile timed out.
     #[error("reconcile timed out after {0:?} waiting for the API server")]
     Timeout(Duration),
 }
 
 impl ReconcileError {
-    /// Whether something has only changed in the meantime.
+    /// Whether the cause is only a concurrent modification.
     pub(crate) fn is_stale(&self) -> bool {
         match self {
             Self::Kubernetes(error) => error.is_stale(),
@@ -84,11 +82,10 @@ impl ReconcileError {
     }
 }
 
-/// Looks at a cluster and takes a step if there is one to take. Returns when to look again though nothing is heard;
-/// never, if it is gone.
+/// Reconciles a cluster. Returns the requeue delay, or `None` if the resource is gone.
 ///
 /// # Errors
-/// [`ReconcileError`] says what failed.
+/// [`ReconcileError`] if a request or the step fails.
 pub(crate) async fn reconcile(
     context: &ClusterContext,
     namespace: &str,
@@ -104,7 +101,7 @@ pub(crate) async fn reconcile(
     };
     let has_finalizer = cluster.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
     if cluster.metadata.deletion_timestamp.is_some() && !has_finalizer {
-        // All that is left to do is Kubernetes' own.
+        // Garbage collection does the rest.
         return Ok(None);
     }
     let remembered = || context.memories.with(&cluster.object_ref(&()), |memory| memory.last_valid.clone());
@@ -181,13 +178,14 @@ impl<'a> ClusterReconciler<'a> {
         }
     }
 
-    /// Another installation of the operator that the cluster belongs to.
+    /// Returns the operator installation that owns the cluster, if it is another one.
     fn other_owner(&self, observed: &Observed) -> Option<String> {
         let owner = observed.stateful_set.as_ref()?.operator.clone()?;
         (owner != self.context.operator).then_some(owner)
     }
 
-    /// Only an event and the metrics say so: the status is the owner's, and two that write it would never end.
+    /// Reports another owner only in an event and the metrics. Two operators that both wrote the status would
+    /// overwrite each other forever.
     async fn report_other_owner(&self, owner: &str) {
         let Identity { name, namespace, .. } = &self.desired.identity;
         let note = format!(
@@ -201,7 +199,8 @@ impl<'a> ClusterReconciler<'a> {
         self.context.warn(&self.reference, guard.name(), note).await;
     }
 
-    /// Keys, marks on pods, Services and the like. What fails is told, and holds back nothing.
+    /// Applies the pod labels, the keys and the other supporting objects. Failures are reported and block no
+    /// step.
     async fn apply_children(&mut self, observation: &mut Observation) {
         let ClusterContext { kube, capabilities, .. } = self.context;
         let identity = &self.desired.identity;
@@ -234,7 +233,7 @@ impl<'a> ClusterReconciler<'a> {
         }
     }
 
-    /// Writes what is told and what has to be remembered, the step that is about to be taken among it.
+    /// Writes the status if it has changed, with the planned step as its intent.
     async fn write_status(
         &mut self,
         observed: &Observed,
@@ -260,7 +259,7 @@ impl<'a> ClusterReconciler<'a> {
         let is_due = match status::difference(&earlier, &next) {
             StatusChange::None => false,
             StatusChange::State => true,
-            // Words may change with every look, and a write calls for another look.
+            // Messages may change in every reconcile, and each write triggers another reconcile.
             StatusChange::Text => self.context.memories.with(&self.reference, |memory| {
                 let is_due =
                     memory.text_written_at.is_none_or(|written| TEXT_WRITE_INTERVAL < written.elapsed());
@@ -298,7 +297,7 @@ impl<'a> ClusterReconciler<'a> {
         }
     }
 
-    /// The plan as it is told: a step that somebody refuses is held back by that.
+    /// Returns the plan as the status reports it: a step that was just rejected appears as blocked.
     fn with_rejection(&self, observed: &Observed, plan: &Plan) -> Plan {
         let rejected = self.context.memories.with(&self.reference, |memory| memory.rejected.clone());
         let (Decision::Step(step), Some((rejected, blocked))) = (&plan.decision, rejected) else {
@@ -311,7 +310,7 @@ impl<'a> ClusterReconciler<'a> {
         Plan { decision: Decision::Hold(Hold { next, reasons: vec![blocked] }), ..plan.clone() }
     }
 
-    /// An event for each guard that did not hold anything back before.
+    /// Publishes an event for each guard that the previous status did not have.
     async fn report_new_guards(&self, earlier: &HoldfastClusterStatus, plan: &Plan) {
         let Decision::Hold(hold) = &plan.decision else { return };
         for Blocked { guard, reason } in &hold.reasons {
@@ -325,7 +324,7 @@ impl<'a> ClusterReconciler<'a> {
         }
     }
 
-    /// Takes a step, if a fresh look still allows it.
+    /// Executes a step if a fresh observation still allows it.
     async fn execute_step(&self, step: &Step) -> Result<Duration, ReconcileError> {
         let identity = &self.desired.identity;
         let fresh = read(self.context, &identity.namespace, &identity.name).await?;
@@ -350,7 +349,7 @@ impl<'a> ClusterReconciler<'a> {
         self.record_outcome(step, &observation.observed, outcome).await
     }
 
-    /// Whether a resource is the one that the step was chosen for, with that step in its status.
+    /// Whether the resource is unchanged since the step was planned, and still has it as its intent.
     fn is_same(&self, fresh: &HoldfastCluster) -> bool {
         let intent =
             |cluster: &HoldfastCluster| cluster.status.as_ref().and_then(|status| status.intent.clone());
@@ -360,7 +359,7 @@ impl<'a> ClusterReconciler<'a> {
             && intent(fresh) == intent(&self.cluster)
     }
 
-    /// Tells how a step went that was taken after this look.
+    /// Records the outcome of a step in the metrics and events, and returns the requeue delay.
     async fn record_outcome(
         &self,
         step: &Step,
@@ -406,8 +405,8 @@ impl<'a> ClusterReconciler<'a> {
         }
     }
 
-    /// Writes an event about a step, unless this process has just done so. Whoever was killed after a step may have
-    /// told nobody, so the next one does. Returns whether there was something to tell.
+    /// Publishes an event for a step unless this process has just done so, and returns whether it did. A
+    /// restarted operator publishes it again, because its predecessor may have crashed first.
     async fn report_step(&self, step: &Step, observed: &Observed) -> bool {
         let before =
             self.context.memories.with(&self.reference, |memory| memory.last_reported.replace(step.clone()));
@@ -423,7 +422,7 @@ impl<'a> ClusterReconciler<'a> {
     }
 }
 
-/// The slot whose pod a step is about.
+/// Returns the slot that a step applies to.
 const fn slot(step: &Step) -> Option<Slot> {
     match step {
         Step::Bootstrap { slot, .. }

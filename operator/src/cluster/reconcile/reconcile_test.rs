@@ -1,4 +1,4 @@
-//! What a look changes, in which order, and when it changes nothing.
+//! Tests which writes a reconcile makes, in which order, and when it makes none.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::metrics::OperatorMetrics;
 
 const CLUSTER: &str = "holdfastclusters/prod";
 
-/// An API server with a resource that nobody has looked at yet, and keys for its nodes.
+/// An API server with a new resource and its keys Secret.
 fn server(change: impl FnOnce(&mut HoldfastClusterSpec)) -> ApiServer {
     let mut cluster = serde_json::to_value(cluster(change)).unwrap();
     cluster["metadata"]["resourceVersion"] = json!("1");
@@ -45,7 +45,7 @@ fn context(server: &ApiServer) -> ClusterContext {
     }
 }
 
-/// What was changed, but for events, Services and the record of the last valid spec.
+/// Returns the writes, except for events, Services and the record of the last valid spec.
 fn changes(server: &ApiServer) -> Vec<String> {
     let mut changes = server.changes();
     changes.retain(|change| !change.contains(" events") && !change.contains(" services"));
@@ -62,7 +62,7 @@ async fn a_step_is_recorded_before_it_is_executed() {
     }
     let expected = [
         "PUT holdfastclusters/prod/status: Grant",
-        // The grant itself, which is a part of the status.
+        // The grant itself is part of the status.
         "PUT holdfastclusters/prod/status: Grant",
         "PUT holdfastclusters/prod/status: CreateStatefulSet",
         "POST statefulsets",
@@ -115,7 +115,7 @@ async fn a_foreign_job_is_not_mistaken_for_the_restore_job() {
         "PUT holdfastclusters/prod/status: Grant",
         "PUT holdfastclusters/prod/status: Restore",
         "POST persistentvolumeclaims",
-        // Tells what is in the way.
+        // Reports the foreign Job.
         "PUT holdfastclusters/prod/status: Restore",
     ];
     assert_eq!(changes(&server), expected);
@@ -125,7 +125,7 @@ async fn a_foreign_job_is_not_mistaken_for_the_restore_job() {
 
 #[tokio::test]
 async fn a_lasting_warning_is_not_repeated_by_every_reconcile() {
-    // There are no ServiceMonitors.
+    // This server has no ServiceMonitor CRD.
     let server = server(|spec| spec.monitoring.service_monitor = true);
     let context = context(&server);
     for _ in 0..2 {

@@ -1,7 +1,7 @@
-//! The next `status` of a cluster: what is told, and what the operator has to remember.
+//! Builds the next status of a cluster.
 //!
-//! Everything that is told is made anew from one look. What is remembered is carried over: the lineage, the grant, the
-//! step that is being taken and the last ones, the image that was filled in, and since when something has been so.
+//! Reported values are derived from one observation. The operator's own state is carried over: the cluster
+//! ID, the grant, the intent, the past steps, the default image, and the times at which states began.
 
 use std::collections::BTreeSet;
 
@@ -23,15 +23,15 @@ use crate::cluster::observe::ClusterLevels;
 use crate::cluster::observed::Observed;
 use crate::cluster::plan::{Activity, Decision, Guard, IntentState, Plan, Step, intent_state, remember};
 
-/// How many slots are shown: the definition takes no more. Claims are known by their names, so there may be any number of
-/// somebody else's.
+/// The CRD's limit for `status.members`. PVCs are matched by name, so any number of foreign ones may add
+/// slots.
 const MEMBERS_MAX: usize = 16;
-/// How many removed ids are shown.
+/// The CRD's limit for `status.membership.removed`.
 const REMOVED_MAX: usize = 20;
-/// How many reasons are shown.
+/// The CRD's limit for `status.plan.blockedBy`.
 const REASONS_MAX: usize = 16;
 
-/// The next status. The intent stays as it is: [`begin`] writes another one.
+/// Builds the next status. It keeps the intent, which only [`begin`] and [`settle`] change.
 pub(crate) fn next(
     desired: &Desired,
     observed: &Observed,
@@ -44,7 +44,7 @@ pub(crate) fn next(
     let members = evidence.iter().filter_map(|member| member_status(member, observed));
     let members: Vec<MemberStatus> = members.take(MEMBERS_MAX).collect();
     let membership = leader_view.map(membership).or_else(|| earlier.membership.clone());
-    // Nobody misses the quorum of nodes that are to stop, and no alert should say so.
+    // A cluster that is meant to be stopped reports no quorum, so that no alert fires.
     let is_stopped = (desired.is_hibernating || desired.is_deleting) && leader_view.is_none();
     let voting = membership.as_ref().filter(|_| !is_stopped);
     let quorum = voting.map(|membership| quorum(membership, observed));
@@ -111,12 +111,12 @@ pub(crate) fn of_invalid(
     next
 }
 
-/// A count of things of which there are few.
+/// Converts a small count for the status.
 fn count(of: impl TryInto<i32>) -> i32 {
     of.try_into().unwrap_or(i32::MAX)
 }
 
-/// What is told of the node in a slot. A member whose place another node has taken is named by the membership alone.
+/// Builds the status of the member in a slot. A member without a slot appears only in `status.membership`.
 fn member_status(member: &MemberEvidence, observed: &Observed) -> Option<MemberStatus> {
     let slot = member.slot?;
     let pod = observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
@@ -155,7 +155,7 @@ fn membership(leader_view: &ClusterView) -> MembershipStatus {
     }
 }
 
-/// What the voters can still lose: by the leader's word, or, while nobody leads, by who answers.
+/// Computes the quorum margin from the leader's view or, without a leader, from the voters that respond.
 fn quorum(membership: &MembershipStatus, observed: &Observed) -> QuorumStatus {
     let healthy = match observed.led() {
         Some(leader_view) => {
@@ -176,7 +176,7 @@ fn quorum(membership: &MembershipStatus, observed: &Observed) -> QuorumStatus {
     QuorumStatus { voters, size, healthy_voters, margin: healthy_voters - size }
 }
 
-/// The oldest and the newest version that nodes run, as they say.
+/// Returns the oldest and newest version that the members report.
 fn versions(observed: &Observed) -> Option<VersionRange> {
     let responses = observed.slots.values().filter_map(|slot| slot.answer.as_ref());
     let mut versions: Vec<&str> =
@@ -186,14 +186,14 @@ fn versions(observed: &Observed) -> Option<VersionRange> {
     Some(VersionRange { lowest: (*lowest).to_owned(), highest: (*highest).to_owned() })
 }
 
-/// Sorts versions as people count them: 0.10 comes after 0.9, and 1.0 after 1.0-rc.1.
+/// Returns the sort key of a version: 0.10 follows 0.9, and 1.0 follows 1.0-rc.1.
 fn version_order(version: &str) -> (Vec<u64>, bool, &str) {
     let (numbers, rest) = version.split_once('-').unwrap_or((version, ""));
     let numbers = numbers.split('.').map(|number| number.parse().unwrap_or(0)).collect();
     (numbers, rest.is_empty(), rest)
 }
 
-/// All of it in one word.
+/// Summarizes the status in one word.
 fn phase(desired: &Desired, observed: &Observed, plan: &Plan) -> &'static str {
     if desired.is_deleting {
         return "Deleting";
@@ -243,7 +243,7 @@ fn plan_status(desired: &Desired, observed: &Observed, plan: &Plan, now: Timesta
     PlanStatus { next_step: hold.next.clone(), blocked_by: blocked_by.collect() }
 }
 
-/// Takes the intent out of what was read if its step has ended, one way or the other.
+/// Moves the observed intent to the history if its step is done or void.
 pub(crate) fn settle(desired: &Desired, observed: &mut Observed, now: Timestamp) {
     let Some(intent) = &observed.status.intent else { return };
     let outcome = match intent_state(intent, desired, observed) {
@@ -254,7 +254,7 @@ pub(crate) fn settle(desired: &Desired, observed: &mut Observed, now: Timestamp)
     end(&mut observed.status, &desired.identity.name, outcome, now);
 }
 
-/// Writes down that a step is being taken, unless it is the one that was begun already.
+/// Records a step as the intent, unless it is the intent already.
 pub(crate) fn begin(
     status: &mut HoldfastClusterStatus,
     step: &Step,
@@ -270,7 +270,7 @@ pub(crate) fn begin(
     if status.intent.as_ref().is_some_and(is_same) {
         return;
     }
-    // Another step is taken instead of the one that was begun.
+    // The new step supersedes the pending one.
     end(status, cluster, Outcome::Void, now);
     status.intent = Some(intent);
 }
@@ -289,18 +289,18 @@ fn end(status: &mut HoldfastClusterStatus, cluster: &str, outcome: Outcome, now:
     remember(&mut status.past_steps, PastStep { step, ended: Time(now), about, outcome, reason });
 }
 
-/// How a status differs from another.
+/// The kind of difference between two statuses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StatusChange {
-    /// Not at all.
+    /// They are equal.
     None,
-    /// Only in words for people, which may change with every look.
+    /// Only messages differ, which may change in every reconcile.
     Text,
-    /// In what is the case.
+    /// Other fields differ.
     State,
 }
 
-/// How the next status differs from the last.
+/// Compares the next status with the previous one.
 pub(crate) fn difference(earlier: &HoldfastClusterStatus, next: &HoldfastClusterStatus) -> StatusChange {
     if earlier == next {
         return StatusChange::None;

@@ -1,4 +1,4 @@
-//! What is told of a cluster, and what is remembered.
+//! Tests the reported and the carried-over fields of the status.
 
 use holdfast_api::cluster::{Health, NodeId, Phase};
 use holdfast_crds::HoldfastClusterStatus;
@@ -25,7 +25,7 @@ fn blocked(guard: Guard, activity: Activity) -> Plan {
     plan(Decision::Hold(Hold { next: "go on".to_owned(), reasons }), activity)
 }
 
-/// The status that follows from a look at a cluster that wants three voters.
+/// Builds the status for an observation of a cluster with three replicas.
 fn status(observed: &Observed, plan: &Plan, seconds: i64) -> HoldfastClusterStatus {
     let desired = desired(|_| {});
     let evidence = assess(&desired, observed, at(seconds));

@@ -1,7 +1,7 @@
-//! What is wanted, from a `HoldfastCluster`: its fields are checked, and what it leaves out of its image is filled in.
+//! Validates a `HoldfastCluster` and derives the desired state, with defaults for the omitted image fields.
 //!
-//! All that is wrong is told at once. The definition's own rules are evaluated here too, for API servers that have none, and the
-//! operator's own rules follow, which no definition can have: they compare amounts, or say more than a schema can.
+//! All errors are reported at once. The CRD's CEL rules are evaluated here too, for API servers without CEL.
+//! The operator's own checks follow, which compare quantities or need more than a schema can express.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -19,20 +19,20 @@ use crate::cluster::desired::{ClusterSize, Desired, Identity, Image, PodShape, S
 #[cfg(test)]
 mod validate_test;
 
-/// One thing that is wrong with a resource.
+/// One error in a resource.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {reason}")]
 pub struct InvalidSpec {
-    /// Where, such as `spec.replicas`.
+    /// Path of the field, such as `spec.replicas`.
     pub field: String,
-    /// What is wrong, and what would be right.
+    /// The error and its remedy.
     pub reason: String,
 }
 
-/// The least memory that a node can be limited to: its caches and a snapshot that it receives need as much.
+/// The lowest memory limit of a member. Its caches and an incoming snapshot need that much.
 const MEMORY_MIN: Amount = Amount::mebibytes(256);
 
-/// The rules of the definition.
+/// The CRD's compiled CEL rules.
 static RULES: LazyLock<CompiledSchema> = LazyLock::new(|| {
     let definition = HoldfastCluster::crd();
     let mut versions = definition.spec.versions.into_iter();
@@ -40,12 +40,13 @@ static RULES: LazyLock<CompiledSchema> = LazyLock::new(|| {
     compile_schema(&serde_json::to_value(schema).expect("a schema is plain data"))
 });
 
-/// What a resource wants. `defaults` is the operator's own image.
+/// Returns the desired state of a resource. `defaults` is the operator's own image.
 ///
-/// A resource that is being deleted is always valid: nothing is made of it any more, and nobody has to mend what should go.
+/// A resource that is being deleted is always valid: nothing is built from it, and a user should not have to
+/// fix it first.
 ///
 /// # Errors
-/// Everything that is wrong with it.
+/// All errors in the resource.
 pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desired, Vec<InvalidSpec>> {
     let HoldfastClusterSpec {
         replicas,
@@ -110,9 +111,9 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     })
 }
 
-/// What a resource gets where it leaves something out of its image: what `status.image` remembers of the time when the cluster
-/// was made, else the operator's own. `status` has to remember it before the first pod is made, or the next version of the
-/// operator restarts everybody.
+/// Returns the defaults for omitted image fields: `status.image`, recorded when the cluster was created, or
+/// else the operator's own image. The status must record them before the first pod exists, or an operator
+/// upgrade would restart every member.
 #[must_use]
 pub fn inherited_image(cluster: &HoldfastCluster, defaults: &ImageSpec) -> ImageSpec {
     let own = ImageSpec {
@@ -127,8 +128,8 @@ pub fn inherited_image(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Image
     }
 }
 
-/// One image over another: what the upper one leaves out comes from the lower one. A tag and a digest are one thing: the digest
-/// of one image would beat the tag of another.
+/// Fills the fields that `upper` omits from `lower`. The tag and the digest are taken together, because one
+/// image's digest would override the other's tag.
 fn overlay(upper: &ImageSpec, lower: &ImageSpec) -> ImageSpec {
     let version = if upper.tag.is_none() && upper.digest.is_none() { lower } else { upper };
     let secrets = if upper.pull_secrets.is_empty() { lower } else { upper };
@@ -141,7 +142,7 @@ fn overlay(upper: &ImageSpec, lower: &ImageSpec) -> ImageSpec {
     }
 }
 
-/// What was found to be wrong.
+/// The errors found so far.
 #[derive(Default)]
 struct SpecErrors(Vec<InvalidSpec>);
 
@@ -167,12 +168,12 @@ fn identity(cluster: &HoldfastCluster, faults: &mut SpecErrors) -> Identity {
     }
 }
 
-/// The rules of the definition. Those on changes are left out: they need what was there before.
+/// Evaluates the CRD's rules, except for transition rules, which need the previous object.
 fn check_rules(cluster: &HoldfastCluster, faults: &mut SpecErrors) {
     let object = json!({"metadata": {"name": cluster.metadata.name}, "spec": cluster.spec});
     let Err(broken) = validate_compiled(&RULES, &object, None) else { return };
     for error in broken {
-        // Rules on the whole resource are all about its name.
+        // All rules on the whole resource concern its name.
         let is_of_whole = error.field_path.is_empty();
         faults.add(if is_of_whole { "metadata.name".to_owned() } else { error.field_path }, error.message);
     }
@@ -197,7 +198,7 @@ fn size(replicas: i32, faults: &mut SpecErrors) -> ClusterSize {
     })
 }
 
-/// The image of the nodes: the resource's own over what it inherits.
+/// Resolves the members' image from the spec and the inherited defaults.
 fn resolve_image(own: &ImageSpec, inherited: &ImageSpec, faults: &mut SpecErrors) -> Image {
     let image = overlay(own, inherited);
     let reference = image_reference(&image).unwrap_or_else(|| {
@@ -270,7 +271,7 @@ fn check_resources(resources: &ResourcesSpec, faults: &mut SpecErrors) {
     }
 }
 
-/// Whether Kubernetes knows what this is an amount of.
+/// Whether Kubernetes accepts this resource name.
 fn is_resource(name: &str) -> bool {
     matches!(name, "cpu" | "memory" | "ephemeral-storage")
         || name.starts_with("hugepages-")
@@ -297,7 +298,7 @@ fn check_keys(field: &str, map: &BTreeMap<String, String>, faults: &mut SpecErro
     }
 }
 
-/// Whether a label may have this value.
+/// Whether this is a valid label value.
 fn is_label(text: &str) -> bool {
     let is_edge = |c: char| c.is_ascii_alphanumeric();
     let is_inner = |c: char| is_edge(c) || matches!(c, '-' | '_' | '.');
@@ -305,7 +306,7 @@ fn is_label(text: &str) -> bool {
     text.len() <= 63 && text.chars().all(is_inner) && is_framed
 }
 
-/// Whether a label or an annotation may have this name.
+/// Whether this is a valid label or annotation key.
 fn is_key(text: &str) -> bool {
     let is_name = |name: &str| !name.is_empty() && is_label(name);
     let is_of_domain =

@@ -1,4 +1,4 @@
-//! What is refused, with its reason, and what becomes of an image that is given in parts.
+//! Tests validation errors and the defaults of the image.
 
 use holdfast_crds::cluster::{ImageSpec, PullPolicy, PullSecret};
 use holdfast_crds::{HoldfastCluster, HoldfastClusterStatus};
@@ -14,7 +14,7 @@ fn cluster(spec: &Value) -> HoldfastCluster {
     serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("it is a cluster")
 }
 
-/// The image of an operator of some version.
+/// The image of an operator with this tag.
 fn operator(tag: &str) -> ImageSpec {
     ImageSpec {
         repository: Some("example/holdfast".to_owned()),
@@ -84,7 +84,7 @@ fn each_error_names_its_field_and_remedy() {
             "spec.scheduling.nodeSelector: \"a/b/c\" is not a valid key; use a name such as `team` or \
              `example.com/team`",
         ),
-        // The rest are rules of the definition, which have tests of their own.
+        // The other checks are CEL rules, which the CRD crate tests.
         (json!({"storage": {"size": "1Mi"}}), "spec.storage.size: must be a quantity of at least 1Gi"),
     ] {
         assert_eq!(faults(&spec), [told], "{spec}");
@@ -148,7 +148,7 @@ fn omitted_image_fields_default_to_the_operators_image() {
     for (own, defaults, reference) in [
         (json!({}), &by_digest, format!("example/holdfast@{DIGEST}")),
         (json!({"repository": "mirror/holdfast"}), &by_digest, format!("mirror/holdfast@{DIGEST}")),
-        // The operator's digest is not that of another tag.
+        // The operator's digest does not apply to another tag.
         (json!({"tag": "1.1"}), &by_digest, "example/holdfast:1.1".to_owned()),
         (json!({"tag": "1.1", "digest": DIGEST}), &operator("1.0"), format!("example/holdfast@{DIGEST}")),
     ] {

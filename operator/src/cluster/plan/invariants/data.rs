@@ -1,4 +1,4 @@
-//! What the deletion of data, and the beginning of a cluster, may not break.
+//! Invariants for deleting data and for bootstrapping.
 
 use holdfast_crds::cluster::{MemberState, RepairMode};
 use holdfast_crds::names;
@@ -8,8 +8,9 @@ use crate::cluster::observed::Slot;
 use crate::cluster::plan::invariants::InvariantViolation;
 use crate::cluster::plan::{Situation, Step, history};
 
-/// Rule 10: What a member has is deleted when all who could know agree that it is lost, for long enough. What nobody has a use
-/// for may go: the data of a node that was removed, or of a slot that is not wanted.
+/// Invariant 10. A member's data is deleted only after all sources have agreed on its loss for the grace
+/// period. Unused data may be deleted at once: that of a removed member, or of a slot beyond the replica
+/// count.
 pub(super) fn only_lost_data_is_deleted(
     step: &Step,
     situation: &Situation<'_>,
@@ -54,8 +55,8 @@ pub(super) fn only_lost_data_is_deleted(
     }
 }
 
-/// Rule 11: A claim that cannot go keeps Kubernetes from making pods in other slots. What destroys data is rare, or else
-/// something is wrong that more of it would not mend.
+/// Invariant 11. A PVC that is stuck terminating keeps the StatefulSet from creating pods in other slots.
+/// Frequent replacements indicate a fault that more replacements would not fix.
 pub(super) fn replacement_is_permitted(
     step: &Step,
     situation: &Situation<'_>,
@@ -73,7 +74,7 @@ pub(super) fn replacement_is_permitted(
     if let Some(other) = (0..situation.replicas()).map(Slot).find(|other| other != slot && !has_pod(other)) {
         return Err(InvariantViolation::SlotWithoutPod(names::pod(situation.cluster(), other.0)));
     }
-    // What the cluster itself removed is no loss.
+    // The data of a removed member is no loss, so the repair policy does not apply.
     if situation.is_removed(*slot) {
         return Ok(());
     }
@@ -86,7 +87,8 @@ pub(super) fn replacement_is_permitted(
     if is_spent { Err(InvariantViolation::TooMany { count }) } else { Ok(()) }
 }
 
-/// Rule 15: A slot is filled anew only when the last one's data is gone. The pods of members come back to their claims.
+/// Invariant 15. A new member gets a slot only after its predecessor's PVC is gone. Existing members return
+/// to their PVCs.
 pub(super) fn no_pod_reuses_a_leftover_pvc(
     step: &Step,
     situation: &Situation<'_>,
@@ -102,7 +104,7 @@ pub(super) fn no_pod_reuses_a_leftover_pvc(
     }
 }
 
-/// Rule 16: Nothing tells a cluster that was forgotten from one that never was, but its data.
+/// Invariant 16. If the status is lost, only the data distinguishes an existing cluster from a new one.
 pub(super) fn a_cluster_is_bootstrapped_once(
     step: &Step,
     situation: &Situation<'_>,

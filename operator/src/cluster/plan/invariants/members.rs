@@ -1,4 +1,4 @@
-//! What a change of the membership may not break.
+//! Invariants for membership changes and for disrupting voters.
 
 use holdfast_api::cluster::{MemberRole, NodeId};
 use holdfast_crds::cluster::MemberState;
@@ -8,7 +8,7 @@ use crate::cluster::evidence::{MemberEvidence, RaftEvidence};
 use crate::cluster::plan::invariants::InvariantViolation;
 use crate::cluster::plan::{Situation, Step};
 
-/// The voter that does its work and would stop doing it.
+/// Returns the live voter that a step would stop, remove or take the leadership from.
 fn disrupted_voter<'s>(step: &Step, situation: &'s Situation<'_>) -> Option<&'s MemberEvidence> {
     let member = match step {
         Step::DeletePod { slot, .. } => situation.in_slot(*slot),
@@ -32,7 +32,7 @@ fn disrupted_voter<'s>(step: &Step, situation: &'s Situation<'_>) -> Option<&'s 
     member.filter(|member| member.role == Some(MemberRole::Voter) && member.state == MemberState::Alive)
 }
 
-/// Rule 3: Two changes that overlap could each have a majority of their own.
+/// Invariant 3. Two overlapping changes could each have a quorum of their own.
 pub(super) fn one_change_at_a_time(step: &Step, situation: &Situation<'_>) -> Result<(), InvariantViolation> {
     let changes_members = matches!(
         step,
@@ -51,7 +51,7 @@ pub(super) fn one_change_at_a_time(step: &Step, situation: &Situation<'_>) -> Re
     }
 }
 
-/// Rule 4: A change needs a majority of those who vote before it, and of those who do afterwards.
+/// Invariant 4. A change needs a quorum of both the old and the new voters.
 pub(super) fn keeps_the_quorum(step: &Step, situation: &Situation<'_>) -> Result<(), InvariantViolation> {
     let before: Vec<&MemberEvidence> = situation.voters().collect();
     let after: Vec<&MemberEvidence> = if let Step::Promote { node, .. } = step {
@@ -64,7 +64,8 @@ pub(super) fn keeps_the_quorum(step: &Step, situation: &Situation<'_>) -> Result
     if after.is_empty() {
         return Err(InvariantViolation::LastVoter);
     }
-    // Nobody who may come back is given up for a voter that loses its data with its next restart.
+    // When a voter that may recover is removed, voters that lose their data at their next restart do not
+    // count.
     let may_return = |node: NodeId| {
         let voter = situation.voters().find(|voter| voter.node == Some(node));
         voter.is_some_and(|voter| !situation.is_gone(voter) && !situation.is_losing_pvc(voter))
@@ -83,7 +84,7 @@ pub(super) fn keeps_the_quorum(step: &Step, situation: &Situation<'_>) -> Result
     Ok(())
 }
 
-/// Rule 5: In Raft, in gossip and for the kubelet. A cluster grows only while it is well, too.
+/// Invariant 5. Healthy means in Raft, in gossip and for the kubelet. Scaling out also needs healthy voters.
 pub(super) fn other_voters_are_healthy(
     step: &Step,
     situation: &Situation<'_>,
@@ -103,7 +104,7 @@ pub(super) fn other_voters_are_healthy(
     if !problems.is_empty() {
         return Err(InvariantViolation::NotWell(problems.join("; ")));
     }
-    // One of two is no majority. The only one stops when it must.
+    // One of two voters is no quorum. A single voter may be restarted, because there is no alternative.
     let (live, voters) = (others.len(), others.len() + 1);
     let needed = voters / 2 + 1;
     if matches!(step, Step::DeletePod { .. }) && 0 < live && live < needed {
@@ -112,8 +113,8 @@ pub(super) fn other_voters_are_healthy(
     Ok(())
 }
 
-/// Rule 6: A voter that may come back is waited for. One that runs leaves only if nobody wants its place, or if its data goes
-/// anyway.
+/// Invariant 6. The operator waits for a voter that may recover. A running one is removed only if it is
+/// surplus or its PVC is terminating.
 pub(super) fn only_surplus_or_lost_members_are_removed(
     step: &Step,
     situation: &Situation<'_>,
@@ -127,7 +128,7 @@ pub(super) fn only_surplus_or_lost_members_are_removed(
     if may_leave { Ok(()) } else { Err(InvariantViolation::StillNeeded(member.name.clone())) }
 }
 
-/// Rule 7: Else nobody could write until the others have noticed.
+/// Invariant 7. Otherwise writes would pause until the followers notice that the leader is gone.
 pub(super) fn the_leader_transfers_leadership_first(
     step: &Step,
     situation: &Situation<'_>,
@@ -141,7 +142,7 @@ pub(super) fn the_leader_transfers_leadership_first(
     }
 }
 
-/// Rule 8: Writes would wait for whoever lacks a part of it.
+/// Invariant 8. Writes would wait for a voter or leader that lacks part of the log.
 pub(super) fn only_caught_up_members_vote_or_lead(
     step: &Step,
     situation: &Situation<'_>,
@@ -165,7 +166,7 @@ pub(super) fn only_caught_up_members_vote_or_lead(
     if ready < situation.joining_max() { Err(InvariantViolation::OneOfTwo) } else { Ok(()) }
 }
 
-/// Rule 9: An id that was removed is refused for ever, and two members of one name would be two lives of one slot.
+/// Invariant 9. A removed node ID is rejected permanently, and two members must not share a slot's name.
 pub(super) fn only_eligible_members_are_added(
     step: &Step,
     situation: &Situation<'_>,

@@ -1,18 +1,26 @@
-//! What no step may break. `plan` holds a step back that breaks one, and says which; before a step is taken the same rules
-//! are asked again on a fresh look, so a step that was chosen for another world changes nothing.
+//! The invariants that every step must keep.
 //!
-//! ```text
-//!    1  a step names what it changes, and that is still there      9  only a waiting node is added, in a wanted slot, once
-//!    2  nothing changes while the resource is paused              10  data is deleted only when it is lost, or nobody's
-//!    3  one membership change at a time, under a leader           11  ... with room for it: others have pods, few an hour
-//!    4  a majority answers before and after each change           12  no pod is deleted whose machine does not answer
-//!    5  a well voter stops only when all others are well          13  a pod is deleted for a reason that is so
-//!    6  only those leave that are surplus or have lost all        14  a member keeps its pod
-//!    7  a leader hands over first                                 15  no pod is made on a claim that somebody left behind
-//!    8  only those vote or lead that have the log                 16  a cluster begins once
-//! ```
+//! The plan blocks a step that violates one, and names it. They are checked again on a fresh observation just
+//! before the step is executed, so a step that was planned for an outdated state changes nothing.
 //!
-//! While the resource is being deleted only the first one holds: nobody needs the cluster any more.
+//! 1. The objects that the step names still exist.
+//! 2. Nothing changes while the resource is paused.
+//! 3. The membership changes one step at a time, and only under a leader.
+//! 4. A quorum responds before and after each membership change.
+//! 5. A healthy voter is disrupted only while all others are healthy.
+//! 6. Only surplus members and those that lose their data are removed.
+//! 7. The leader transfers leadership before it is disrupted.
+//! 8. Only members that have caught up vote or lead.
+//! 9. Only a waiting member in a desired slot is added, and only once.
+//! 10. Data is deleted only if it is lost or unused.
+//! 11. A replacement needs pods in all other slots, and respects the repair policy.
+//! 12. No pod on an unreachable Kubernetes node is deleted.
+//! 13. The reason for deleting a pod still holds.
+//! 14. Every member keeps its pod.
+//! 15. No new member starts on a leftover PVC.
+//! 16. A cluster is bootstrapped only once.
+//!
+//! While the resource is being deleted, only the first applies.
 
 mod data;
 mod members;
@@ -23,7 +31,7 @@ use crate::cluster::observed::Observed;
 use crate::cluster::plan::{Guard, Situation, Step, kube_node_remedy};
 use jiff::Timestamp;
 
-/// An invariant: whether a step keeps it.
+/// Checks one invariant for a step.
 type StepInvariant = fn(&Step, &Situation<'_>) -> Result<(), InvariantViolation>;
 
 const ALL: [StepInvariant; 16] = [
@@ -45,103 +53,103 @@ const ALL: [StepInvariant; 16] = [
     data::a_cluster_is_bootstrapped_once,
 ];
 
-/// What a step would break.
+/// An invariant that a step would violate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvariantViolation {
-    /// What the step is about is not there, or another one is.
+    /// The step's object no longer exists, or was replaced.
     #[error("the step's target has changed since the step was planned")]
     Stale,
     /// The resource is paused.
     #[error("spec.paused is set; unset it to resume")]
     Paused,
-    /// Nobody leads.
+    /// There is no leader.
     #[error("the cluster has no leader, so the operator cannot verify that the step is safe")]
     NoLeader,
-    /// A change is half done.
+    /// A membership change is in progress.
     #[error("a membership change is in progress (joint consensus); the members complete it automatically")]
     ChangeInFlight,
-    /// Too few voters would answer.
+    /// Too few voters would be available.
     #[error("only {live} of {voters} voters would be available; quorum is {needed}")]
     QuorumAtRisk {
-        /// Voters that answer.
+        /// Number of available voters.
         live: usize,
-        /// Voters.
+        /// Number of voters.
         voters: usize,
-        /// A majority of them.
+        /// Quorum size.
         needed: usize,
     },
-    /// Nobody would vote.
+    /// No voter would remain.
     #[error("the last voter cannot be removed")]
     LastVoter,
-    /// Another voter could not take over the work.
+    /// Another voter is unhealthy.
     #[error("all other voters must be healthy first; {0}")]
     NotWell(String),
-    /// The member is wanted, and its data may be whole.
+    /// The member is desired, and its data may be intact.
     #[error("{0} is still needed and its data may be intact")]
     StillNeeded(String),
-    /// The leader has to hand over first.
+    /// The member must transfer leadership first.
     #[error("{0} is the leader and must transfer leadership first")]
     Leads(String),
-    /// The node lacks too much of the log, or does not answer.
+    /// The member lags too far behind, or does not respond.
     #[error("{0} has not caught up")]
     NotCaughtUp(String),
-    /// Two learners have to be ready before a second node votes.
+    /// Two learners must catch up before a second voter is promoted.
     #[error(
         "two learners must catch up before either is promoted: a cluster of two voters tolerates no failure"
     )]
     OneOfTwo,
-    /// The node may not join.
+    /// The member may not join.
     #[error(
         "{0} cannot join yet: a member of that name still exists, its node id was removed, or its ordinal \
          is beyond spec.replicas"
     )]
     NotWelcome(String),
-    /// Not all witnesses agree, or not for long enough.
+    /// The evidence of data loss is incomplete, or the grace period has not elapsed.
     #[error("{member} may still recover with its data: {reason}")]
     NotLost {
-        /// The member.
+        /// Name of the member.
         member: String,
-        /// What speaks for it.
+        /// The evidence against its loss.
         reason: String,
     },
-    /// Lost members are not replaced without being told to.
+    /// The repair mode is `Manual`.
     #[error("spec.repair.mode is Manual; delete PVC {claim} and its pod manually, or set the mode to Auto")]
     Manual {
-        /// The claim.
+        /// Name of the PVC.
         claim: String,
     },
-    /// Too many claims were deleted lately.
+    /// The hourly limit of replacements is reached.
     #[error(
         "replacement limit reached ({count} in the last hour); find out why members are being lost before \
          you raise spec.repair.replacementsPerHourMax"
     )]
     TooMany {
-        /// How many.
+        /// Number of replacements in the last hour.
         count: usize,
     },
-    /// While a claim is being deleted, Kubernetes makes no pod in other slots.
+    /// Another slot has no pod, and the StatefulSet creates none while a PVC is terminating.
     #[error(
         "pod {0} is missing or terminating, and Kubernetes would not recreate it while a PVC is being \
          deleted"
     )]
     SlotWithoutPod(String),
-    /// Somebody else has a say in a claim's deletion.
+    /// A foreign finalizer would block the PVC's deletion.
     #[error("PVC {claim} has the finalizer {finalizer}; its owner must remove it first")]
     Finalizer {
-        /// The claim.
+        /// Name of the PVC.
         claim: String,
-        /// The finalizer.
+        /// Name of the finalizer.
         finalizer: String,
     },
-    /// The machine of the pod does not answer.
+    /// The pod's Kubernetes node is unreachable.
     #[error("the Kubernetes node of {pod} is unreachable; {}", kube_node_remedy(.machine))]
     MachineUnreachable {
-        /// The pod.
+        /// Name of the pod.
         pod: String,
-        /// Its machine.
+        /// Name of the Kubernetes node.
         machine: String,
     },
-    /// The pod's claim is being deleted: a restart would lose the data.
+    /// The pod's PVC is terminating, so a restart would lose its data.
     #[error(
         "the PVC of {0} is being deleted, so its data is lost when the pod stops; take a backup, or scale \
          to three voters so that the member can be replaced"
@@ -150,25 +158,25 @@ pub enum InvariantViolation {
     /// A member would have no pod.
     #[error("the replica count must be at least {held} so that every member has a pod")]
     MemberWithoutPod {
-        /// So many.
+        /// The minimum replica count.
         held: u32,
     },
-    /// The claim of a slot that is to be filled is there already.
+    /// The slot of a new member has a leftover PVC.
     #[error(
         "PVC {0} is left over from an earlier member and must be deleted before a new member can use its \
          ordinal; delete it if its data is not needed"
     )]
     ClaimInTheWay(String),
-    /// Another resource made the claim.
+    /// Another resource created the PVC.
     #[error("PVC {0} was not created by this HoldfastCluster; delete it manually if its data is not needed")]
     NotOurs(String),
-    /// There is data, or another node was told to begin.
+    /// Cluster data exists, or another member was authorized to bootstrap.
     #[error("bootstrap is allowed only if no cluster data exists, and only as authorized in status.grant")]
     NotGranted,
 }
 
 impl InvariantViolation {
-    /// The guard that says no.
+    /// Returns the guard under which the violation is reported.
     #[must_use]
     pub const fn guard(&self) -> Guard {
         match self {
@@ -189,9 +197,10 @@ impl InvariantViolation {
     }
 }
 
-/// Whether a step may be taken on what was just observed.
+/// Checks a step against a fresh observation.
 ///
-/// The first invariant that it would break.
+/// # Errors
+/// The first invariant that the step would violate.
 pub fn check(
     step: &Step,
     desired: &Desired,
@@ -201,13 +210,13 @@ pub fn check(
     violations(step, &Situation::new(desired, observed, now)).into_iter().next().map_or(Ok(()), Err)
 }
 
-/// Everything that a step would break.
+/// Returns all invariants that a step would violate.
 pub(crate) fn violations(step: &Step, situation: &Situation<'_>) -> Vec<InvariantViolation> {
     let invariants = if situation.desired.is_deleting { &ALL[..1] } else { &ALL[..] };
     invariants.iter().filter_map(|keeps| keeps(step, situation).err()).collect()
 }
 
-/// Rule 2: Whoever pauses it wants to do something by hand.
+/// Invariant 2. A user pauses the operator to make changes by hand.
 fn is_not_paused(_: &Step, situation: &Situation<'_>) -> Result<(), InvariantViolation> {
     if situation.desired.is_paused { Err(InvariantViolation::Paused) } else { Ok(()) }
 }

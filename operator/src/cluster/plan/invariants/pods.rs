@@ -1,4 +1,4 @@
-//! What the deletion of a pod, or another number of pods, may not break.
+//! Invariants for stale steps, pod deletions and the replica count.
 
 use holdfast_api::cluster::NodeId;
 use holdfast_crds::cluster::MemberState;
@@ -9,7 +9,8 @@ use crate::cluster::observed::Slot;
 use crate::cluster::plan::invariants::InvariantViolation;
 use crate::cluster::plan::{PodReason, Situation, Step};
 
-/// Rule 1: The API server and the cluster are told the same uids and ids, and refuse as well.
+/// Invariant 1. The requests carry the same UIDs and IDs as preconditions, so the API server and the leader
+/// check it too.
 pub(super) fn is_current(step: &Step, situation: &Situation<'_>) -> Result<(), InvariantViolation> {
     let observed = situation.observed;
     let set = observed.stateful_set.as_ref().filter(|set| !set.is_deleting);
@@ -56,7 +57,7 @@ pub(super) fn is_current(step: &Step, situation: &Situation<'_>) -> Result<(), I
     if is_current { Ok(()) } else { Err(InvariantViolation::Stale) }
 }
 
-/// Rule 12: Nobody would confirm that it ended, so its place would stay taken.
+/// Invariant 12. No kubelet would confirm the termination, so the pod would keep its slot.
 pub(super) fn the_kube_node_is_reachable(
     step: &Step,
     situation: &Situation<'_>,
@@ -71,7 +72,7 @@ pub(super) fn the_kube_node_is_reachable(
     }
 }
 
-/// Rule 13: A pod whose claim is being deleted is the last thing that keeps the data.
+/// Invariant 13. Once a PVC is terminating, only its pod keeps the data from being deleted.
 pub(super) fn the_deletion_reason_holds(
     step: &Step,
     situation: &Situation<'_>,
@@ -104,7 +105,7 @@ pub(super) fn the_deletion_reason_holds(
     }
 }
 
-/// Rule 14: Unless all are to stop, and enough of them come back with their data.
+/// Invariant 14. Hibernation is exempt, provided that a quorum would return with its data.
 pub(super) fn a_member_keeps_its_pod(
     step: &Step,
     situation: &Situation<'_>,

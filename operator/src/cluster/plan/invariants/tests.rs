@@ -1,4 +1,4 @@
-//! Steps that nobody should take, each with the invariant that it breaks.
+//! Tests unsafe steps, each against the invariant that it violates.
 
 use holdfast_api::cluster::NodeId;
 

@@ -1,5 +1,5 @@
-//! The parts of Kubernetes that can hurt: pods take time to start and to end, a claim stays while a pod uses it, and one
-//! that is being deleted keeps the StatefulSet from making any pod.
+//! The model of Kubernetes, limited to its hazards: pods take time to start and to terminate, a PVC stays
+//! while a pod uses it, and a terminating PVC keeps the StatefulSet from creating any pod.
 
 use holdfast_api::cluster::NodeId;
 use jiff::SignedDuration;
@@ -8,7 +8,7 @@ use super::{BROKEN, ClusterModel, ModelDisk, ModelPod, ModelPvc, TICK_SECONDS, T
 use crate::cluster::observed::JobState;
 
 impl ClusterModel {
-    /// Lets some time pass. Each thing gets one stage further.
+    /// Advances the time by one tick, and every object by one stage.
     pub(crate) fn tick(&mut self) {
         self.now += SignedDuration::from_secs(TICK_SECONDS);
         self.start_pods();
@@ -26,7 +26,7 @@ impl ClusterModel {
         kube_node.is_none_or(|kube_node| self.kube_nodes[kube_node].is_none())
     }
 
-    /// Starts those that can start.
+    /// Starts every pod that can start.
     pub(crate) fn start_pods(&mut self) {
         let slots: Vec<u32> = self.pods.keys().copied().collect();
         for slot in slots {
@@ -51,7 +51,7 @@ impl ClusterModel {
             if pod.kube_node.is_some() || pod.is_deleting || pvc.is_deleting {
                 continue;
             }
-            // A volume stays on the machine where it was made.
+            // A volume stays on the Kubernetes node where it was provisioned.
             let own = usize::try_from(*slot).unwrap() % self.kube_nodes.len();
             let kube_node = pvc.kube_node.unwrap_or(own);
             if self.kube_nodes[kube_node].is_none() {

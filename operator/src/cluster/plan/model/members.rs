@@ -1,5 +1,5 @@
-//! Nodes with a log. All that run hear each other, so the longest log wins each election, as it would with votes over a
-//! network; an entry is acknowledged when a majority of the voters has it on disk.
+//! The model of Raft. All running members are connected, so the longest log wins each election. An entry is
+//! acknowledged once a quorum has it on disk.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use holdfast_api::cluster::NodeId;
 use super::{ClusterModel, ModelDisk, ModelMembership, ModelPod};
 
 impl ClusterModel {
-    /// Whether the node in a slot runs.
+    /// Whether the member in a slot runs.
     pub(crate) fn runs(&self, slot: u32) -> bool {
         let has_disk = self.pvcs.get(&slot).is_some_and(|pvc| !pvc.disk.is_damaged);
         let runs = |pod: &ModelPod| pod.is_started && !pod.is_deleting && self.is_up(pod.kube_node);
@@ -21,7 +21,7 @@ impl ClusterModel {
         pvcs.map(|(slot, pvc)| (*slot, &pvc.disk))
     }
 
-    /// The membership in force, be there anybody who knows it or not.
+    /// Returns the membership in the longest log, whether or not its member runs.
     pub(crate) fn membership(&self) -> Option<&ModelMembership> {
         let newest = self.pvcs.values().map(|pvc| &pvc.disk).filter(|disk| disk.membership.is_some());
         newest.max_by_key(|disk| disk.log.len())?.membership.as_ref()
@@ -31,7 +31,7 @@ impl ClusterModel {
         self.running().filter(|(_, disk)| disk.node.is_some_and(|node| voters.contains(&node))).count()
     }
 
-    /// Whether a majority of the voters runs.
+    /// Whether a quorum of the voters runs.
     pub(crate) fn has_quorum(&self) -> bool {
         self.membership().is_some_and(|now| now.voters.len() < 2 * self.live(&now.voters))
     }
@@ -41,7 +41,7 @@ impl ClusterModel {
         self.running().find(|(_, disk)| leads(disk)).map(|(slot, _)| slot)
     }
 
-    /// Whether a majority of those that this node holds for voters would vote for it.
+    /// Whether a quorum of the voters in this member's membership would vote for it.
     fn can_lead(&self, disk: &ModelDisk) -> bool {
         let Some(membership) = &disk.membership else { return false };
         let is_voter = |node: Option<NodeId>| node.is_some_and(|node| membership.voters.contains(&node));
@@ -65,7 +65,7 @@ impl ClusterModel {
         }
     }
 
-    /// The leader writes an entry, and whoever runs gets its log.
+    /// Appends an entry on the leader, and replicates its log to all running members.
     pub(super) fn write(&mut self) {
         let Some(slot) = self.leader_slot() else { return };
         let entry = self.number();
@@ -91,7 +91,8 @@ impl ClusterModel {
         }
     }
 
-    /// Changes the membership if it is the one that the caller saw, and if those who vote afterwards can carry it.
+    /// Changes the membership if its log ID is the expected one, and both the old and the new voters have a
+    /// quorum.
     pub(super) fn change_members(&mut self, expected: &str, change: impl FnOnce(&mut ModelMembership)) {
         let Some(slot) = self.leader_slot() else { return };
         let mut next = self.pvcs[&slot].disk.membership.clone().unwrap();
@@ -116,7 +117,7 @@ impl ClusterModel {
         }
     }
 
-    /// Begins a cluster on a disk.
+    /// Bootstraps a cluster on the disk in a slot.
     pub(crate) fn bootstrap_cluster(&mut self, slot: u32, cluster_id: &str) {
         let name = holdfast_crds::names::pod(&self.desired.identity.name, slot);
         let entry = self.number();

@@ -1,13 +1,12 @@
-//! A whole world in memory, as simple as it can be and still go wrong: a Kubernetes that makes pods and keeps claims,
-//! machines that stop, disks that are lost, nodes with a log, and operators that die between writing a step down and taking
-//! it.
+//! An in-memory model of a cluster, for tests of the plan. It has a minimal Kubernetes, Kubernetes nodes that
+//! fail, disks that are lost, members with a log, and operators that crash between recording a step and
+//! executing it.
 //!
-//! ```text
-//!   look (an operator observes, plans, acts) ─▶ tick (5 s pass: pods start or end, nodes elect and write) ─▶ look …
-//! ```
+//! Tests alternate a reconcile with a tick of 5 s, in which pods start or terminate and the members elect a
+//! leader and write.
 //!
-//! The world itself notices when something is lost that was promised, by its own knowledge and not by the operator's rules:
-//! see [`ClusterModel::violations`].
+//! The model detects broken guarantees from its own state, independently of the operator's invariants: see
+//! [`ClusterModel::violations`].
 
 mod kubernetes;
 mod members;
@@ -28,16 +27,16 @@ use crate::fixtures;
 
 pub(crate) use operator::ReconcileEnd;
 
-/// What passes between two looks.
+/// Duration of a tick.
 const TICK_SECONDS: i64 = 5;
-/// The machines. Each pod finds one of its own.
+/// Number of Kubernetes nodes, enough for one per pod.
 const KUBE_NODES: usize = 7;
 /// The template whose image does not exist.
 pub(crate) const BROKEN: &str = "broken";
 /// The template whose image is too old for the cluster's data.
 pub(crate) const TOO_OLD: &str = "too-old";
 
-/// Everything there is.
+/// The whole state of the model.
 #[derive(Clone)]
 pub(crate) struct ClusterModel {
     pub(crate) now: Timestamp,
@@ -47,21 +46,21 @@ pub(crate) struct ClusterModel {
     pub(crate) pods: BTreeMap<u32, ModelPod>,
     pub(crate) pvcs: BTreeMap<u32, ModelPvc>,
     pub(crate) restore: Option<ObservedJob>,
-    /// Since when each machine does not answer, if it does not.
+    /// For each Kubernetes node, the time since which it is unreachable.
     pub(crate) kube_nodes: [Option<Timestamp>; KUBE_NODES],
     pub(crate) can_grow_volumes: bool,
-    /// What was promised and not kept.
+    /// The guarantees that were broken.
     pub(crate) violations: Vec<String>,
-    /// The steps that were taken, as `name about`.
+    /// The executed steps, each with its name and subject.
     pub(crate) steps: Vec<String>,
-    /// Whether the resource's finalizer was taken off.
+    /// Whether the resource's finalizer was removed.
     pub(crate) is_released: bool,
-    /// Numbers that are used once: uids, ids and entries of logs.
+    /// The source of unique UIDs, node IDs and log entries.
     last_number: u64,
     leader: Option<NodeId>,
-    /// Entries that clients were told to be safe.
+    /// The log entries that were acknowledged to clients.
     acknowledged: Vec<u64>,
-    /// Clusters that were begun.
+    /// The IDs of all clusters that were ever bootstrapped.
     cluster_ids: BTreeSet<String>,
 }
 
@@ -87,7 +86,7 @@ pub(crate) struct ModelPod {
     pub(crate) created: Timestamp,
 }
 
-/// A claim, with the disk behind it.
+/// A PVC and its disk.
 #[derive(Clone)]
 pub(crate) struct ModelPvc {
     pub(crate) uid: String,
@@ -98,7 +97,7 @@ pub(crate) struct ModelPvc {
     pub(crate) disk: ModelDisk,
 }
 
-/// What a node has on its disk.
+/// The contents of a member's disk.
 #[derive(Clone, Default)]
 pub(crate) struct ModelDisk {
     pub(crate) node: Option<NodeId>,
@@ -108,7 +107,7 @@ pub(crate) struct ModelDisk {
     pub(crate) is_damaged: bool,
 }
 
-/// A membership, as the last entry about it in a log says.
+/// The latest membership in a log.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ModelMembership {
     pub(crate) log_id: String,
@@ -119,7 +118,7 @@ pub(crate) struct ModelMembership {
 }
 
 impl ClusterModel {
-    /// Nothing but a resource that wants so many voters.
+    /// Creates a model that has only a resource with this many replicas.
     pub(crate) fn new(voters: i32) -> Self {
         Self {
             now: Timestamp::UNIX_EPOCH,
@@ -141,7 +140,7 @@ impl ClusterModel {
         }
     }
 
-    /// A cluster of so many voters that has come to rest.
+    /// Creates a model with a settled cluster of this many voters.
     pub(crate) fn bootstrapped(voters: i32) -> Self {
         let mut model = Self::new(voters);
         model.settle();
@@ -157,7 +156,7 @@ impl ClusterModel {
         self.desired.spec_hash = SpecHash(spec_hash.to_owned());
     }
 
-    /// The disk in a slot loses everything, and its node starts anew.
+    /// Wipes the disk in a slot. Its pod restarts with a new node ID.
     pub(crate) fn empty_disk(&mut self, slot: u32) {
         if let (Some(pvc), Some(pod)) = (self.pvcs.get_mut(&slot), self.pods.get_mut(&slot)) {
             pvc.disk = ModelDisk::default();
@@ -165,7 +164,7 @@ impl ClusterModel {
         }
     }
 
-    /// The disk in a slot returns what was never written to it.
+    /// Corrupts the disk in a slot, so that its member cannot start.
     pub(crate) fn damage_disk(&mut self, slot: u32) {
         if let (Some(pvc), Some(pod)) = (self.pvcs.get_mut(&slot), self.pods.get_mut(&slot)) {
             pvc.disk.is_damaged = true;
@@ -182,7 +181,7 @@ impl ClusterModel {
         format!("{kind}-{}", self.number())
     }
 
-    /// For messages of failed tests.
+    /// Describes the violations and the latest steps, for a failed test.
     pub(crate) fn summary(&self) -> String {
         let newest = self.steps.iter().rev().take(30).rev();
         format!("{:?}\nthe last steps: {:#?}", self.violations, newest.collect::<Vec<_>>())

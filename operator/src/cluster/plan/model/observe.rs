@@ -1,4 +1,4 @@
-//! What an operator sees of the world: the same types that it gets of a real one.
+//! Converts the model into the observation that the operator would make of a real cluster.
 
 use std::collections::BTreeSet;
 
@@ -171,7 +171,7 @@ impl ClusterModel {
         now.names.iter().map(view).collect()
     }
 
-    /// Everybody hears those who run, and remembers the other members of its cluster.
+    /// Builds a member's gossip view: running members are alive, and the rest of its membership is dead.
     fn gossip(&self, own: &ModelDisk) -> GossipView {
         let running: BTreeSet<NodeId> = self.running().filter_map(|(_, disk)| disk.node).collect();
         let known = own.membership.iter().flat_map(|now| now.names.keys().copied());

@@ -1,5 +1,5 @@
-//! Operators: one look after the other, as the real one does them, and steps that are taken as the API server and the nodes
-//! take them.
+//! The model of the operator: reconciles as the real one runs them, and steps as the API server and the
+//! members apply them.
 
 use holdfast_api::cluster::NodeId;
 use holdfast_crds::cluster::{Grant, MemberStatus, Outcome, PastStep};
@@ -12,20 +12,20 @@ use crate::cluster::observed::{JobState, ObservedJob, Slot};
 use crate::cluster::plan::invariants::check;
 use crate::cluster::plan::{Decision, IntentState, Plan, Step, intent_state, plan, remember};
 
-/// How far an operator gets with the step of a look.
+/// How a reconcile ends after it has recorded its step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReconcileEnd {
-    /// It takes it.
+    /// The operator executes the step.
     ExecutesStep,
-    /// It writes it down and dies.
+    /// The operator crashes first.
     CrashesAfterIntent,
 }
 
-/// So many looks are enough for anything.
+/// Reconciles within which every scenario must converge.
 const RECONCILES_MAX: usize = 600;
 
 impl ClusterModel {
-    /// One look, and what it leads to.
+    /// Runs one reconcile and returns its decision.
     pub(crate) fn reconcile(&mut self, end: ReconcileEnd) -> Decision {
         self.close_intent();
         let observed = self.observe();
@@ -46,7 +46,7 @@ impl ClusterModel {
         decision
     }
 
-    /// Looks until there is nothing left to do, and there still is nothing a moment later. The steps that it took.
+    /// Reconciles until there is nothing to do twice in a row. Returns the steps that were executed.
     pub(crate) fn settle(&mut self) -> Vec<String> {
         let before = self.steps.len();
         let (mut last, mut calm) = (Decision::Done, 0);
@@ -61,7 +61,7 @@ impl ClusterModel {
         panic!("it never comes to rest: {last:?}\n{}", self.summary());
     }
 
-    /// Looks for so long, whatever there is to do.
+    /// Runs a fixed number of reconciles and ticks, and returns the last decision.
     pub(crate) fn run_for(&mut self, reconciles: usize) -> Decision {
         let mut last = Decision::Done;
         for _ in 0..reconciles {
@@ -71,14 +71,14 @@ impl ClusterModel {
         last
     }
 
-    /// Takes a step that was chosen some time ago, if it still may be.
+    /// Executes a step that was planned earlier, if the invariants still allow it.
     pub(crate) fn take(&mut self, step: &Step) {
         if check(step, &self.desired, &self.observe(), self.now).is_ok() {
             self.act(step);
         }
     }
 
-    /// Writes down how the members do, and since when.
+    /// Records the members' states in the status.
     pub(crate) fn remember_members(&mut self) {
         let members = assess(&self.desired, &self.observe(), self.now);
         self.status.members = members.iter().filter_map(member_status).collect();
@@ -101,7 +101,7 @@ impl ClusterModel {
         remember(&mut self.status.past_steps, PastStep { step, ended, about, outcome, reason });
     }
 
-    /// Does what a step says, with the checks that the API server and the nodes make, and no others.
+    /// Applies a step with only the checks that the API server and the members make.
     pub(crate) fn act(&mut self, step: &Step) {
         let about = step.about(&self.desired.identity.name, &self.observe());
         self.steps.push(format!("{} {about}", step.name()));
@@ -203,7 +203,7 @@ impl ClusterModel {
         }
     }
 
-    /// Deletes the StatefulSet and leaves its pods.
+    /// Deletes the StatefulSet and orphans its pods.
     pub(crate) fn orphan(&mut self) {
         self.set = None;
         for pod in self.pods.values_mut() {
@@ -222,7 +222,7 @@ impl ClusterModel {
     }
 }
 
-/// As `status` keeps it. Members whose slot has another node are not in it.
+/// Returns the status of a member. A member without a slot has none.
 fn member_status(member: &MemberEvidence) -> Option<MemberStatus> {
     let Slot(slot) = member.slot?;
     Some(MemberStatus {

@@ -1,4 +1,4 @@
-//! What is said while something is held back: each reason names what helps, if time alone does not.
+//! Tests the messages of blocked plans. Each must name the remedy if waiting is not enough.
 
 use holdfast_api::cluster::{Health, Phase};
 use holdfast_crds::HoldfastClusterStatus;
@@ -11,7 +11,7 @@ use crate::cluster::observed::{Observed, ObservedStatefulSet, Slot, VolumeState}
 use crate::cluster::plan::model::{ClusterModel, TOO_OLD};
 use crate::cluster::plan::{Decision, Guard, Hold, Step, plan};
 
-/// Why nothing is done.
+/// Returns the messages of all guards that block the plan.
 fn reasons(model: &ClusterModel, observed: &Observed) -> String {
     let Decision::Hold(Hold { reasons, .. }) = plan(&model.desired, observed, model.now).decision else {
         panic!("nothing is held back");
@@ -26,7 +26,7 @@ fn assert_reason(model: &ClusterModel, observed: &Observed, expected: &str) {
     assert!(reasons.contains(expected), "{reasons}");
 }
 
-/// Lets the leader say how a member does.
+/// Sets a member's health in the leader's view.
 fn set_health(observed: &mut Observed, member: &str, health: Health) {
     let leader = observed.slots.get_mut(&Slot(0)).and_then(|seen| seen.answer.as_mut()).unwrap();
     let judged = leader.cluster.members.iter_mut().find(|known| known.name == member).unwrap();

@@ -1,4 +1,5 @@
-//! The plan in a [`ClusterModel`] of its own: walk-throughs with every step, what holds say, all small cases, and random lives.
+//! Tests the plan against a [`ClusterModel`]: step-by-step scenarios, the messages of blocked plans, all
+//! small cases, and random faults.
 
 mod blocked;
 mod random;
@@ -8,7 +9,7 @@ mod small_cases;
 use crate::cluster::plan::model::ClusterModel;
 use crate::cluster::plan::{Decision, Guard, Hold, Situation, plan, proposed};
 
-/// The guards that hold something back.
+/// Returns the guards that block a decision.
 fn guards(decision: &Decision) -> Vec<Guard> {
     match decision {
         Decision::Hold(Hold { reasons, .. }) => reasons.iter().map(|blocked| blocked.guard).collect(),

@@ -1,7 +1,8 @@
-//! Random lives of a cluster. Whatever happens, nothing that was promised is lost; and once nothing happens any more, all is
-//! as it should be.
+//! Tests random sequences of faults and edits. No guarantee may be broken, and the cluster must converge once
+//! they stop.
 //!
-//! Disks are lost only while the others have everything: no operator brings back what nobody has.
+//! A disk is lost only while the other voters have all data, because no operator can recover data without a
+//! copy.
 
 use holdfast_crds::{HoldfastClusterStatus, names};
 use proptest::prelude::*;
@@ -11,7 +12,7 @@ use crate::cluster::desired::SpecHash;
 use crate::cluster::plan::model::{BROKEN, ClusterModel, ReconcileEnd};
 use crate::cluster::plan::{Decision, Step};
 
-/// What can happen.
+/// A fault or an edit.
 #[derive(Debug, Clone, Copy)]
 enum RandomEvent {
     PodEnds,
@@ -27,9 +28,9 @@ enum RandomEvent {
     StatefulSetIsDeleted,
     StatefulSetIsScaled,
     StatusIsLost,
-    /// The operator dies between writing a step down and taking it.
+    /// The operator crashes between recording a step and executing it.
     OperatorDies,
-    /// The same, but it was only slow: it takes the step when another one has gone on.
+    /// The operator stalls at that point, and executes the step after another replica has moved on.
     OperatorStalls,
     StalledOperatorResumes,
 }
@@ -65,7 +66,7 @@ struct RandomRun {
 }
 
 impl RandomRun {
-    /// Whether all others have what is on a disk, and are enough without it.
+    /// Whether the other voters have everything on a slot's disk, and a quorum without it.
     fn can_lose(&self, slot: u32) -> bool {
         let model = &self.model;
         let (Some(now), Some(pvc), Some(_)) =
@@ -131,7 +132,7 @@ impl RandomRun {
         }
     }
 
-    /// Nothing happens any more, and nobody wants anything that cannot be.
+    /// Ends all faults, fixes an impossible spec, and lets the cluster converge.
     fn heal(&mut self) {
         let model = &mut self.model;
         model.kube_nodes = Default::default();

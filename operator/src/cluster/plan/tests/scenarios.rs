@@ -1,4 +1,4 @@
-//! What happens, step by step, when something is wanted or goes wrong.
+//! Tests the exact sequence of steps after each edit or fault.
 
 use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::{Deletion, FromBackup, RepairMode};
@@ -8,7 +8,7 @@ use super::guards;
 use crate::cluster::plan::Guard;
 use crate::cluster::plan::model::{BROKEN, ClusterModel, ReconcileEnd};
 
-/// Longer than every timer.
+/// Enough reconciles to outlast every timer.
 const LONG: usize = 300;
 
 #[track_caller]
@@ -88,7 +88,7 @@ fn a_cluster_bootstraps_after_its_stateful_set_was_scaled_by_hand() {
     }
     model.set.as_mut().unwrap().replicas = 3;
     model.tick();
-    // Their claims are for a person to judge, and must not come back.
+    // A user must decide about the surplus PVCs, and they must not be recreated once deleted.
     let decision = model.run_for(10);
     assert_eq!(guards(&decision), [Guard::ForeignData]);
     model.pvcs.retain(|slot, _| *slot == 0);
@@ -241,7 +241,7 @@ fn damaged_data_is_deleted_after_a_grace_period() {
             "Promote prod-2",
         ],
     );
-    // The second within the hour has to wait for somebody who asks why.
+    // A second replacement within the hour waits, so that a user can investigate.
     model.desired.repair.replacements_per_hour_max = 1;
     model.damage_disk(1);
     let decision = model.run_for(LONG);
@@ -415,7 +415,7 @@ fn a_cluster_that_lost_all_data_is_never_bootstrapped_again() {
     let decision = model.run_for(LONG);
     assert_eq!(guards(&decision), [Guard::AllDataLost]);
     assert_eq!(model.steps, Vec::<String>::new());
-    // Nor when nobody remembers that there was one.
+    // Nor is it bootstrapped when no object records the cluster ID any more.
     model.status = HoldfastClusterStatus::default();
     for pvc in model.pvcs.values_mut() {
         pvc.cluster_id = None;
@@ -512,7 +512,7 @@ fn deleting_the_resource_follows_the_pvc_policy() {
         let mut model = ClusterModel::bootstrapped(3);
         model.desired.storage.on_cluster_delete = policy;
         model.desired.is_deleting = true;
-        // Even if nobody else is to change anything.
+        // A deletion proceeds even while the resource is paused.
         model.desired.is_paused = true;
         for _ in 0..expected.len() {
             model.run_for(1);

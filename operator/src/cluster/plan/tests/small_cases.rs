@@ -1,4 +1,5 @@
-//! All that can be the matter with three slots, all at once: there is always an answer, and it is one that may be given.
+//! Tests every combination of faults in three slots. Each must have a plan, and its step must keep the
+//! invariants.
 
 use holdfast_crds::cluster::Intent;
 use jiff::{SignedDuration, Timestamp};
@@ -9,7 +10,7 @@ use crate::cluster::plan::invariants::check;
 use crate::cluster::plan::model::{BROKEN, ClusterModel, ReconcileEnd};
 use crate::cluster::plan::{Decision, IntentState, Plan, intent_state, plan};
 
-/// What can be the matter with a slot.
+/// A fault of one slot.
 #[derive(Debug, Clone, Copy)]
 enum SlotFault {
     Nothing,
@@ -78,7 +79,7 @@ fn inject(model: &mut ClusterModel, slot: u32, fault: SlotFault) {
     }
 }
 
-/// Three voters; two, and one that was removed; one, and two that join.
+/// Returns three voters; two voters and a removed member; and one voter with two learners.
 fn initial_states() -> [ClusterModel; 3] {
     let whole = ClusterModel::bootstrapped(3);
     let mut leaving = whole.clone();
@@ -93,7 +94,7 @@ fn initial_states() -> [ClusterModel; 3] {
     [whole, leaving, joining]
 }
 
-/// Whoever wants something else than the last time.
+/// Returns the desired state after each kind of edit.
 fn spec_changes(desired: &Desired) -> Vec<Desired> {
     let sizes = ClusterSize::ALL.into_iter().map(|size| Desired { size, ..desired.clone() });
     let others = [
@@ -104,7 +105,7 @@ fn spec_changes(desired: &Desired) -> Vec<Desired> {
     sizes.chain(others).collect()
 }
 
-/// The step, if there is one.
+/// Checks the plan for one case, and returns the intent of its step, if it has one.
 fn check_plan(
     desired: &Desired,
     observed: &Observed,
@@ -117,7 +118,7 @@ fn check_plan(
             assert_eq!(check(&step, desired, observed, now), Ok(()), "{step:?}, {faults:?}, {desired:?}");
             assert!(!desired.is_paused, "{step:?}, {faults:?}");
             let intent = step.intent(now, "");
-            // Else it would be taken for ever.
+            // A step that counted as finished before its execution would be repeated forever.
             let intent_state = intent_state(&intent, desired, observed);
             assert_eq!(intent_state, IntentState::Pending, "{step:?}, {faults:?}, {desired:?}");
             Some(intent)
@@ -154,7 +155,7 @@ fn every_small_case_has_a_plan_that_violates_no_invariant() {
                 } else {
                     holds += 1;
                 }
-                // With a step that was begun in another world.
+                // Check again with the intent of an unrelated case.
                 observed.status.intent = begun;
                 check_plan(&desired, &observed, model.now, faults);
                 begun = intent.or(observed.status.intent.take());
