@@ -191,7 +191,7 @@ mod tests {
 
     use super::{ApiCapabilities, describe_error, failed};
 
-    fn refused(code: u16, reason: &str) -> super::CallError {
+    fn rejected(code: u16, reason: &str) -> super::CallError {
         let status = Status::failure("the object has been modified", reason).with_code(code);
         failed("update the status")(kube::Error::Api(status.boxed()))
     }
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn an_error_names_the_operation_and_quotes_the_server() {
-        assert_eq!(refused(409, "Conflict").to_string(), "update the status: the object has been modified");
+        assert_eq!(rejected(409, "Conflict").to_string(), "update the status: the object has been modified");
     }
 
     #[test]
@@ -230,14 +230,14 @@ mod tests {
     #[test]
     fn conflicts_and_missing_objects_are_stale() {
         for (code, reason) in [(404, "NotFound"), (409, "Conflict"), (409, "AlreadyExists")] {
-            assert!(refused(code, reason).is_stale(), "{code} {reason}");
+            assert!(rejected(code, reason).is_stale(), "{code} {reason}");
         }
         for (code, reason) in
             [(403, "Forbidden"), (422, "Invalid"), (429, "TooManyRequests"), (500, "InternalError")]
         {
-            assert!(!refused(code, reason).is_stale(), "{code} {reason}");
+            assert!(!rejected(code, reason).is_stale(), "{code} {reason}");
         }
-        assert!(refused(429, "TooManyRequests").is_too_many_requests());
-        assert!(refused(403, "Forbidden").is_forbidden());
+        assert!(rejected(429, "TooManyRequests").is_too_many_requests());
+        assert!(rejected(403, "Forbidden").is_forbidden());
     }
 }

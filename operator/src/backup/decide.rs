@@ -249,13 +249,13 @@ mod tests {
             let BackupAction::Fail(why) = decide(&stage, job.as_ref()) else { panic!("it does not fail") };
             (why.reason, why.message)
         };
-        let said = |termination_message| {
+        let message = |termination_message| {
             let state = JobState::Failed("BackoffLimitExceeded".to_owned());
             failed(RUNNING, Some(job(state, termination_message))).1
         };
-        assert_eq!(said(r#"{"error":"the volume is full"}"#), "the volume is full (BackoffLimitExceeded)");
-        assert_eq!(said("killed\n"), "killed (BackoffLimitExceeded)");
-        assert_eq!(said(""), "BackoffLimitExceeded");
+        assert_eq!(message(r#"{"error":"the volume is full"}"#), "the volume is full (BackoffLimitExceeded)");
+        assert_eq!(message("killed\n"), "killed (BackoffLimitExceeded)");
+        assert_eq!(message(""), "BackoffLimitExceeded");
         assert_eq!(failed(BackupStage::Running { is_overdue: true }, None).0, "JobGone");
     }
 }

@@ -231,11 +231,11 @@ impl ConfigModel {
                 return;
             }
         }
-        panic!("one look never ends");
+        panic!("the reconcile does not end");
     }
 
     fn resource_mut(&mut self) -> &mut ModelConfig {
-        self.resource.as_mut().expect("it was there when the look began")
+        self.resource.as_mut().expect("it existed when the reconcile began")
     }
 
     /// Applies a write as the server does: once for each idempotency key, and only over the expected

@@ -193,8 +193,8 @@ mod tests {
         assert!(wanted(&kube, &config).await.unwrap().is_ok());
 
         config.spec.key = "shape".to_owned();
-        let refused = wanted(&kube, &config).await.unwrap().unwrap_err();
-        assert_eq!(refused.reason, SyncReason::InvalidSpec);
+        let rejected = wanted(&kube, &config).await.unwrap().unwrap_err();
+        assert_eq!(rejected.reason, SyncReason::InvalidSpec);
         assert_eq!(target(&config).key, "color", "it is deleted there with the resource");
     }
 

@@ -42,7 +42,7 @@ pub(super) async fn run(
         Destination::File { path, is_replaced, is_stale } => {
             let draft = Draft::begin(&path, is_replaced).map_err(|error| not_written(&path, &error))?;
             let written = into_file(target, &cluster, draft, &path, is_stale).await?;
-            output::print_result(format, &written, BackupFile::text)
+            output::print_result(format, &written, DownloadedBackup::text)
         }
         Destination::Claim(claim) => {
             let backup = into_volume(target, &cluster, claim).await?;
@@ -54,7 +54,7 @@ pub(super) async fn run(
 /// A backup that was written to a local file.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct BackupFile {
+struct DownloadedBackup {
     file: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<String>,
@@ -65,7 +65,7 @@ struct BackupFile {
     sha256: String,
 }
 
-impl BackupFile {
+impl DownloadedBackup {
     fn text(&self) -> String {
         let Self { file, cluster_id, revision, bytes, sha256 } = self;
         facts(&[
@@ -84,7 +84,7 @@ async fn into_file(
     mut draft: Draft,
     path: &Path,
     is_stale: bool,
-) -> Result<BackupFile, PluginError> {
+) -> Result<DownloadedBackup, PluginError> {
     let what = format!("back up cluster {cluster}");
     let members = target.connect(cluster).await?;
     let query = SnapshotQuery { consistency: is_stale.then_some(Consistency::Stale) };
@@ -108,7 +108,7 @@ async fn into_file(
         bytes += chunk.len() as u64;
     }
     draft.keep().map_err(|error| not_written(path, &error))?;
-    Ok(BackupFile {
+    Ok(DownloadedBackup {
         file: path.display().to_string(),
         cluster_id: answer.cluster_id,
         revision: answer.revision,
@@ -138,7 +138,7 @@ async fn into_volume(
     output::note(&format!(
         "holdfastbackup.holdfast.dev/{name} created; the backup continues if you interrupt this command"
     ));
-    let (begun, mut told) = (Instant::now(), String::new());
+    let (started, mut printed) = (Instant::now(), String::new());
     loop {
         let backup = backups.get(&name).await.map_err(failed)?;
         match progress(&backup) {
@@ -146,7 +146,7 @@ async fn into_volume(
             BackupProgress::Failed(why) => {
                 return Err(PluginError::new(ExitReason::Refused, format!("cannot {what}: {why}")));
             }
-            BackupProgress::NotReconciled if PICKUP_TIMEOUT <= begun.elapsed() => {
+            BackupProgress::NotReconciled if PICKUP_TIMEOUT <= started.elapsed() => {
                 let next =
                     format!("check that the operator is running; it will then process holdfastbackup/{name}");
                 let why = "the operator has not picked up the HoldfastBackup";
@@ -154,9 +154,9 @@ async fn into_volume(
             }
             BackupProgress::NotReconciled => {}
             BackupProgress::Waiting(why) => {
-                if why != told {
+                if why != printed {
                     output::note(&why);
-                    told = why;
+                    printed = why;
                 }
             }
         }
@@ -188,16 +188,16 @@ enum BackupProgress {
 fn progress(backup: &HoldfastBackup) -> BackupProgress {
     let Some(status) = &backup.status else { return BackupProgress::NotReconciled };
     let ready = status.conditions.iter().find(|condition| condition.type_ == "Ready");
-    let said = ready.map(|condition| condition.message.as_str()).filter(|message| !message.is_empty());
-    let told = |otherwise: &str| printable(said.unwrap_or(otherwise));
+    let message = ready.map(|condition| condition.message.as_str()).filter(|message| !message.is_empty());
+    let message_or = |otherwise: &str| printable(message.unwrap_or(otherwise));
     match status.phase {
         BackupPhase::Pending if status.observed_generation.is_none() && ready.is_none() => {
             BackupProgress::NotReconciled
         }
-        BackupPhase::Pending => BackupProgress::Waiting(told("the backup is pending")),
-        BackupPhase::Running => BackupProgress::Waiting(told("the backup is being written")),
+        BackupPhase::Pending => BackupProgress::Waiting(message_or("the backup is pending")),
+        BackupPhase::Running => BackupProgress::Waiting(message_or("the backup is being written")),
         BackupPhase::Completed => BackupProgress::Completed,
-        BackupPhase::Failed => BackupProgress::Failed(told("the operator reported no reason")),
+        BackupPhase::Failed => BackupProgress::Failed(message_or("the operator reported no reason")),
     }
 }
 
@@ -217,7 +217,7 @@ fn volume_text(backup: &HoldfastBackup) -> String {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{BackupFile, BackupProgress, HoldfastBackup, progress, resource, volume_text};
+    use super::{BackupProgress, DownloadedBackup, HoldfastBackup, progress, resource, volume_text};
 
     fn backup(status: Value) -> HoldfastBackup {
         let mut backup = resource("prod", "backups");
@@ -272,7 +272,7 @@ revision  812
 size      90000 bytes
 "
         );
-        let written = BackupFile {
+        let written = DownloadedBackup {
             file: "nightly.backup".to_owned(),
             cluster_id: Some("7f3a".to_owned()),
             revision: Some(812),

@@ -137,12 +137,12 @@ pub(super) enum PluginCommand {
   kubectl holdfast backup prod nightly.backup --force
   kubectl holdfast backup prod --claim backups"
     )]
-    Backup(BackupArgs),
+    Backup(PluginBackupArgs),
 }
 
 /// The arguments of `backup`.
 #[derive(Debug, Args)]
-pub(super) struct BackupArgs {
+pub(super) struct PluginBackupArgs {
     /// Name of the HoldfastCluster [default: the only one in the namespace]
     #[arg(value_name = "CLUSTER")]
     first: Option<String>,
@@ -169,7 +169,7 @@ pub(super) enum Destination {
     Claim(String),
 }
 
-impl BackupArgs {
+impl PluginBackupArgs {
     /// Returns the cluster's name, if given, and the destination. A single argument is the file, unless
     /// `--claim` is set.
     ///

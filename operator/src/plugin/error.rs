@@ -140,7 +140,7 @@ mod tests {
     use super::{ErrorCode, ExitReason, PluginError};
     use crate::exit::EXIT_CODES;
 
-    fn refused(code: ErrorCode) -> PluginError {
+    fn rejected(code: ErrorCode) -> PluginError {
         PluginError::of_members("prod", "transfer leadership", &Problem::new(code, "no").into(), None)
     }
 
@@ -157,7 +157,7 @@ mod tests {
             (ErrorCode::OutcomeUnknown, 5),
             (ErrorCode::DiskReserve, 5),
         ] {
-            let exit = refused(code).exit;
+            let exit = rejected(code).exit;
             assert_eq!(exit.code(), exit_code, "{code}");
             assert!(EXIT_CODES.contains(&format!("\n  {exit_code}  ")), "{code}");
         }
@@ -165,11 +165,11 @@ mod tests {
 
     #[test]
     fn an_error_names_its_remedy() {
-        let token = refused(ErrorCode::Unauthenticated);
+        let token = rejected(ErrorCode::Unauthenticated);
         assert!(token.reason.ends_with(
             "\n  next:  the admin token is in Secret prod-keys; request RBAC permission to get it"
         ));
-        let leaderless = refused(ErrorCode::NoLeader);
+        let leaderless = rejected(ErrorCode::NoLeader);
         assert!(leaderless.reason.ends_with("run `kubectl holdfast why prod` to see the operator's plan"));
     }
 

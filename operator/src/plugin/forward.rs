@@ -70,12 +70,12 @@ impl Drop for PortForward {
 async fn relay(mut local: TcpStream, pods: Api<Pod>, pod: String, port: u16) -> Result<(), String> {
     let mut forwarder = pods.portforward(&pod, &[port]).await.map_err(|error| describe_error(&error))?;
     let mut remote = forwarder.take_stream(port).expect("the port was asked for, and is taken once");
-    let refused = forwarder.take_error(port).expect("the port was asked for, and is taken once");
+    let remote_error = forwarder.take_error(port).expect("the port was asked for, and is taken once");
     // The two results below are more informative than the error of the copy.
     let _ = tokio::io::copy_bidirectional(&mut local, &mut remote).await;
     drop(remote);
     let ended = forwarder.join().await;
-    match refused.await {
+    match remote_error.await {
         Some(why) => Err(why.trim().to_owned()),
         None => ended.map_err(|error| error.to_string()),
     }

@@ -99,7 +99,7 @@ mod tests {
             event("UpdateStalled", "long over", json!({"eventTime": "2026-03-01T11:40:00.000000Z"})),
         ];
         let warnings = latest(events, "2026-03-01T12:00:00Z".parse().unwrap());
-        let told: Vec<&str> = warnings.iter().map(|warning| &*warning.message).collect();
-        assert_eq!(told, ["a minute ago", "still so"]);
+        let messages: Vec<&str> = warnings.iter().map(|warning| &*warning.message).collect();
+        assert_eq!(messages, ["a minute ago", "still so"]);
     }
 }

@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_blocked_step_is_shown_with_every_guard_and_remedy() {
-        let told = text(json!({
+        let printed = text(json!({
             "observedGeneration": 3,
             "phase": "Updating",
             "plan": {
@@ -242,7 +242,7 @@ mod tests {
             "pastSteps": [{"step": "DeletePod", "about": "pod prod-2", "ended": "2026-03-01T11:50:00Z", "outcome": "Done"}],
         }));
         assert_eq!(
-            told,
+            printed,
             "\
 prod is Updating.
 Next: restart prod-1 with the new template
@@ -266,8 +266,9 @@ DeletePod     pod prod-2  done     10m0s ago
         let intent =
             json!({"step": "AddMember", "since": "2026-03-01T11:59:48Z", "reason": "prod-2 waits to join"});
         let plan = json!({"nextStep": "AddMember: pod prod-2"});
-        let told = text(json!({"observedGeneration": 3, "phase": "Scaling", "intent": intent, "plan": plan}));
-        assert_eq!(told, "prod is Scaling.\nIn progress for 12s: AddMember: prod-2 waits to join\n");
+        let printed =
+            text(json!({"observedGeneration": 3, "phase": "Scaling", "intent": intent, "plan": plan}));
+        assert_eq!(printed, "prod is Scaling.\nIn progress for 12s: AddMember: prod-2 waits to join\n");
     }
 
     #[test]

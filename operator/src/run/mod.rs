@@ -27,7 +27,7 @@ use crate::kubernetes::{CapabilityCache, client, describe_error};
 use crate::metrics::OperatorMetrics;
 use crate::run::first_cluster::FirstCluster;
 use crate::run::leader_election::{Candidate, run_while_leader};
-use crate::run::ops::{OpsState, serve};
+use crate::run::ops::{ProbeState, serve};
 use crate::{backup, config, telemetry};
 
 /// Runs the operator until it receives SIGTERM or SIGINT.
@@ -88,7 +88,7 @@ async fn run(args: &RunArgs) -> Result<(), FatalError> {
         led = run_while_leader(&candidate, &stop, |term| Box::pin(controllers.clone().run(term))) => {
             led.map_err(|ended| FatalError::Defect(ended.to_string()))
         }
-        served = serve(listener, OpsState { metrics, is_ready, first_cluster_error }) => match served {
+        served = serve(listener, ProbeState { metrics, is_ready, first_cluster_error }) => match served {
             Ok(()) => Err(FatalError::Defect("the server for probes and metrics stopped".to_owned())),
             Err(source) => Err(FatalError::Address { addr, source }),
         },

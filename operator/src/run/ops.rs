@@ -19,7 +19,7 @@ use crate::metrics::OperatorMetrics;
 
 /// The state that the endpoints report.
 #[derive(Clone)]
-pub(crate) struct OpsState {
+pub(crate) struct ProbeState {
     pub(crate) metrics: Arc<OperatorMetrics>,
     /// Whether the API server has ever responded. A later outage does not reset it: the operator waits, and a
     /// restart would not help.
@@ -32,11 +32,11 @@ pub(crate) struct OpsState {
 ///
 /// # Errors
 /// If the socket fails.
-pub(crate) async fn serve(listener: TcpListener, state: OpsState) -> std::io::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, state: ProbeState) -> std::io::Result<()> {
     axum::serve(listener, router(state)).await
 }
 
-fn router(state: OpsState) -> Router {
+fn router(state: ProbeState) -> Router {
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -48,7 +48,7 @@ async fn livez() -> &'static str {
     "ok\n"
 }
 
-async fn readyz(State(state): State<OpsState>) -> Response {
+async fn readyz(State(state): State<ProbeState>) -> Response {
     if !state.is_ready.load(Ordering::Relaxed) {
         return (StatusCode::SERVICE_UNAVAILABLE, "no response from the API server yet\n").into_response();
     }
@@ -59,7 +59,7 @@ async fn readyz(State(state): State<OpsState>) -> Response {
     }
 }
 
-async fn metrics(State(state): State<OpsState>) -> Response {
+async fn metrics(State(state): State<ProbeState>) -> Response {
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, content_type)], state.metrics.encode(Timestamp::now())).into_response()
 }

@@ -115,12 +115,12 @@ impl<'a> Assessment<'a> {
         let seen = self.observed.slots.get(&slot);
         let before = self.observed.status.members.iter().find(|member| member.name == name);
         let remembered = before.and_then(|member| member.node_id.as_deref()?.parse::<NodeId>().ok());
-        let answered = seen.and_then(|seen| seen.answer.as_ref()).map(|response| response.cluster.node_id);
+        let responded = seen.and_then(|seen| seen.answer.as_ref()).map(|response| response.cluster.node_id);
         let mut named = self.members().iter().filter(|member| member.name == name);
         // Two members of one name are successive occupants of a slot. The status records which one is
         // current.
         let by_name = named.clone().find(|member| Some(member.id) == remembered).or_else(|| named.next());
-        let node = answered.or_else(|| by_name.map(|member| member.id)).or(remembered);
+        let node = responded.or_else(|| by_name.map(|member| member.id)).or(remembered);
         let member = self.members().iter().find(|member| Some(member.id) == node);
         let role = match self.membership {
             Some(_) => member.map(|member| member.role),

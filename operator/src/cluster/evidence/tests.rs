@@ -109,7 +109,7 @@ fn a_member_whose_pod_runs_another_member_has_lost_its_data() {
     model.empty_disk(1);
     model.start_pods();
     let members = assess(&model.desired, &model.observe(), model.now);
-    let told: Vec<_> =
+    let states: Vec<_> =
         members.iter().map(|member| (member.slot, member.role.is_some(), member.state)).collect();
     let (alive, lost) = (MemberState::Alive, MemberState::DataLost);
     let expected = [
@@ -118,5 +118,5 @@ fn a_member_whose_pod_runs_another_member_has_lost_its_data() {
         (Some(Slot(2)), true, alive),
         (None, true, lost),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(states, expected);
 }

@@ -49,8 +49,8 @@ pub(super) async fn bind_grant(
     };
     let slot = u32::try_from(grant.slot).map_or(FIRST, Slot);
     let seen = context.observation.observed.slots.get(&slot);
-    let is_claim = seen.and_then(|seen| seen.claim.as_ref()).is_some_and(|pvc| pvc.uid == claim_uid);
-    if !is_claim || context.observation.observed.slot_of(node) != Some(slot) {
+    let is_same_pvc = seen.and_then(|seen| seen.claim.as_ref()).is_some_and(|pvc| pvc.uid == claim_uid);
+    if !is_same_pvc || context.observation.observed.slot_of(node) != Some(slot) {
         return Err(StepError::Stale("the first pod now has a different member or PVC"));
     }
     let bound = Grant { claim_uid: Some(claim_uid.to_owned()), node_id: Some(node.to_string()), ..grant };

@@ -55,8 +55,8 @@ fn delete_pod(way: DeletionWay) -> Step {
 /// Returns the guard that blocks a step if the API server rejects it with this status.
 async fn blocking_guard(step: &Step, code: u16, reason: &'static str) -> Guard {
     let server = ApiServer::with(second("p1", "c1")).on_request(move |asked, _| {
-        let refused = Status::failure("it may not be", reason).with_code(code);
-        (!asked.starts_with("GET")).then_some(refused)
+        let rejected = Status::failure("it may not be", reason).with_code(code);
+        (!asked.starts_with("GET")).then_some(rejected)
     });
     let outcome = StepFixture::before(&server).run(step).await.unwrap();
     let StepOutcome::Blocked(blocked) = outcome else { panic!("{} is not held back", step.name()) };

@@ -129,7 +129,7 @@ mod tests {
     use super::{StepOutcome, outcome};
     use crate::cluster::plan::Guard;
 
-    fn refused(code: ErrorCode) -> Result<Answer<()>, ClientError> {
+    fn rejected(code: ErrorCode) -> Result<Answer<()>, ClientError> {
         Err(Problem::new(code, "because").into())
     }
 
@@ -138,7 +138,7 @@ mod tests {
         for (code, expected) in
             [(ErrorCode::NotCaughtUp, Guard::CatchingUp), (ErrorCode::WouldLoseQuorum, Guard::QuorumMargin)]
         {
-            let Ok(StepOutcome::Blocked(blocked)) = outcome("do it", refused(code)) else {
+            let Ok(StepOutcome::Blocked(blocked)) = outcome("do it", rejected(code)) else {
                 panic!("{code:?}")
             };
             assert_eq!(blocked.guard, expected);
@@ -147,9 +147,9 @@ mod tests {
 
     #[test]
     fn an_unknown_outcome_is_in_progress_and_a_changed_membership_is_stale() {
-        assert_eq!(outcome("do it", refused(ErrorCode::OutcomeUnknown)).unwrap(), StepOutcome::InProgress);
-        assert!(outcome("do it", refused(ErrorCode::MembershipChanged)).unwrap_err().is_stale());
-        assert!(!outcome("do it", refused(ErrorCode::Unauthenticated)).unwrap_err().is_stale());
+        assert_eq!(outcome("do it", rejected(ErrorCode::OutcomeUnknown)).unwrap(), StepOutcome::InProgress);
+        assert!(outcome("do it", rejected(ErrorCode::MembershipChanged)).unwrap_err().is_stale());
+        assert!(!outcome("do it", rejected(ErrorCode::Unauthenticated)).unwrap_err().is_stale());
     }
 
     #[test]

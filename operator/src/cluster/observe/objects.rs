@@ -318,7 +318,7 @@ mod tests {
         assert_eq!(state(json!([{"type": "Complete", "status": "True"}])), JobState::Succeeded);
         let failed = json!([{"type": "Failed", "status": "True", "reason": "BackoffLimitExceeded"}]);
         assert_eq!(state(failed), JobState::Failed("BackoffLimitExceeded".to_owned()));
-        let told = json!([{"type": "Failed", "status": "True", "reason": "DeadlineExceeded", "message": "too long"}]);
-        assert_eq!(state(told), JobState::Failed("too long".to_owned()));
+        let with_message = json!([{"type": "Failed", "status": "True", "reason": "DeadlineExceeded", "message": "too long"}]);
+        assert_eq!(state(with_message), JobState::Failed("too long".to_owned()));
     }
 }

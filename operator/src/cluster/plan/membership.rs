@@ -29,20 +29,20 @@ pub(super) fn await_leader(situation: &Situation<'_>) -> Option<ProposedAction> 
 /// Returns the guard for a cluster without a leader, with the cause and the remedy.
 fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
     let voters: Vec<&MemberEvidence> = situation.voters().collect();
-    let (answering, silent): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
+    let (responding, silent): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
         voters.iter().copied().partition(|voter| voter.sources.node != SelfReport::Nothing);
     let (lost, away): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
         silent.into_iter().partition(|voter| voter.state == MemberState::DataLost);
-    let (count, answering, needed) = (voters.len(), answering.len(), voters.len() / 2 + 1);
+    let (count, responding, needed) = (voters.len(), responding.len(), voters.len() / 2 + 1);
     let is_new = voters.is_empty() || voters.iter().any(|voter| situation.is_recent(voter));
-    if needed <= answering {
+    if needed <= responding {
         // A new leader applies its whole log before it serves.
         let mut views = situation.slots().filter_map(|(slot, _)| situation.response(slot));
         if is_new || views.any(|view| view.leader.is_some()) {
             return (Guard::InFlight, "the voters are electing a leader".to_owned());
         }
         let reason = format!(
-            "{answering} of {count} voters respond to the operator but have not elected a leader; check \
+            "{responding} of {count} voters respond to the operator but have not elected a leader; check \
              that they can reach each other on port 7701, and check their logs"
         );
         return (Guard::QuorumLost, reason);
@@ -61,7 +61,7 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
     if is_new {
         return (Guard::CatchingUp, format!("the members are starting; {silent}"));
     }
-    let response = format!("{answering} of {count} voters respond; quorum is {needed}");
+    let response = format!("{responding} of {count} voters respond; quorum is {needed}");
     let reason = if count - lost.len() < needed {
         let lost = describe_each(&lost, |voter| voter.reason.clone());
         format!(
@@ -69,7 +69,7 @@ fn without_leader(situation: &Situation<'_>) -> (Guard, String) {
              HoldfastCluster from a backup (spec.bootstrap.fromBackup)"
         )
     } else {
-        format!("{response}; recover at least {} of these members: {silent}", needed - answering)
+        format!("{response}; recover at least {} of these members: {silent}", needed - responding)
     };
     (Guard::QuorumLost, reason)
 }

@@ -75,9 +75,9 @@ pub(super) fn reject_foreign_data(situation: &Situation<'_>) -> Option<ProposedA
     let own = situation.observed.status.cluster_id.as_deref()?;
     let used = situation.replicas().max(situation.wanted());
     let foreign = situation.slots().filter(|(slot, _)| slot.0 < used).find_map(|(slot, seen)| {
-        let claimed = seen.claim.as_ref().and_then(|pvc| pvc.cluster_id.as_deref());
-        let told = situation.response(slot).and_then(|view| view.cluster_id.as_deref());
-        let other = [claimed, told].into_iter().flatten().find(|id| *id != own)?;
+        let annotated = seen.claim.as_ref().and_then(|pvc| pvc.cluster_id.as_deref());
+        let reported = situation.response(slot).and_then(|view| view.cluster_id.as_deref());
+        let other = [annotated, reported].into_iter().flatten().find(|id| *id != own)?;
         Some((slot, other))
     });
     let (slot, other) = foreign?;

@@ -30,19 +30,19 @@ const RESTART_INTERVAL_SECONDS: i64 = 600;
 /// Restarts a member that runs but is unresponsive. This keeps its data, and the cluster already works
 /// without it.
 pub(super) fn restart_unresponsive(situation: &Situation<'_>) -> Option<ProposedAction> {
-    let hangs = |member: &MemberEvidence, pod: &ObservedPod| {
+    let needs_restart = |member: &MemberEvidence, pod: &ObservedPod| {
         let runs = pod.waiting_reason.is_none() && !pod.is_pending && !pod.is_deleting;
-        let is_unheard = matches!(member.state, MemberState::Down | MemberState::Suspect)
+        let is_unresponsive = matches!(member.state, MemberState::Down | MemberState::Suspect)
             && member.sources.gossip.is_dead()
             && situation.is_older(Some(member.since), UNRESPONSIVE_SECONDS);
-        runs && is_unheard
+        runs && is_unresponsive
             && situation.is_older(pod.created, RESTART_INTERVAL_SECONDS)
             && !Situation::is_unreachable(pod)
     };
     let (slot, pod) = situation.pods().find(|(slot, pod)| {
         let keeps_pvc = situation.pvc(*slot).is_some_and(|pvc| !pvc.is_deleting);
         let member = situation.in_slot(*slot).filter(|node| node.role.is_some());
-        keeps_pvc && member.is_some_and(|member| hangs(member, pod))
+        keeps_pvc && member.is_some_and(|member| needs_restart(member, pod))
     })?;
     Some(ProposedAction::step(Activity::Restarting, Step::delete_pod(slot, pod, PodReason::Stuck)))
 }
@@ -80,10 +80,10 @@ pub(super) fn delete_lost_pvc(situation: &Situation<'_>) -> Option<ProposedActio
 /// Removes a running voter whose PVC a user has deleted. It would lose its data at its next restart, so it
 /// leaves while it can still transfer leadership.
 pub(super) fn remove_voter_losing_pvc(situation: &Situation<'_>) -> Option<ProposedAction> {
-    let mut doomed = situation
+    let mut losing_pvc = situation
         .voters()
         .filter(|voter| voter.state == MemberState::Alive && situation.is_losing_pvc(voter));
-    let voter = doomed.next().filter(|_| 1 < situation.voters().count())?;
+    let voter = losing_pvc.next().filter(|_| 1 < situation.voters().count())?;
     if situation.is_leader(voter) {
         transfer_leadership(situation, voter, Activity::Replacing)
     } else {

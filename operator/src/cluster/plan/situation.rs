@@ -303,11 +303,11 @@ impl<'a> Situation<'a> {
     /// Whether the pod in a slot has been of no use for a while, so that deleting it costs no availability.
     pub(crate) fn is_disposable(&self, slot: Slot) -> bool {
         let Some(pod) = self.pod(slot) else { return false };
-        let is_silent =
+        let is_unhealthy =
             self.in_slot(slot).is_some_and(|node| node.state != MemberState::Alive && !self.is_recent(node));
         // A voter that has just returned may complete the quorum for an election.
         let is_settled = self.leader_view.is_some() || !self.voters().any(|voter| self.is_recent(voter));
-        !pod.is_ready && (self.is_broken(pod) || (is_silent && is_settled))
+        !pod.is_ready && (self.is_broken(pod) || (is_unhealthy && is_settled))
     }
 
     /// Whether deleting a pod cannot lose data, because it has never started. Without its PVC it would wait

@@ -44,7 +44,7 @@ fn an_empty_spec_is_a_cluster_of_three() {
 
 #[test]
 fn each_error_names_its_field_and_remedy() {
-    for (spec, told) in [
+    for (spec, message) in [
         (
             json!({"replicas": 0}),
             "spec.replicas: must be at least 1; set `spec.hibernate` to stop all members and keep their data",
@@ -87,7 +87,7 @@ fn each_error_names_its_field_and_remedy() {
         // The other checks are CEL rules, which the CRD crate tests.
         (json!({"storage": {"size": "1Mi"}}), "spec.storage.size: must be a quantity of at least 1Gi"),
     ] {
-        assert_eq!(faults(&spec), [told], "{spec}");
+        assert_eq!(faults(&spec), [message], "{spec}");
     }
 }
 

@@ -114,10 +114,10 @@ pub(super) fn a_member_keeps_its_pod(
         return Ok(());
     };
     if situation.desired.is_hibernating {
-        let (doomed, lasting): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
+        let (losing_pvc, keeping_pvc): (Vec<&MemberEvidence>, Vec<&MemberEvidence>) =
             situation.voters().partition(|voter| situation.is_losing_pvc(voter));
-        return match doomed.first() {
-            Some(voter) if lasting.len() <= doomed.len() => {
+        return match losing_pvc.first() {
+            Some(voter) if keeping_pvc.len() <= losing_pvc.len() => {
                 Err(InvariantViolation::ClaimGoing(voter.name.clone()))
             }
             Some(_) | None => Ok(()),
