@@ -39,10 +39,7 @@ pub(crate) enum ChildError {
         "{operation}: an object named {name} already exists and does not belong to this cluster; delete it, or \
          use another name for the HoldfastCluster"
     )]
-    Foreign {
-        operation: &'static str,
-        name: String,
-    },
+    Foreign { operation: &'static str, name: String },
     /// The ServiceMonitor CRD is not installed.
     #[error(
         "spec.monitoring.serviceMonitor is set, but the ServiceMonitor CRD is not installed; install the \
