@@ -28,6 +28,8 @@ const TICK_PERIOD: Duration = Duration::from_secs(60);
 const REJECTED_PAUSE: Duration = Duration::from_millis(50);
 /// How long a keepalive waits for this node to have followed its own state.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a keepalive waits for committed entries to be applied. It is short, so that a slow disk costs no lease.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The deadlines of one node, filled while it leads. Cheap to clone.
 #[derive(Clone)]
@@ -211,25 +213,29 @@ impl Leases {
         }
     }
 
-    /// Renews a session from the receipt of a keepalive.
+    /// Renews a session from the receipt of a keepalive. Returns `None` if the response must wait for this node's disk, and
+    /// `may_wait_for_disk` does not allow that.
     ///
     /// # Errors
-    /// [`KeepaliveError`]; the session is not renewed then.
+    /// [`KeepaliveError`]; the keepalive must not be acknowledged.
     pub(crate) async fn keepalive(
         &self,
         handle: &Handle,
         session: &SessionId,
         received_at_ms: u64,
-    ) -> Result<Renewed, KeepaliveError> {
+        may_wait_for_disk: bool,
+    ) -> Result<Option<Renewed>, KeepaliveError> {
         loop {
             let mut followed = self.inner.followed.subscribe();
             let settled = followed.borrow_and_update().settled;
-            if seeded_bugs::active(SeededBug::KeepaliveFromMemory) {
-                tracing::trace!("acknowledging a keepalive without a leadership round");
+            let committed = if seeded_bugs::active(SeededBug::KeepaliveFromMemory) {
+                0
             } else {
                 // A round that began after the keepalive came: only a leader that still leads may promise more time.
-                handle.confirm_unbroken_leadership().await?;
-            }
+                handle.confirm_unbroken_leadership().await?
+            };
+            // A follower may have applied more than this node, and shown that to a client.
+            let is_current = handle.wait_applied_for(committed, APPLY_TIMEOUT).await;
             let (state, claims, revision) = handle.read(|view| {
                 Ok((view.session(session)?, view.session_claims(session)?, view.meta()?.revision))
             })?;
@@ -240,16 +246,20 @@ impl Leases {
             let renewal = self.current().deadlines.renew(session, received_at_ms);
             match renewal {
                 Renewal::Renewed { ttl_ms } => {
-                    let (claims, revision) = if claims.iter().all(|claim| claim.token.is_some()) {
+                    let (claims, revision) = if is_current || claims.iter().all(|claim| claim.token.is_some())
+                    {
                         (claims, revision)
+                    } else if !may_wait_for_disk {
+                        return Ok(None);
                     } else {
-                        // A follower may have applied a grant before this node, and reported it to the client.
+                        // A client that knows of its grant would take a queued claim for a lost lock.
                         handle.confirm_leadership().await?;
                         handle.read(|view| Ok((view.session_claims(session)?, view.meta()?.revision)))?
                     };
                     let remaining_ms = self.remaining_ms(session).unwrap_or(0);
-                    return Ok(Renewed { ttl_ms, remaining_ms, claims, revision });
+                    return Ok(Some(Renewed { ttl_ms, remaining_ms, claims, revision }));
                 }
+                Renewal::Expiring if !may_wait_for_disk => return Ok(None),
                 // The entry that names the session decides; the keepalive waits for it.
                 Renewal::Expiring => {
                     let outcome = followed.wait_for(|followed| {
@@ -260,7 +270,7 @@ impl Leases {
                         Ok(Err(_)) | Err(_) => return Err(ReadError::NotLeading.into()),
                     }
                 }
-                // It ended after the look.
+                // It ended after the read.
                 Renewal::Unknown => {}
             }
         }

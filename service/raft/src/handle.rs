@@ -294,7 +294,7 @@ impl Handle {
     }
 
     /// Waits, without a timeout, until this node has applied the entry at `index`.
-    pub async fn wait_applied(&self, index: u64) {
+    pub(crate) async fn wait_applied(&self, index: u64) {
         let mut applied = self.inner.applied.clone();
         // The channel closes only during shutdown.
         let _ = applied.wait_for(|mark| Some(index) <= mark.index).await;
@@ -388,28 +388,28 @@ impl Handle {
     /// # Errors
     /// [`ReadError`] when this node does not lead or cannot reach a quorum.
     pub async fn confirm_leadership(&self) -> Result<(), ReadError> {
-        self.confirm(|_, _| true).await
+        self.confirm(|_, _| true).await.map(drop)
     }
 
     /// Like [`Handle::confirm_leadership`], but does not wait for committed entries to be applied if the leadership is
-    /// unchanged.
+    /// unchanged. Returns the commit index.
     ///
-    /// The state then contains every write that was acknowledged to a client: a leader responds only after applying,
+    /// The state then contains every write that was acknowledged to its client: a leader responds only after applying,
     /// and applies all entries of earlier leaders before it serves. Unlike a linearizable read, it may miss a change
-    /// that a watcher on another node has seen. It never waits for a disk.
+    /// that another node has applied and shown to its clients. It never waits for a disk.
     ///
     /// # Errors
     /// [`ReadError`] when this node does not lead or cannot reach a quorum.
-    pub async fn confirm_unbroken_leadership(&self) -> Result<(), ReadError> {
+    pub async fn confirm_unbroken_leadership(&self) -> Result<u64, ReadError> {
         self.confirm(|before, now| before != now).await
     }
 
     /// Confirms the leadership. `catches_up` receives the leadership before and during the round, and returns whether
     /// to wait until the commit index is applied.
-    async fn confirm(&self, catches_up: impl Fn(LeaderId, LeaderId) -> bool) -> Result<(), ReadError> {
+    async fn confirm(&self, catches_up: impl Fn(LeaderId, LeaderId) -> bool) -> Result<u64, ReadError> {
         let Some(before) = self.inner.status.borrow().leading else { return Err(ReadError::NotLeading) };
         if seeded_bugs::active(SeededBug::LeadershipUnconfirmed) {
-            return Ok(());
+            return Ok(0);
         }
         if self.has_lost_quorum() {
             return Err(ReadError::NoQuorum);
@@ -421,9 +421,17 @@ impl Handle {
                 let reached = applied.wait_for(|mark| Some(committed) <= mark.index).await;
                 reached.map_err(|_| stopped())?;
             }
-            Ok(())
+            Ok(committed)
         };
         tokio::time::timeout(READ_TIMEOUT, confirmed).await.unwrap_or(Err(ReadError::NoQuorum))
+    }
+
+    /// Waits at most `timeout` until this node has applied an entry. Returns whether it has.
+    pub async fn wait_applied_for(&self, index: u64, timeout: Duration) -> bool {
+        let is_applied = || Some(index) <= self.applied().index;
+        // The wait also ends when Raft stops.
+        is_applied()
+            || (tokio::time::timeout(timeout, self.wait_applied(index)).await.is_ok() && is_applied())
     }
 
     /// Waits until this node has applied a revision.

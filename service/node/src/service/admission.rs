@@ -312,6 +312,11 @@ impl Permit {
         Ok(())
     }
 
+    /// Keeps a scan permit that was taken for this request.
+    pub(super) fn keep_scan(&self, scan: Option<OwnedSemaphorePermit>) {
+        self.held().scan = scan;
+    }
+
     /// Reserves the bytes of a response before it is fetched from another node.
     ///
     /// # Errors

@@ -175,17 +175,14 @@ impl Service {
         };
         if replicates && !Q::NEEDS_DEADLINES {
             let LogPosition { index, now, .. } = self.call(caller, executor, &ReadIndex).await?;
-            let applied = tokio::time::timeout(CATCH_UP_TIMEOUT, self.raft.wait_applied(index));
-            let is_applied = || Some(index) <= self.raft.applied().index;
-            // The wait also ends when Raft stops.
-            if is_applied() || (applied.await.is_ok() && is_applied()) {
+            if self.raft.wait_applied_for(index, CATCH_UP_TIMEOUT).await && !self.raft.is_withdrawn() {
                 return self.read_local(caller, Some(now), query).await;
             }
         }
+        // One at a time, which also bounds the memory for results in transit.
+        let scan = if Q::IS_SCAN { Some(self.admission.begin_scan().await?) } else { None };
         let result = self.call(caller, executor, query).await?;
-        if Q::IS_SCAN {
-            caller.permit.begin_scan().await?;
-        }
+        caller.permit.keep_scan(scan);
         Ok(result)
     }
 

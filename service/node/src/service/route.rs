@@ -102,7 +102,10 @@ impl Service {
                 Err(error) if !caller.is_relayed => error,
                 result => return result,
             };
-            let timeout = if let ServiceError::NoLeader(_) | ServiceError::ShuttingDown(_) = error {
+            let timeout = if let ServiceError::NoLeader(_)
+            | ServiceError::ShuttingDown(_)
+            | ServiceError::Unsupported = error
+            {
                 LEADER_TIMEOUT
             } else if let ServiceError::OutcomeUnknown { detail, .. } = &error {
                 if effect == Effect::Once || self.is_out_of_service() {

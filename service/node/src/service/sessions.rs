@@ -68,7 +68,18 @@ impl Service {
     /// See [`ServiceError`].
     pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
         self.authorize(&caller.identity, Verb::Write, &[resource(&id)])?;
-        self.on_leader(caller, Keepalive(id)).await
+        let id = &id;
+        let attempt = |executor| async move {
+            let send = |may_wait_for_disk| async move {
+                self.call(caller, executor, &Keepalive { id: id.clone(), may_wait_for_disk }).await
+            };
+            let renewed = match send(false).await? {
+                None => Box::pin(send(true)).await?,
+                renewed => renewed,
+            };
+            renewed.ok_or_else(ServiceError::not_leading)
+        };
+        self.route(caller, Effect::Idempotent, attempt).await
     }
 
     /// Ends a session, and with it everything that it owns.
@@ -110,7 +121,7 @@ impl Operation for CreateSession {
         let mut existing = None;
         if !created {
             // A client counts its lease from when it sent the request, even a repeated one.
-            leader.leases.keepalive(&leader.raft, &id, received_at_ms).await?;
+            leader.leases.keepalive(&leader.raft, &id, received_at_ms, true).await?;
             let read = leader.read_state(None, |state| match state.view.session(&id)? {
                 Some(SessionState::Live(session)) => state.session_info(session).map(Some),
                 Some(SessionState::Ended { .. }) | None => Ok(None),
@@ -124,22 +135,27 @@ impl Operation for CreateSession {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Keepalive(SessionId);
+pub(super) struct Keepalive {
+    id: SessionId,
+    /// The rare keepalive that must wait for the leader's disk is sent again with this, so that it delays no other one.
+    may_wait_for_disk: bool,
+}
 
 impl Operation for Keepalive {
-    type Output = Renewed;
+    type Output = Option<Renewed>;
 
     fn effect(&self) -> Effect {
         Effect::Idempotent
     }
 
     fn lane(&self) -> Lane {
-        Lane::Lease
+        if self.may_wait_for_disk { Lane::Release } else { Lane::Lease }
     }
 
-    async fn execute(&self, leader: &Service) -> Result<Renewed> {
+    async fn execute(&self, leader: &Service) -> Result<Option<Renewed>> {
         // The TTL counts from the receipt at the leader, which is no earlier than when the client sent the request.
-        Ok(leader.leases.keepalive(&leader.raft, &self.0, leader.leases.now_ms()).await?)
+        let received_at_ms = leader.leases.now_ms();
+        Ok(leader.leases.keepalive(&leader.raft, &self.id, received_at_ms, self.may_wait_for_disk).await?)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_core::Revision;
 use holdfast_core::domain::{
     Command, DeleteConfig, Guard, LockRef, Precondition, PutConfig, Rejection, ReplayKey, RollbackConfig,
-    Success,
+    Success, TxnOp,
 };
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use serde::{Deserialize, Serialize};
@@ -43,6 +43,12 @@ impl Operation for Propose {
     }
 
     fn lane(&self) -> Lane {
+        if let Command::Txn(txn) = &self.command
+            && txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Get { .. }))
+        {
+            // A small request can have a result of several megabytes.
+            return Lane::Query;
+        }
         if self.is_release() { Lane::Release } else { Lane::Write }
     }
 

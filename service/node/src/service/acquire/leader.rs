@@ -93,8 +93,8 @@ impl Operation for Enqueue {
             Acquired::Held { session, remaining_ms, .. } if own_ttl_ms.is_some() => {
                 // A client counts its lease from when it sent a request that did not wait, even a repeated one.
                 let renewed =
-                    Box::pin(leader.leases.keepalive(&leader.raft, session, received_at_ms)).await?;
-                *remaining_ms = Some(renewed.remaining_ms);
+                    Box::pin(leader.leases.keepalive(&leader.raft, session, received_at_ms, true)).await?;
+                *remaining_ms = renewed.map(|renewed| renewed.remaining_ms);
             }
             Acquired::Held { .. } => {}
             Acquired::Queued { session, remaining_ms, enqueued, .. } => {

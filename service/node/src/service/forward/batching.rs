@@ -36,7 +36,7 @@ pub(in crate::service) enum Lane {
     Release,
     /// Other writes.
     Write,
-    /// Reads on the leader, which can be large. They are not batched.
+    /// Reads on the leader, whose results can be large. They are not batched.
     Query,
     /// Cluster administration, which can be slow. It is not batched.
     Admin,
