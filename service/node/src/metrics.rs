@@ -7,6 +7,7 @@ mod agreement;
 mod arrival;
 mod disk;
 mod gossip;
+mod level;
 mod log;
 mod streams;
 
@@ -32,6 +33,7 @@ use crate::metrics::agreement::AgreementGauges;
 use crate::metrics::arrival::ArrivalGauges;
 use crate::metrics::disk::DiskGauges;
 use crate::metrics::gossip::GossipCounters;
+use crate::metrics::level::LevelGauges;
 use crate::metrics::streams::StreamGauges;
 use crate::service::Service;
 
@@ -69,6 +71,7 @@ pub struct Metrics {
     arrival: ArrivalGauges,
     disk: DiskGauges,
     agreement: AgreementGauges,
+    level: LevelGauges,
     gossip: GossipCounters,
     counters: Arc<RaftCounters>,
     peers: Arc<PeerMetrics>,
@@ -207,6 +210,8 @@ impl Metrics {
         registry.register_collector(Box::new(log::DroppedLogLines));
         let agreement = AgreementGauges::default();
         agreement.register(&mut registry);
+        let level = LevelGauges::default();
+        level.register(&mut registry);
         let gossip = GossipCounters::default();
         gossip.register(&mut registry);
         Self {
@@ -221,6 +226,7 @@ impl Metrics {
             arrival,
             disk,
             agreement,
+            level,
             gossip,
             counters,
             peers,
@@ -275,6 +281,7 @@ impl Metrics {
         self.arrival.observe(&self.counters);
         self.disk.observe(service);
         self.agreement.observe(service, &self.counters);
+        self.level.observe(service);
         self.gossip.observe(service);
         self.store.waiting_requests.set(i64::try_from(service.waits.count()).unwrap_or(i64::MAX));
         if let Ok(meta) = service.raft.read(|view| view.meta()) {

@@ -6,9 +6,10 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::ErrorCode;
 use holdfast_api::cluster::{
-    AddMemberRequest, BootstrapRequest, JoinRole, NodeId as ApiNodeId, PromoteRequest, RebuildView,
-    SetAddressRequest, TransferRequest,
+    AddMemberRequest, BootstrapRequest, JoinRole, NodeId as ApiNodeId, PromoteRequest, RaiseLevelRequest,
+    RebuildView, SetAddressRequest, TransferRequest,
 };
+use holdfast_core::domain::Level;
 use holdfast_core::{Member, NodeId, Suffrage};
 use holdfast_node::service::{MemberChange, Revised};
 use http::StatusCode;
@@ -138,6 +139,26 @@ fn path_id(id: &str) -> Result<NodeId, ApiError> {
     id.parse().map_err(|invalid: holdfast_core::InvalidNodeId| {
         ApiError::new(ErrorCode::InvalidName, format!("{id:?}: {invalid}"))
     })
+}
+
+/// `GET /v1/cluster/level`: the cluster level, and the version and supported level of each member.
+pub(crate) async fn level(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
+    let (context, _) = Context::without_query(request)?;
+    Ok(ok(&app.service.cluster_level(&context.caller).await?))
+}
+
+/// `POST /v1/cluster/level`: raise the cluster level.
+pub(crate) async fn raise_level(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let admin = app.service.cluster_admin(&context.caller)?;
+    let (RaiseLevelRequest { level }, _) = request::json(&context, body).await?;
+    let view = admin.raise_level(Level(level)).await?;
+    if level < view.value.level {
+        let detail =
+            format!("the cluster level is {} and cannot be lowered; nothing was changed", view.value.level);
+        return Err(invalid_field("/level", detail));
+    }
+    Ok(ok(&view))
 }
 
 /// `POST /v1/cluster/transfer-leader`: hand the leadership over.

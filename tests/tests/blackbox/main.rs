@@ -15,6 +15,7 @@ mod endurance;
 mod getting_started;
 mod gossip;
 mod history;
+mod levels;
 mod lock_run;
 mod membership;
 mod openapi;

@@ -21,7 +21,7 @@ impl Client {
     /// Raises the cluster level permanently. Succeeds without a change if the cluster is at that level.
     ///
     /// # Errors
-    /// `not-caught-up` if a member lacks the level, `out-of-range` if the cluster's level is higher, or the
+    /// `not-caught-up` if a member lacks the level, `invalid-field` if the cluster's level is higher, or the
     /// errors of [`cluster_level`](Self::cluster_level).
     pub async fn raise_cluster_level(&self, level: u32) -> Result<Answer<LevelView>, ClientError> {
         let call = Call::new(Method::POST, path::CLUSTER_LEVEL.to_owned(), Replay::ById);

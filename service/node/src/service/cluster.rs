@@ -1,12 +1,13 @@
-//! Cluster administration: bootstrap, membership changes, leadership transfer and the rebuild of a member.
+//! Cluster administration: bootstrap, membership changes, leadership transfer, member rebuilds and the cluster level.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_api::cluster::{BootstrapView, MembershipView, TransferView};
+use holdfast_api::cluster::{BootstrapView, LevelView, MemberLevelView, MembershipView, TransferView};
+use holdfast_core::domain::Level;
 use holdfast_core::membership::StepRefusal;
 use holdfast_core::{Member, NodeId};
-use holdfast_raft::{MembershipError, RebuildError};
+use holdfast_raft::{LevelReport, MembershipError, RebuildError};
 use holdfast_storage::data_dir::OpenError;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -50,6 +51,23 @@ impl Service {
     pub fn cluster_admin<'a>(&'a self, caller: &'a Caller) -> Result<ClusterAdmin<'a>> {
         self.authorize_admin(&caller.identity)?;
         Ok(ClusterAdmin { service: self, caller })
+    }
+
+    /// Returns the cluster level, and the level that each member reports to this node. That needs no leader.
+    ///
+    /// # Errors
+    /// [`ServiceError::Denied`].
+    pub async fn cluster_level(&self, caller: &Caller) -> Result<Revised<LevelView>> {
+        self.authorize(&caller.identity, Verb::Read, &[Resource::Cluster])?;
+        Ok(self.level_view().await)
+    }
+
+    async fn level_view(&self) -> Revised<LevelView> {
+        let member = |LevelReport { node, name, version, supported }| {
+            MemberLevelView::new(api_id(node), name, version, supported.map(|level| level.0))
+        };
+        let members = self.raft.level_reports().await.into_iter().map(member).collect();
+        self.revised(LevelView::new(self.raft.cluster_level().0, members))
     }
 
     /// The leader repeats this check for a forwarded operation, because its admin tokens may differ from the other node's.
@@ -149,6 +167,17 @@ impl ClusterAdmin<'_> {
         let Revised { value: (leader, term), revision } =
             self.service.on_leader(self.caller, operation).await?;
         Ok(Revised { value: TransferView { leader: api_id(leader), term }, revision })
+    }
+
+    /// Raises the cluster level to at least `level`, if every member supports that level.
+    ///
+    /// # Errors
+    /// See [`ServiceError`].
+    pub async fn raise_level(self, level: Level) -> Result<Revised<LevelView>> {
+        let operation = RaiseLevel { identity: self.caller.identity.clone(), level };
+        let Revised { value: AsJson(value), revision } =
+            self.service.on_leader(self.caller, operation).await?;
+        Ok(Revised { value, revision })
     }
 
     /// Replaces a member's state by the leader's, or waits for the rebuild in progress. Returns whether it is complete.
@@ -281,6 +310,31 @@ impl Operation for TransferLeader {
         leader.authorize_admin(&self.identity)?;
         let status = leader.raft.transfer(self.to).await.map_err(|error| membership_error(error, false))?;
         Ok(leader.revised((status.leader.unwrap_or(leader.node_id), status.term)))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct RaiseLevel {
+    identity: Identity,
+    level: Level,
+}
+
+impl Operation for RaiseLevel {
+    type Output = Revised<AsJson<LevelView>>;
+
+    fn effect(&self) -> Effect {
+        Effect::Once
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Admin
+    }
+
+    async fn execute(&self, leader: &Service) -> Result<Self::Output> {
+        leader.authorize_admin(&self.identity)?;
+        leader.raft.raise_level(self.level).await.map_err(|error| ServiceError::of_proposal(error, false))?;
+        let Revised { value, revision } = leader.level_view().await;
+        Ok(Revised { value: AsJson(value), revision })
     }
 }
 

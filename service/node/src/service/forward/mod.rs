@@ -82,6 +82,7 @@ operations! {
     11 => cluster::ChangeMembers,
     12 => cluster::TransferLeader,
     13 => cluster::RebuildMember,
+    14 => cluster::RaiseLevel,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,
     34 => sessions::GetSession,

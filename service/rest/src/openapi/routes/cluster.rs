@@ -1,8 +1,8 @@
 //! The cluster in words.
 
 use holdfast_api::cluster::{
-    AddMemberRequest, BootstrapRequest, BootstrapView, ClusterView, JoinRole, MembershipView, NodeId,
-    PromoteRequest, RebuildView, SetAddressRequest, TransferRequest, TransferView,
+    AddMemberRequest, BootstrapRequest, BootstrapView, ClusterView, JoinRole, LevelView, MembershipView,
+    NodeId, PromoteRequest, RaiseLevelRequest, RebuildView, SetAddressRequest, TransferRequest, TransferView,
 };
 use holdfast_api::gossip::GossipView;
 use holdfast_api::query::SnapshotQuery;
@@ -21,6 +21,14 @@ fn step(route: Route) -> Route {
         .refuses(&[ErrorCode::ChangeInFlight, ErrorCode::MembershipChanged])
         .gives::<MembershipView>(200, "The membership after the change.", &[golden!("membership")])
 }
+
+const LEVEL_EXAMPLE: (&str, &str) = (
+    "level",
+    r#"{"level": 1, "members": [
+        {"id": "000000000000002a", "name": "n1", "version": "0.1.0", "supported_level": 1},
+        {"id": "000000000000002b", "name": "n2"}
+    ]}"#,
+);
 
 pub(super) fn routes() -> Vec<Route> {
     let node = NodeId(0x2a);
@@ -121,6 +129,24 @@ pub(super) fn routes() -> Vec<Route> {
             .asks_the_leader()
             .refuses(&[ErrorCode::MemberNotFound, ErrorCode::NotCaughtUp, ErrorCode::ChangeInFlight])
             .gives::<TransferView>(200, "The leader after the transfer.", &[golden!("transfer")]),
+        Route::get("/v1/cluster/level", "getClusterLevel", "Get the cluster level and the members' versions")
+            .about(
+                "The node that receives the request calls every member, and needs no leader. A member that does not \
+                 respond within a second is listed without `version` and `supported_level`.",
+            )
+            .gives::<LevelView>(200, "The cluster level.", &[LEVEL_EXAMPLE]),
+        Route::post("/v1/cluster/level", "raiseClusterLevel", "Raise the cluster level permanently")
+            .about(
+                "Fails with `not-caught-up`, which names the members concerned, unless every member reports that it \
+                 supports the level. Afterwards, builds that do not support it can neither start on a member's \
+                 data nor join. Requesting the current level changes nothing, and a lower one fails with \
+                 `invalid-field`.",
+            )
+            .administers()
+            .takes::<RaiseLevelRequest>(sent(&RaiseLevelRequest { level: 1 }))
+            .asks_the_leader()
+            .refuses(&[ErrorCode::NotCaughtUp])
+            .gives::<LevelView>(200, "The cluster level after the request.", &[LEVEL_EXAMPLE]),
         Route::get("/v1/cluster/snapshot", "backUp", "Download a backup of the whole store")
             .about(
                 "Streams one file for `holdfast restore` from the node that receives the request, without \
