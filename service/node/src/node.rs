@@ -15,8 +15,8 @@ use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, S
 use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
-use holdfast_storage::data_dir::{DataDir, Expected, OpenError};
-use holdfast_storage::record::Finding;
+use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError};
+use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::Fullness;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -200,10 +200,10 @@ impl Node {
         }
         // Raft stops when its storage fails, and the storage has the better reason.
         let (exit, reason) = match self.service.raft.storage_failure() {
-            Some(reason) => match Finding::of_text(&reason) {
-                Finding::Damaged => (ExitReason::DataDamaged, reason),
-                Finding::Newer => (ExitReason::DataNewer, reason),
-                Finding::Nothing => (ExitReason::StorageFailed, reason),
+            Some(reason) => match FailureKind::of_text(&reason) {
+                FailureKind::Damaged => (ExitReason::DataDamaged, reason),
+                FailureKind::Newer => (ExitReason::DataNewer, reason),
+                FailureKind::Nothing => (ExitReason::StorageFailed, reason),
             },
             None => (ExitReason::ConsensusStopped, stopped),
         };
@@ -332,7 +332,7 @@ fn disk_is_full(config: &NodeConfig) -> Fatal {
 
 async fn open_data(config: &NodeConfig) -> Result<Arc<DataDir>, Fatal> {
     let (dir, name) = (config.data_dir.clone(), config.name.clone());
-    let expected = Expected { cluster_id: config.cluster_id.clone() };
+    let expected = ExpectedIdentity { cluster_id: config.cluster_id.clone() };
     let opened = tokio::task::spawn_blocking(move || DataDir::open(&dir, &name, &expected)).await;
     match opened {
         Ok(Ok(data)) => Ok(Arc::new(data)),
@@ -371,10 +371,10 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
     if let StartError::Data(error) = error {
         return data_refused(error);
     }
-    let (exit, advice) = match error.finding() {
-        Finding::Damaged => (ExitReason::DataDamaged, REPLACE_ADVICE),
-        Finding::Newer => (ExitReason::DataNewer, "run the version that wrote the data, or a later one"),
-        Finding::Nothing => (
+    let (exit, advice) = match error.failure_kind() {
+        FailureKind::Damaged => (ExitReason::DataDamaged, REPLACE_ADVICE),
+        FailureKind::Newer => (ExitReason::DataNewer, "run the version that wrote the data, or a later one"),
+        FailureKind::Nothing => (
             ExitReason::StorageFailed,
             "the data may be intact: check the disk, its free space and its mount, then restart the node",
         ),

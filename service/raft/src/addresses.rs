@@ -13,7 +13,7 @@ use holdfast_core::membership::{Step, StepRefusal};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::CallChannel;
 use holdfast_peer::address_book::Source;
-use holdfast_storage::record::Kind;
+use holdfast_storage::record::RecordKind;
 use openraft::ChangeMembers;
 
 use crate::codec::{Encoded, Malformed, PayloadReader, put_text};
@@ -33,7 +33,7 @@ const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct AdvertisedAddress(String);
 
 impl Encoded for AdvertisedAddress {
-    const KIND: Kind = Kind { what: "advertised address", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "advertised address", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_text(out, &self.0);

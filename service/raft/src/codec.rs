@@ -1,6 +1,6 @@
 //! The encodings of all openraft types that are stored or sent to peers.
 //!
-//! Each is a record of a [`Kind`]: version, checksum, payload. Payloads are encoded explicitly, with fixed-width
+//! Each is a record of a [`RecordKind`]: version, checksum, payload. Payloads are encoded explicitly, with fixed-width
 //! little-endian integers, so that only this file defines the bytes of version 1. A golden file pins an example of
 //! each, and any change needs a new version.
 //!
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes};
 use holdfast_core::domain::{Level, Proposal};
 use holdfast_core::{Member, NodeId, Suffrage};
-use holdfast_storage::record::{HEADER_LEN, Kind, RecordError};
+use holdfast_storage::record::{HEADER_LEN, RecordError, RecordKind};
 use openraft::raft::{StreamAppendError, TransferLeaderError};
 
 use crate::level::supported_level;
@@ -24,10 +24,10 @@ use crate::types::{
 
 /// A row of the log. Its version is the cluster level of its entry: a build that lacks the level refuses to open the log,
 /// from the moment at which the entry is in it.
-pub(crate) const ENTRY: Kind = Kind { what: "log entry", version: 1 };
+pub(crate) const ENTRY: RecordKind = RecordKind { what: "log entry", version: 1 };
 
 /// Returns the kind of the newest log rows that this process reads.
-pub(crate) fn newest_entry_kind() -> Kind {
+pub(crate) fn newest_entry_kind() -> RecordKind {
     ENTRY.with_version(supported_level().format())
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn entry_level(entry: &Entry) -> Level {
 /// A type with a storage or wire encoding.
 pub(crate) trait Encoded: Sized {
     /// The record's name in error messages, and its version.
-    const KIND: Kind;
+    const KIND: RecordKind;
 
     /// Appends the payload.
     fn write(&self, out: &mut Vec<u8>);
@@ -161,7 +161,7 @@ fn put_option<T: Encoded>(out: &mut Vec<u8>, value: Option<&T>) {
 }
 
 impl Encoded for LogId {
-    const KIND: Kind = Kind { what: "log id", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "log id", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_leader_id(out, &self.leader_id);
@@ -174,7 +174,7 @@ impl Encoded for LogId {
 }
 
 impl Encoded for Vote {
-    const KIND: Kind = Kind { what: "vote", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "vote", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_leader_id(out, &self.leader_id);
@@ -187,7 +187,7 @@ impl Encoded for Vote {
 }
 
 impl Encoded for Membership {
-    const KIND: Kind = Kind { what: "membership", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "membership", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_len(out, self.get_joint_config().len());
@@ -236,7 +236,7 @@ impl Encoded for Membership {
 }
 
 impl Encoded for StoredMembership {
-    const KIND: Kind = Kind { what: "stored membership", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "stored membership", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_option(out, self.log_id().as_ref());
@@ -249,7 +249,7 @@ impl Encoded for StoredMembership {
 }
 
 impl Encoded for SnapshotMeta {
-    const KIND: Kind = Kind { what: "snapshot metadata", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "snapshot metadata", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_option(out, self.last_log_id.as_ref());
@@ -339,7 +339,7 @@ pub(crate) fn decode_entry(key: &[u8], index: u64, row: &Bytes) -> Result<Entry,
 
 // === messages between nodes ===
 
-const APPEND_REQUEST: Kind = Kind { what: "append request", version: 1 };
+const APPEND_REQUEST: RecordKind = RecordKind { what: "append request", version: 1 };
 
 /// An append request as chunks to send one after the other: a head, then the body of each entry.
 ///
@@ -392,7 +392,7 @@ fn read_append(input: &mut PayloadReader) -> Result<AppendEntriesRequest, Malfor
 }
 
 impl Encoded for AppendEntriesResponse {
-    const KIND: Kind = Kind { what: "append response", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "append response", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         match self {
@@ -421,7 +421,7 @@ impl Encoded for AppendEntriesResponse {
 }
 
 impl Encoded for StreamAppendResult {
-    const KIND: Kind = Kind { what: "stream append result", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "stream append result", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         match self {
@@ -451,7 +451,7 @@ impl Encoded for StreamAppendResult {
 }
 
 impl Encoded for VoteRequest {
-    const KIND: Kind = Kind { what: "vote request", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "vote request", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         let Self { vote, last_log_id, leadership_transfer } = self;
@@ -470,7 +470,7 @@ impl Encoded for VoteRequest {
 }
 
 impl Encoded for VoteResponse {
-    const KIND: Kind = Kind { what: "vote response", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "vote response", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         let Self { vote, vote_granted, last_log_id } = self;
@@ -489,7 +489,7 @@ impl Encoded for VoteResponse {
 }
 
 impl Encoded for TransferLeaderRequest {
-    const KIND: Kind = Kind { what: "leader transfer request", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "leader transfer request", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         self.from_leader().write(out);
@@ -505,7 +505,7 @@ impl Encoded for TransferLeaderRequest {
 }
 
 impl Encoded for TransferLeaderResponse {
-    const KIND: Kind = Kind { what: "leader transfer response", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "leader transfer response", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         match self {
@@ -540,7 +540,7 @@ impl Encoded for TransferLeaderResponse {
 }
 
 impl Encoded for SnapshotResponse {
-    const KIND: Kind = Kind { what: "snapshot response", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "snapshot response", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         self.vote.write(out);

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use holdfast_core::NodeId;
 use holdfast_core::membership::{Members, successors};
 use holdfast_peer::{CallChannel, Peer};
-use holdfast_storage::record::Kind;
+use holdfast_storage::record::RecordKind;
 use tokio::time::Instant;
 
 use crate::Handle;
@@ -36,7 +36,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_200);
 pub(super) struct NodeSet(BTreeSet<NodeId>);
 
 impl Encoded for NodeSet {
-    const KIND: Kind = Kind { what: "node list", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "node list", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_len(out, self.0.len());

@@ -11,7 +11,7 @@ use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, PeerPool};
 use holdfast_storage::log_db::LogDb;
 use holdfast_storage::log_sync::SyncStats;
-use holdfast_storage::record::Kind;
+use holdfast_storage::record::RecordKind;
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::space::Fullness;
 use holdfast_storage::state_db::StateDb;
@@ -44,7 +44,7 @@ pub struct DiskReport {
 }
 
 impl Encoded for DiskReport {
-    const KIND: Kind = Kind { what: "disk report", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "disk report", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         let micros = self.sync.and_then(|sync| u64::try_from(sync.as_micros()).ok()).unwrap_or(u64::MAX);
@@ -163,7 +163,7 @@ impl Handle {
         let Some(applied) = self.status().applied_index else { return };
         let (log, _) = self.databases();
         let held = log.maintenance().space_demand();
-        if held.files + held.owed < LOG_BYTES_MIN || self.raft.trigger().snapshot().await.is_err() {
+        if held.files + held.unflushed < LOG_BYTES_MIN || self.raft.trigger().snapshot().await.is_err() {
             return;
         }
         let mut status = self.watch_status();
@@ -181,7 +181,7 @@ impl Handle {
             return;
         }
         // The log reports a failure through its sticky error.
-        let _ = tokio::task::spawn_blocking(move || log.write_out()).await;
+        let _ = tokio::task::spawn_blocking(move || log.flush_memtable()).await;
         tracing::info!(
             last = applied,
             "purged the Raft log up to the latest snapshot because the disk is nearly full"

@@ -53,7 +53,7 @@ impl Export<'_> {
 
     /// Returns an estimate of the number of rows.
     pub fn estimated_rows(&self) -> u64 {
-        self.view.pairs_about()
+        self.view.estimated_pairs()
     }
 }
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::{Buf, BufMut};
 use holdfast_core::agreement::Testimony;
 use holdfast_core::domain::{Changes, Fault, Recount, StateHash, Tables};
-use holdfast_storage::record::Kind;
+use holdfast_storage::record::RecordKind;
 use holdfast_storage::state_db::{StateDb, StateHandle, StateView};
 use holdfast_storage::sticky_error::StorageError;
 use tokio::sync::watch;
@@ -27,7 +27,7 @@ use crate::tables::RAFT_ROWS;
 pub(super) const HASH_KEY: [u8; 2] = [RAFT_ROWS, b'h'];
 /// The key of the marker of an inconsistent state. Only replacing the state removes it.
 const INCONSISTENT_KEY: [u8; 2] = [RAFT_ROWS, b'w'];
-const INCONSISTENT_MARKER: Kind = Kind { what: "state inconsistency marker", version: 1 };
+const INCONSISTENT_MARKER: RecordKind = RecordKind { what: "state inconsistency marker", version: 1 };
 
 /// All members record their hash at the log indexes that are multiples of this.
 const COMPARISON_INTERVAL: u64 = 256;
@@ -74,7 +74,7 @@ impl StoredHash {
 }
 
 impl Encoded for StoredHash {
-    const KIND: Kind = Kind { what: "state hash", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "state hash", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         let Self { base_index, hash: StateHash { rows, written } } = *self;
@@ -133,7 +133,7 @@ pub(super) struct HashReport {
 }
 
 impl Encoded for HashReport {
-    const KIND: Kind = Kind { what: "state hash report", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "state hash report", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         let Self { base_index, testimony: Testimony { is_damaged, hashes } } = self;

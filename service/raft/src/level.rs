@@ -18,7 +18,7 @@ use holdfast_core::domain::{Command, LEVEL, Level, Proposal};
 use holdfast_core::{LeaderId, Member, NodeId};
 use holdfast_peer::{CallChannel, Peer, PeerPool, SOFTWARE};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
-use holdfast_storage::record::Kind;
+use holdfast_storage::record::RecordKind;
 use openraft::impls::ProgressResponder;
 use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock, watch};
 use tokio::time::Instant;
@@ -52,7 +52,7 @@ pub(super) fn level_of(command: &Command) -> Level {
 }
 
 impl Encoded for Level {
-    const KIND: Kind = Kind { what: "level report", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "level report", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         out.put_u32_le(self.0);
@@ -308,7 +308,7 @@ mod tests {
     use holdfast_core::domain::{Command, LEVEL, Level, Proposal};
     use holdfast_core::{LogTime, NodeId};
     use holdfast_storage::log_db::LogDb;
-    use holdfast_storage::record::Finding;
+    use holdfast_storage::record::FailureKind;
     use openraft::storage::{IOFlushed, RaftLogStorage};
 
     use super::{LevelReport, LevelUnsupported};
@@ -327,7 +327,7 @@ mod tests {
         let payload = Payload::Normal(ProposalBytes(raise.encode()));
         let entry = Entry { log_id: log_id(1, NodeId::new(1).unwrap(), 0), payload };
         store.append([entry], IOFlushed::noop()).await.unwrap_err();
-        assert_eq!(store.sticky_error().error().unwrap().finding(), Finding::Newer);
+        assert_eq!(store.sticky_error().error().unwrap().failure_kind(), FailureKind::Newer);
         assert_eq!(store.db().bounds().last, None);
     }
 

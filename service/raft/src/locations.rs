@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes};
 use holdfast_core::NodeId;
 use holdfast_peer::address_book::{AddressBook, Source, port_of_name};
 use holdfast_peer::{CallChannel, Peer};
-use holdfast_storage::record::Kind;
+use holdfast_storage::record::RecordKind;
 use tokio::task::JoinSet;
 
 use crate::Handle;
@@ -31,7 +31,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct MemberLocations(Vec<(NodeId, SocketAddr)>);
 
 impl Encoded for MemberLocations {
-    const KIND: Kind = Kind { what: "member locations", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "member locations", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         put_len(out, self.0.len());

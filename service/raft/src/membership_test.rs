@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_core::Member;
 use holdfast_peer::{PeerIdentity, PeerPool};
-use holdfast_storage::data_dir::{DataDir, Expected};
+use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
 use tempfile::TempDir;
 
 use crate::RaftConfig;
@@ -19,7 +19,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 #[tokio::test]
 async fn an_interrupted_joint_change_is_completed() {
     let dir = TempDir::new().unwrap();
-    let data = Arc::new(DataDir::open(dir.path(), "n", &Expected::default()).unwrap());
+    let data = Arc::new(DataDir::open(dir.path(), "n", &ExpectedIdentity::default()).unwrap());
     let node = data.identity().node_id;
     let pool = PeerPool::new(PeerIdentity { node, software: String::new(), keys: None }, Arc::default());
     let config = RaftConfig {

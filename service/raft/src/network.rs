@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, CallError, Lost, NotSent, Peer, PeerPool, TransferError};
-use holdfast_storage::record::Kind;
+use holdfast_storage::record::RecordKind;
 use openraft::AnyError;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
@@ -260,7 +260,7 @@ pub(crate) struct SnapshotHeader {
 }
 
 impl Encoded for SnapshotHeader {
-    const KIND: Kind = Kind { what: "snapshot header", version: 1 };
+    const KIND: RecordKind = RecordKind { what: "snapshot header", version: 1 };
 
     fn write(&self, out: &mut Vec<u8>) {
         self.vote.write(out);

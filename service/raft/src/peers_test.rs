@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_core::NodeId;
 use holdfast_peer::{CallChannel, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
-use holdfast_storage::data_dir::{DataDir, Expected};
+use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
 use tempfile::TempDir;
 
 use crate::RaftConfig;
@@ -26,7 +26,7 @@ fn heartbeat(term: u64, matching: Option<u64>) -> AppendEntriesRequest {
 
 /// A node with an empty log.
 async fn follower(dir: &TempDir) -> (RaftPeers, Handle) {
-    let data = Arc::new(DataDir::open(dir.path(), "n", &Expected::default()).unwrap());
+    let data = Arc::new(DataDir::open(dir.path(), "n", &ExpectedIdentity::default()).unwrap());
     let identity = PeerIdentity { node: data.identity().node_id, software: String::new(), keys: None };
     let pool = PeerPool::new(identity, Arc::new(PeerMetrics::default()));
     let counters = Arc::new(RaftCounters::default());

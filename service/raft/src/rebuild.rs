@@ -22,7 +22,7 @@ use holdfast_core::membership::CAUGHT_UP_LAG_MAX;
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, Peer, PeerPool, TransferError};
 use holdfast_storage::data_dir::DataDir;
-use holdfast_storage::snapshot_store::{Incoming, Snapshot, SnapshotStore};
+use holdfast_storage::snapshot_store::{IncomingSnapshot, Snapshot, SnapshotStore};
 use holdfast_storage::state_db::StateDb;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftSnapshotBuilder;
@@ -236,7 +236,7 @@ impl Handle {
         data: Arc<DataDir>,
         store: Arc<SnapshotStore>,
         last: u64,
-        incoming: Incoming,
+        incoming: IncomingSnapshot,
     ) -> io::Result<()> {
         if tokio::time::timeout(APPLY_TIMEOUT, self.wait_applied(last)).await.is_err() {
             let why = format!("the member has not applied entry {last} yet; retry when it has caught up");
@@ -274,7 +274,11 @@ fn stopped(fatal: impl ToString) -> io::Error {
 }
 
 /// Unpacks a received snapshot and verifies its rows against its hash, so that a damaged state never replaces another.
-fn unpack(incoming: Incoming, store: &SnapshotStore, data: &DataDir) -> io::Result<(Arc<Snapshot>, StateDb)> {
+fn unpack(
+    incoming: IncomingSnapshot,
+    store: &SnapshotStore,
+    data: &DataDir,
+) -> io::Result<(Arc<Snapshot>, StateDb)> {
     let snapshot = store.accept(incoming).map_err(io::Error::other)?;
     let state = SnapshotStore::unpack(&snapshot, data).map_err(io::Error::other)?;
     match state.read(|view| verify_rows(view, || true)) {

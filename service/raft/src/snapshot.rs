@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_peer::{FileSpec, SourceFile};
-use holdfast_storage::snapshot_store::{Incoming, Snapshot, SnapshotStore};
+use holdfast_storage::snapshot_store::{IncomingSnapshot, Snapshot, SnapshotStore};
 use holdfast_storage::state_db::StateHandle;
 use openraft::storage::RaftSnapshotBuilder;
 use tokio::sync::OwnedMutexGuard;
@@ -21,7 +21,7 @@ pub(crate) enum SnapshotFiles {
     /// A snapshot in this node's store.
     Local(Arc<Snapshot>),
     /// Received from the leader, with all its files, and not verified yet.
-    Received(Incoming),
+    Received(IncomingSnapshot),
 }
 
 impl std::fmt::Debug for SnapshotFiles {
@@ -55,7 +55,7 @@ impl SnapshotFiles {
     /// Marks the snapshot for verification, because one of its files is damaged.
     pub(super) fn mark_suspect(&self) {
         match self {
-            Self::Local(snapshot) => snapshot.doubt(),
+            Self::Local(snapshot) => snapshot.mark_unverified(),
             // A received snapshot is always verified before use.
             Self::Received(_) => {}
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_peer::FileSpec;
 use holdfast_storage::data_dir::DataDir;
-use holdfast_storage::snapshot_store::{Incoming, SnapshotError, SnapshotStore};
+use holdfast_storage::snapshot_store::{IncomingSnapshot, SnapshotError, SnapshotStore};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +33,7 @@ pub(super) struct SnapshotReceiver {
 
 /// A snapshot that is being received.
 struct IncomingTransfer {
-    incoming: Incoming,
+    incoming: IncomingSnapshot,
     /// Cancels the transfer.
     stop: CancellationToken,
     permit: ReceivePermit,
@@ -80,7 +80,7 @@ impl SnapshotReceiver {
         let store = Arc::clone(&self.store);
         let received = tokio::task::spawn_blocking(move || {
             let incoming = store.receive(manifest)?;
-            let (resumed, missing) = (incoming.is_continued(), incoming.missing_bytes());
+            let (resumed, missing) = (incoming.is_resumed(), incoming.missing_bytes());
             Ok::<_, SnapshotError>((incoming, resumed, missing))
         });
         let received = received.await.map_err(|error| error.to_string())?;
@@ -121,7 +121,7 @@ impl SnapshotReceiver {
     /// When a file is damaged. Only that file has to be sent again.
     pub(super) async fn take_verified(
         &self,
-    ) -> Result<(Incoming, ReceivePermit), Box<dyn std::error::Error + Send + Sync>> {
+    ) -> Result<(IncomingSnapshot, ReceivePermit), Box<dyn std::error::Error + Send + Sync>> {
         let transfer = self.current().take().ok_or("snapshot transfer was aborted")?;
         let IncomingTransfer { mut incoming, stop: _, permit } = transfer;
         let verified = tokio::task::spawn_blocking(move || incoming.verify().map(|()| incoming));
@@ -144,7 +144,7 @@ mod tests {
 
     use bytes::Bytes;
     use holdfast_peer::FileSpec;
-    use holdfast_storage::data_dir::{DataDir, Expected};
+    use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
     use holdfast_storage::snapshot_store::{Snapshot, SnapshotStore};
     use holdfast_storage::state_db::StateDb;
     use tempfile::TempDir;
@@ -162,7 +162,7 @@ mod tests {
     }
 
     fn store(dir: &TempDir, name: &str) -> (DataDir, SnapshotStore) {
-        let data = DataDir::open(&dir.path().join(name), name, &Expected::default()).unwrap();
+        let data = DataDir::open(&dir.path().join(name), name, &ExpectedIdentity::default()).unwrap();
         let (store, _) = SnapshotStore::open(&data.snapshots_dir()).unwrap();
         (data, store)
     }

@@ -8,7 +8,7 @@ use holdfast_core::{LeaderId, NodeId, Term};
 use holdfast_peer::PeerPool;
 use holdfast_storage::data_dir::{DataDir, OpenError};
 use holdfast_storage::log_db::LogOpenError;
-use holdfast_storage::record::{Finding, RecordError};
+use holdfast_storage::record::{FailureKind, RecordError};
 use holdfast_storage::snapshot_store::{SnapshotError, SnapshotStore};
 use holdfast_storage::state_db::{StateDb, StateHandle};
 use holdfast_storage::sticky_error::StorageError;
@@ -77,31 +77,31 @@ pub enum StartError {
 
 impl StartError {
     /// Classifies what the error reveals about the stored data.
-    pub fn finding(&self) -> Finding {
+    pub fn failure_kind(&self) -> FailureKind {
         match self {
-            Self::Log(error) => error.finding(),
-            Self::State(error) => error.finding(),
-            Self::Level(_) => Finding::Newer,
-            Self::Load(error) => finding_of_load(error),
+            Self::Log(error) => error.failure_kind(),
+            Self::State(error) => error.failure_kind(),
+            Self::Level(_) => FailureKind::Newer,
+            Self::Load(error) => failure_kind_of_load(error),
             // openraft preserves only the text of an error, including those of the log replay.
-            Self::Consensus(text) => Finding::of_text(text),
+            Self::Consensus(text) => FailureKind::of_text(text),
             // Snapshots are only copies, and the data directory reports its own errors.
-            Self::Snapshot(_) | Self::Data(_) => Finding::Nothing,
+            Self::Snapshot(_) | Self::Data(_) => FailureKind::Nothing,
         }
     }
 }
 
 /// Classifies an error from loading the state machine.
-fn finding_of_load(error: &std::io::Error) -> Finding {
-    let Some(inner) = error.get_ref() else { return Finding::Nothing };
+fn failure_kind_of_load(error: &std::io::Error) -> FailureKind {
+    let Some(inner) = error.get_ref() else { return FailureKind::Nothing };
     if let Some(error) = inner.downcast_ref::<StorageError>() {
-        return error.finding();
+        return error.failure_kind();
     }
     match inner.downcast_ref::<Fault>() {
-        Some(Fault::Damaged { .. }) => Finding::Damaged,
-        Some(Fault::NewerFormat { .. } | Fault::LevelTooHigh { .. }) => Finding::Newer,
-        Some(Fault::Read { reason, .. }) => Finding::of_text(reason),
-        Some(Fault::Proposal(_)) | None => Finding::Nothing,
+        Some(Fault::Damaged { .. }) => FailureKind::Damaged,
+        Some(Fault::NewerFormat { .. } | Fault::LevelTooHigh { .. }) => FailureKind::Newer,
+        Some(Fault::Read { reason, .. }) => FailureKind::of_text(reason),
+        Some(Fault::Proposal(_)) | None => FailureKind::Nothing,
     }
 }
 

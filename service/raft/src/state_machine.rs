@@ -375,7 +375,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // state.
         if let SnapshotFiles::Local(made) = self.get_snapshot_builder().await.build_snapshot().await?.snapshot
         {
-            made.doubt();
+            made.mark_unverified();
         }
         self.usable_snapshot().await
     }

@@ -6,7 +6,7 @@ use std::ops::{Bound, ControlFlow};
 use holdfast_core::LeaderId;
 use holdfast_core::domain::{Applied, Machine, MemoryTables, Proposal, Table, Tables};
 use holdfast_core::testing::{Random, history, members};
-use holdfast_storage::data_dir::{DataDir, Expected};
+use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::state_db::StateDb;
 use tempfile::TempDir;
@@ -79,7 +79,7 @@ fn both_stores_hold_equal_bytes_after_any_batches_and_after_a_snapshot() {
         let log = history(seed, 240);
         let (memory, expected) = apply_in_memory(seed, &log);
         let dir = TempDir::new().unwrap();
-        let data = DataDir::open(&dir.path().join("node"), "node", &Expected::default()).unwrap();
+        let data = DataDir::open(&dir.path().join("node"), "node", &ExpectedIdentity::default()).unwrap();
         let state = StateDb::open(&data.current_state_dir().unwrap()).unwrap();
         let half = log.len() / 2;
         let mut responses = apply_to_disk(&state, seed, 0, &log[..half]);

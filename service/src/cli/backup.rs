@@ -12,7 +12,9 @@ use holdfast_cli::progress::BytesPassed;
 use holdfast_cli::target::Target;
 use holdfast_core::NodeId;
 use holdfast_core::domain::Table;
-use holdfast_node::backup::{Fault, Manifest, Piece, RestoreError, Summary, Unpacker, hex, read};
+use holdfast_node::backup::{
+    BackupError, BackupItem, BackupSummary, Manifest, RestoreError, Unpacker, hex, read,
+};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
@@ -98,10 +100,10 @@ pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> 
         let Some(chunk) = chunk else { break };
         let checked = unpacker.push(&chunk, |piece| {
             rows_left = match piece {
-                Piece::Manifest(manifest) => Some(manifest.rows_about),
-                Piece::Rows(rows) => rows_left.map(|left| left.saturating_sub(rows.len() as u64)),
+                BackupItem::Manifest(manifest) => Some(manifest.rows_about),
+                BackupItem::Rows(rows) => rows_left.map(|left| left.saturating_sub(rows.len() as u64)),
             };
-            Ok::<(), Fault>(())
+            Ok::<(), BackupError>(())
         });
         checked.map_err(|fault| broken(&fault.to_string()))?;
         sink.write(&file, &chunk)?;
@@ -152,7 +154,7 @@ impl Sink {
 }
 
 /// Gives a backup its name when the disk has what came in.
-fn keep(mut draft: Draft, summary: &Summary) -> io::Result<()> {
+fn keep(mut draft: Draft, summary: &BackupSummary) -> io::Result<()> {
     let written = read::<RestoreError>(draft.read_back()?, |_| (), |_| Ok(()));
     match written {
         Ok(written) if written == *summary => draft.keep(),
@@ -190,7 +192,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
 }
 
 /// What a backup is of and what it holds, for people.
-fn account(summary: &Summary) -> String {
+fn account(summary: &BackupSummary) -> String {
     let Manifest { version, made_at, node_id, cluster_id, revision, applied_index, term, stale, .. } =
         &summary.manifest;
     let node = NodeId::new(*node_id).map_or_else(|_| node_id.to_string(), |node| node.to_string());

@@ -8,7 +8,7 @@ use holdfast_cli::output;
 use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::{Repair, RepairError};
-use holdfast_storage::wal_check::{Tail, WalError};
+use holdfast_storage::wal_check::{InvalidTail, WalError};
 
 const LOG_RISK: &str = "\
 risk      If the node had acknowledged these entries or votes, it forgets them. The cluster can then
@@ -67,8 +67,8 @@ pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fat
     output::line("next      start the node")
 }
 
-fn describe(tail: &Tail) -> String {
-    let Tail { path, offset, bytes, damage, loss } = tail;
+fn describe(tail: &InvalidTail) -> String {
+    let InvalidTail { path, offset, bytes, damage, loss } = tail;
     let problem =
         damage.map_or("an incomplete last write, which the node cuts off by itself", |(_, why)| why);
     let loss = loss.map_or_else(|| MANIFEST_LOSS.to_owned(), |loss| loss.to_string());

@@ -7,7 +7,7 @@ use clap::Args;
 use holdfast_cli::output;
 use holdfast_cli::progress::BytesPassed;
 use holdfast_core::Revision;
-use holdfast_node::backup::{Request, Restoration, RestoreError, Stage, restore};
+use holdfast_node::backup::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 use holdfast_node::config::check_name;
 use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -61,13 +61,13 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         check_name(name).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
     }
     let revision_min = Revision::new(min_revision.unwrap_or(0));
-    let request = Request { file: &file, data_dir: &data_dir, replace: force, revision_min, name };
+    let request = RestoreRequest { file: &file, data_dir: &data_dir, replace: force, revision_min, name };
     let size = std::fs::metadata(&file).map(|file| file.len()).ok();
     let mut passed = BytesPassed::start();
     let restored = restore(&request, |stage, bytes| {
         let doing = match stage {
-            Stage::Checking => "checked",
-            Stage::Copying => "restored",
+            RestoreStage::Checking => "checked",
+            RestoreStage::Copying => "restored",
         };
         passed.tell(doing, bytes, size.map(|size| size.saturating_sub(bytes)));
     });

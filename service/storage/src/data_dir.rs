@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use crate::durable::{self, TEMPORARY};
 use crate::log_db::LogDb;
-use crate::record::{Kind, RecordError};
+use crate::record::{RecordError, RecordKind};
 use crate::reserve::RESERVE;
 use crate::space::Space;
 use crate::state_db::StateDb;
@@ -41,14 +41,14 @@ const LOST_AND_FOUND: &str = "lost+found";
 
 /// The identity record. Its version is that of the directory layout, which covers the state's rows and the log's
 /// commands at the first cluster level.
-pub const IDENTITY_RECORD: Kind = Kind { what: "data directory", version: 4 };
+pub const IDENTITY_RECORD: RecordKind = RecordKind { what: "data directory", version: 4 };
 /// The oldest layout that this build reads. Only pre-release builds wrote older ones.
 pub const LAYOUT_OLDEST: u8 = 4;
-const POINTER_RECORD: Kind = Kind { what: "state pointer", version: 1 };
+const POINTER_RECORD: RecordKind = RecordKind { what: "state pointer", version: 1 };
 
 /// The node that owns a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub struct NodeIdentity {
     /// Chosen at random at the first start, and permanent.
     pub node_id: NodeId,
     /// The node's name at its first start. Empty until then if a backup was restored without a name.
@@ -62,7 +62,7 @@ pub struct Identity {
 
 /// The caller's requirements on the directory's identity.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Expected {
+pub struct ExpectedIdentity {
     /// Refuse a directory that belongs to another cluster.
     pub cluster_id: Option<String>,
 }
@@ -170,7 +170,7 @@ pub enum OpenError {
 #[derive(Debug)]
 pub struct DataDir {
     root: PathBuf,
-    identity: Mutex<Identity>,
+    identity: Mutex<NodeIdentity>,
     sticky_error: StickyError,
     space: watch::Sender<Space>,
     /// Released on drop.
@@ -183,7 +183,7 @@ impl DataDir {
     ///
     /// # Errors
     /// [`OpenError`], each with the path it is about.
-    pub fn open(root: &Path, name: &str, expected: &Expected) -> Result<Self, OpenError> {
+    pub fn open(root: &Path, name: &str, expected: &ExpectedIdentity) -> Result<Self, OpenError> {
         // What is not ours is left as it is: not even the lock's file is made in it.
         if root.is_dir() {
             check_ours(root, &names_in(root)?)?;
@@ -238,7 +238,7 @@ impl DataDir {
     }
 
     /// The directory's owner.
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> NodeIdentity {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -273,7 +273,7 @@ impl DataDir {
             return check_cluster(&self.root, found, cluster_id);
         }
         let entered =
-            Identity { cluster_id: Some(cluster_id.to_owned()), is_bootstrap_node, ..identity.clone() };
+            NodeIdentity { cluster_id: Some(cluster_id.to_owned()), is_bootstrap_node, ..identity.clone() };
         write_identity(&self.root, &entered).inspect_err(|error| self.note_failure(error))?;
         *identity = entered;
         Ok(())
@@ -382,8 +382,8 @@ impl Drop for DirLock {
     }
 }
 
-fn first_start(root: &Path, name: &str, expected: &Expected) -> Result<Identity, OpenError> {
-    let identity = Identity {
+fn first_start(root: &Path, name: &str, expected: &ExpectedIdentity) -> Result<NodeIdentity, OpenError> {
+    let identity = NodeIdentity {
         node_id: new_node_id(),
         name: name.to_owned(),
         cluster_id: None,
@@ -426,7 +426,7 @@ fn clear(root: &Path) -> Result<(), OpenError> {
 }
 
 /// Completes a first start. From then on the directory counts as used.
-fn complete(root: &Path, state: &str, identity: &Identity) -> Result<(), OpenError> {
+fn complete(root: &Path, state: &str, identity: &NodeIdentity) -> Result<(), OpenError> {
     write_pointer(root, state)?;
     write_identity(root, identity)?;
     remove(&root.join(FIRST_START))?;
@@ -453,7 +453,7 @@ fn check_empty(root: &Path, names: &[String]) -> Result<(), OpenError> {
     }
 }
 
-fn check_name(root: &Path, identity: &Identity, name: &str) -> Result<(), OpenError> {
+fn check_name(root: &Path, identity: &NodeIdentity, name: &str) -> Result<(), OpenError> {
     if identity.name == name || identity.name.is_empty() {
         return Ok(());
     }
@@ -462,16 +462,20 @@ fn check_name(root: &Path, identity: &Identity, name: &str) -> Result<(), OpenEr
 }
 
 /// Stores the name of the first start in an identity that has none.
-fn named(root: &Path, identity: Identity, name: &str) -> Result<Identity, OpenError> {
+fn named(root: &Path, identity: NodeIdentity, name: &str) -> Result<NodeIdentity, OpenError> {
     if !identity.name.is_empty() {
         return Ok(identity);
     }
-    let named = Identity { name: name.to_owned(), ..identity };
+    let named = NodeIdentity { name: name.to_owned(), ..identity };
     write_identity(root, &named)?;
     Ok(named)
 }
 
-fn check_expected(root: &Path, identity: &Identity, expected: &Expected) -> Result<(), OpenError> {
+fn check_expected(
+    root: &Path,
+    identity: &NodeIdentity,
+    expected: &ExpectedIdentity,
+) -> Result<(), OpenError> {
     match (&identity.cluster_id, &expected.cluster_id) {
         (Some(found), Some(expected)) => check_cluster(root, found, expected),
         (None, _) | (_, None) => Ok(()),
@@ -486,21 +490,21 @@ fn check_cluster(root: &Path, found: &str, expected: &str) -> Result<(), OpenErr
     Err(OpenError::AnotherCluster { path: root.to_owned(), found, expected })
 }
 
-fn read_identity(root: &Path) -> Result<Identity, OpenError> {
+fn read_identity(root: &Path) -> Result<NodeIdentity, OpenError> {
     let (version, payload) = read(root, IDENTITY, IDENTITY_RECORD)?;
     let path = root.join(IDENTITY);
     if version < LAYOUT_OLDEST {
         return Err(OpenError::Older { path, found: version });
     }
     let damaged = |reason| OpenError::Damaged { path: path.clone(), reason };
-    let identity: Identity =
+    let identity: NodeIdentity =
         postcard::from_bytes(&payload).map_err(|_| damaged("invalid identity record"))?;
     // Deserialisation does not pass the validating constructor.
     NodeId::new(identity.node_id.as_u64()).map_err(|_| damaged("invalid node ID"))?;
     Ok(identity)
 }
 
-fn write_identity(root: &Path, identity: &Identity) -> Result<(), OpenError> {
+fn write_identity(root: &Path, identity: &NodeIdentity) -> Result<(), OpenError> {
     let payload = postcard::to_stdvec(identity).expect("an identity is a few strings and numbers");
     write(root, IDENTITY, &IDENTITY_RECORD.seal(IDENTITY.as_bytes(), |out| out.extend_from_slice(&payload)))
 }
@@ -520,7 +524,7 @@ fn write_pointer(root: &Path, name: &str) -> Result<(), OpenError> {
 }
 
 /// Reads a file that holds one record, and returns its version and payload.
-fn read(root: &Path, name: &str, kind: Kind) -> Result<(u8, Bytes), OpenError> {
+fn read(root: &Path, name: &str, kind: RecordKind) -> Result<(u8, Bytes), OpenError> {
     let path = root.join(name);
     let record = match fs::read(&path) {
         Ok(record) => Bytes::from(record),

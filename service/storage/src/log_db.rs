@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use crate::log_db::sizes::EntrySizes;
 use crate::log_sync::{FlushCallback, LogSync, SyncRequest, SyncStats, Wal};
 use crate::maintenance::{Compactions, MANIFEST_BYTES_MAX, MANIFEST_STEP_BYTES, RECLAIM_BYTES_MIN};
-use crate::record::{Finding, Kind, RecordError};
+use crate::record::{FailureKind, RecordError, RecordKind};
 use crate::sticky_error::{StickyError, StorageError};
 use crate::wal_check::{self, Database, WalError};
 
@@ -53,7 +53,7 @@ const WRITE_END: &[u8] = &[0xe5];
 
 const ENTRY_PREFIX: u8 = b'e';
 const PURGED_INDEX_KEY: &[u8] = b"mpurged_index";
-const PURGED_INDEX: Kind = Kind { what: "purge position", version: 1 };
+const PURGED_INDEX: RecordKind = RecordKind { what: "purge position", version: 1 };
 
 /// The key of an entry's row; the row's checksum covers it.
 pub fn entry_key(index: u64) -> [u8; 9] {
@@ -112,15 +112,15 @@ pub enum LogOpenError {
 
 impl LogOpenError {
     /// Classifies the error.
-    pub fn finding(&self) -> Finding {
+    pub fn failure_kind(&self) -> FailureKind {
         match self {
-            Self::Absent { .. } | Self::Files(WalError::Damaged { .. }) => Finding::Damaged,
+            Self::Absent { .. } | Self::Files(WalError::Damaged { .. }) => FailureKind::Damaged,
             // A file that another file refers to is missing.
             Self::Files(WalError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
-                Finding::Damaged
+                FailureKind::Damaged
             }
-            Self::Files(WalError::Io { .. }) => Finding::Nothing,
-            Self::Rows(error) => error.finding(),
+            Self::Files(WalError::Io { .. }) => FailureKind::Nothing,
+            Self::Rows(error) => error.failure_kind(),
         }
     }
 }
@@ -194,7 +194,7 @@ impl LogDb {
     ///
     /// # Errors
     /// [`LogOpenError`], which names the damaged file or entry.
-    pub fn open(path: &Path, entries: Kind) -> Result<Self, LogOpenError> {
+    pub fn open(path: &Path, entries: RecordKind) -> Result<Self, LogOpenError> {
         if !path.join("CURRENT").exists() {
             return Err(LogOpenError::Absent { path: path.to_owned() });
         }
@@ -614,7 +614,7 @@ fn entries_of(db: &DB) -> DBRawIterator<'_> {
 }
 
 /// Checks that the entries are contiguous and intact. Holds one row in memory at a time.
-fn check_rows(db: &DB, path: &Path, entries: Kind) -> Result<(LogBounds, EntrySizes), StorageError> {
+fn check_rows(db: &DB, path: &Path, entries: RecordKind) -> Result<(LogBounds, EntrySizes), StorageError> {
     let failed = |error: &rocksdb::Error| StorageError::failed("verify the Raft log", path, error);
     let damaged = |source: RecordError| StorageError::Record { path: path.to_owned(), source };
     let purged = match db.get(PURGED_INDEX_KEY).map_err(|error| failed(&error))? {

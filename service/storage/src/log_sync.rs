@@ -49,7 +49,7 @@ pub struct SyncStats {
     recent: Mutex<RecentSyncs>,
 }
 
-/// The syncs since the last [`SyncStats::take_quickest`].
+/// The syncs since the last [`SyncStats::take_fastest`].
 #[derive(Debug, Default)]
 struct RecentSyncs {
     /// The fastest sync that made appends durable.
@@ -82,7 +82,7 @@ impl SyncStats {
 
     /// Returns the fastest sync of appends since the previous call, `period` ago, or else the age of a sync that was
     /// in progress for that whole period. `None` if there was neither.
-    pub fn take_quickest(&self, period: Duration) -> Option<Duration> {
+    pub fn take_fastest(&self, period: Duration) -> Option<Duration> {
         let mut recent = self.recent();
         let lasting = recent.begun.map(|begun| begun.elapsed()).filter(|lasting| period <= *lasting);
         recent.fastest.take().or(lasting)
@@ -342,8 +342,8 @@ mod tests {
         let stats = fixture.sync.stats();
         assert_eq!((stats.syncs(), stats.appends()), (2, 65));
         assert_eq!(stats.durations().iter().sum::<u64>(), 2);
-        assert!(stats.take_quickest(Duration::ZERO).is_some());
-        assert_eq!(stats.take_quickest(Duration::ZERO), None, "each sync is reported once");
+        assert!(stats.take_fastest(Duration::ZERO).is_some());
+        assert_eq!(stats.take_fastest(Duration::ZERO), None, "each sync is reported once");
     }
 
     #[test]
@@ -354,8 +354,8 @@ mod tests {
         fixture.flushing.recv().unwrap();
         let (long, short) = (Duration::from_secs(3_600), Duration::from_millis(1));
         std::thread::sleep(short);
-        assert_eq!(stats.take_quickest(long), None, "it has not lasted for so long");
-        assert!(stats.take_quickest(short).is_some_and(|lasting| short <= lasting));
+        assert_eq!(stats.take_fastest(long), None, "it has not lasted for so long");
+        assert!(stats.take_fastest(short).is_some_and(|lasting| short <= lasting));
         fixture.gate.send(()).unwrap();
         assert_eq!(fixture.completions(1), [(0, true)]);
     }

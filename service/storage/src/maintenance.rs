@@ -50,7 +50,7 @@ impl Compactions {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SpaceDemand {
     /// Bytes in memtables, which a flush will write to new files.
-    pub owed: u64,
+    pub unflushed: u64,
     /// Bytes of its files.
     pub files: u64,
     /// Bytes that would remain after a full compaction.
@@ -75,7 +75,7 @@ impl Maintenance<'_> {
         let number = |name: &PropName| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
         let files = number(properties::LIVE_SST_FILES_SIZE);
         let live = self.live.map_or(files, |live| live.min(files));
-        SpaceDemand { owed: number(properties::CUR_SIZE_ALL_MEM_TABLES), files, live }
+        SpaceDemand { unflushed: number(properties::CUR_SIZE_ALL_MEM_TABLES), files, live }
     }
 
     fn current(&self) -> MutexGuard<'_, Compactions> {

@@ -40,10 +40,10 @@ pub enum RecordError {
 
 impl RecordError {
     /// Classifies the error.
-    pub const fn finding(&self) -> Finding {
+    pub const fn failure_kind(&self) -> FailureKind {
         match self {
-            Self::Newer { .. } => Finding::Newer,
-            Self::Damaged { .. } => Finding::Damaged,
+            Self::Newer { .. } => FailureKind::Newer,
+            Self::Damaged { .. } => FailureKind::Damaged,
         }
     }
 }
@@ -51,7 +51,7 @@ impl RecordError {
 /// The meaning of a storage failure for the data. Only damage justifies giving up a disk, and the operator replaces
 /// members on that basis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Finding {
+pub enum FailureKind {
     /// The data is corrupt or missing.
     Damaged,
     /// A newer build wrote it.
@@ -60,7 +60,7 @@ pub enum Finding {
     Nothing,
 }
 
-impl Finding {
+impl FailureKind {
     /// Classifies an error of which only the text is left. Every error about data that this build cannot read yet
     /// contains "is newer than". RocksDB's errors start with their kind. It also reports corruption when the
     /// operating system denied it a file, and then appends that I/O error.
@@ -88,16 +88,16 @@ impl std::fmt::Display for IndexSuffix {
 
 /// A kind of record. Reading accepts every version up to `version`; writing uses `version`.
 ///
-/// Where older builds must read what this one writes, write with [`Kind::with_version`].
+/// Where older builds must read what this one writes, write with [`RecordKind::with_version`].
 #[derive(Debug, Clone, Copy)]
-pub struct Kind {
+pub struct RecordKind {
     /// The name used in messages, such as "log entry".
     pub what: &'static str,
     /// Versions start at 1.
     pub version: u8,
 }
 
-impl Kind {
+impl RecordKind {
     /// Returns the same kind of record with another version.
     #[must_use]
     pub const fn with_version(self, version: u8) -> Self {
@@ -177,12 +177,12 @@ mod tests {
     use bytes::Bytes;
     use holdfast_core::domain::{Fault, ProposalError, Table};
 
-    use super::{Finding, Kind, RecordError};
+    use super::{FailureKind, RecordError, RecordKind};
 
-    const OLD: Kind = Kind { what: "log entry", version: 1 };
-    const NEW: Kind = Kind { what: "log entry", version: 2 };
+    const OLD: RecordKind = RecordKind { what: "log entry", version: 1 };
+    const NEW: RecordKind = RecordKind { what: "log entry", version: 2 };
 
-    fn sealed(kind: Kind) -> Bytes {
+    fn sealed(kind: RecordKind) -> Bytes {
         kind.seal(b"key", |out| out.extend_from_slice(b"payload")).into()
     }
 
@@ -204,7 +204,7 @@ mod tests {
             Fault::LevelTooHigh { needed: 2, known: 1 }.to_string(),
             ProposalError::NewerFormat { found: 2 }.to_string(),
         ] {
-            assert_eq!(Finding::of_text(&text), Finding::Newer, "{text}");
+            assert_eq!(FailureKind::of_text(&text), FailureKind::Newer, "{text}");
         }
     }
 

@@ -21,12 +21,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-pub use incoming::Incoming;
+pub use incoming::IncomingSnapshot;
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::{DataDir, OpenError};
 use crate::durable::{self, TEMPORARY};
-use crate::record::{Kind, RecordError};
+use crate::record::{RecordError, RecordKind};
 use crate::state_db::{RetiredDir, StateDb, StateView};
 use crate::sticky_error::StorageError;
 
@@ -40,7 +40,7 @@ const FILES_MAX: usize = 100_000;
 const FILE_NAME_BYTES_MAX: usize = 64;
 
 /// The format of a snapshot, on the disk and on its way to another node.
-pub const MANIFEST_RECORD: Kind = Kind { what: "snapshot manifest", version: 1 };
+pub const MANIFEST_RECORD: RecordKind = RecordKind { what: "snapshot manifest", version: 1 };
 
 /// Why a snapshot cannot be made, read, received or installed.
 #[derive(Debug, thiserror::Error)]
@@ -206,7 +206,7 @@ impl Snapshot {
     }
 
     /// Records that a reader found a wrong byte, so that the snapshot is verified again before its next use.
-    pub fn doubt(&self) {
+    pub fn mark_unverified(&self) {
         self.verified.store(false, Ordering::Release);
     }
 }

@@ -264,7 +264,7 @@ impl StateView<'_> {
     }
 
     /// Estimates the number of pairs. Recently overwritten keys count more than once.
-    pub fn pairs_about(&self) -> u64 {
+    pub fn estimated_pairs(&self) -> u64 {
         let pairs = self.state.db.property_int_value(rocksdb::properties::ESTIMATE_NUM_KEYS);
         pairs.ok().flatten().unwrap_or(0)
     }

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use crate::record::{Finding, RecordError};
+use crate::record::{FailureKind, RecordError};
 
 /// RocksDB's messages for a missing file.
 const GONE: [&str; 2] = ["No such file or directory", "does not exist (create_if_missing is false)"];
@@ -82,14 +82,16 @@ impl StorageError {
     }
 
     /// Classifies the error at startup.
-    pub fn finding(&self) -> Finding {
+    pub fn failure_kind(&self) -> FailureKind {
         match self {
             // The directory existed a moment ago, so the disk is mounted and the missing file is lost.
-            Self::Failed { detail, .. } if GONE.iter().any(|gone| detail.contains(gone)) => Finding::Damaged,
-            Self::Failed { detail, .. } => Finding::of_text(detail),
-            Self::Record { source, .. } => source.finding(),
-            Self::Damaged { .. } | Self::Missing { .. } | Self::Reverted { .. } => Finding::Damaged,
-            Self::NotNext { .. } | Self::Stopped { .. } => Finding::Nothing,
+            Self::Failed { detail, .. } if GONE.iter().any(|gone| detail.contains(gone)) => {
+                FailureKind::Damaged
+            }
+            Self::Failed { detail, .. } => FailureKind::of_text(detail),
+            Self::Record { source, .. } => source.failure_kind(),
+            Self::Damaged { .. } | Self::Missing { .. } | Self::Reverted { .. } => FailureKind::Damaged,
+            Self::NotNext { .. } | Self::Stopped { .. } => FailureKind::Nothing,
         }
     }
 }
@@ -126,7 +128,7 @@ mod tests {
     use std::path::Path;
 
     use super::{StickyError, StorageError};
-    use crate::record::{Finding, RecordError};
+    use crate::record::{FailureKind, RecordError};
 
     #[test]
     fn the_first_failure_stays() {
@@ -143,21 +145,24 @@ mod tests {
     fn only_missing_or_corrupt_data_counts_as_damage() {
         let failed = |detail: &str| StorageError::failed("open the state", Path::new("/state"), &detail);
         let record = |source| StorageError::Record { path: "/log".into(), source };
-        for (error, finding) in [
-            (failed("Corruption: block checksum mismatch in 000007.sst"), Finding::Damaged),
-            (failed("Corruption: Can't access /000007.sst: IO error: Input/output error"), Finding::Nothing),
-            (failed("Corruption: IO error: No such file or directory: /000007.sst"), Finding::Damaged),
+        for (error, failure_kind) in [
+            (failed("Corruption: block checksum mismatch in 000007.sst"), FailureKind::Damaged),
+            (
+                failed("Corruption: Can't access /000007.sst: IO error: Input/output error"),
+                FailureKind::Nothing,
+            ),
+            (failed("Corruption: IO error: No such file or directory: /000007.sst"), FailureKind::Damaged),
             (
                 failed("Invalid argument: /CURRENT: does not exist (create_if_missing is false)"),
-                Finding::Damaged,
+                FailureKind::Damaged,
             ),
-            (failed("IO error: No space left on device: While appending to file"), Finding::Nothing),
-            (record(RecordError::Damaged { what: "log entry", index: Some(7) }), Finding::Damaged),
-            (record(RecordError::Newer { what: "log entry", found: 9, known: 1 }), Finding::Newer),
-            (StorageError::Missing { path: "/log".into(), index: 7 }, Finding::Damaged),
-            (StorageError::Stopped { path: "/log".into() }, Finding::Nothing),
+            (failed("IO error: No space left on device: While appending to file"), FailureKind::Nothing),
+            (record(RecordError::Damaged { what: "log entry", index: Some(7) }), FailureKind::Damaged),
+            (record(RecordError::Newer { what: "log entry", found: 9, known: 1 }), FailureKind::Newer),
+            (StorageError::Missing { path: "/log".into(), index: 7 }, FailureKind::Damaged),
+            (StorageError::Stopped { path: "/log".into() }, FailureKind::Nothing),
         ] {
-            assert_eq!(error.finding(), finding, "{error}");
+            assert_eq!(error.failure_kind(), failure_kind, "{error}");
         }
     }
 }

@@ -81,7 +81,7 @@ impl From<WalError> for StorageError {
 
 /// The end of a file, from its first invalid record on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tail {
+pub struct InvalidTail {
     /// The file.
     pub path: PathBuf,
     /// The length of the file without the tail.
@@ -94,7 +94,7 @@ pub struct Tail {
     pub loss: Option<TailLoss>,
 }
 
-impl Tail {
+impl InvalidTail {
     fn new(path: PathBuf, bytes: &[u8], invalid: InvalidRecord, loss: Option<TailLoss>) -> Self {
         let damage = invalid.damage.map(|reason| (invalid.offset, reason));
         Self { path, offset: invalid.valid_len, bytes: bytes[invalid.valid_len..].to_vec(), damage, loss }
@@ -187,7 +187,7 @@ impl WriteBatchIterator for WalRows {
 ///
 /// # Errors
 /// [`WalError::Damaged`] with file and offset; [`WalError::Io`].
-pub(crate) fn check_and_cut(dir: &Path, database: Database) -> Result<Vec<Tail>, WalError> {
+pub(crate) fn check_and_cut(dir: &Path, database: Database) -> Result<Vec<InvalidTail>, WalError> {
     let tails = find_tails(dir, database)?;
     for tail in &tails {
         if let Some((offset, reason)) = tail.damage {
@@ -211,7 +211,7 @@ pub(crate) fn check_and_cut(dir: &Path, database: Database) -> Result<Vec<Tail>,
 ///
 /// # Errors
 /// [`WalError::Damaged`] for damage that no cut repairs; [`WalError::Io`].
-pub(super) fn find_tails(dir: &Path, database: Database) -> Result<Vec<Tail>, WalError> {
+pub(super) fn find_tails(dir: &Path, database: Database) -> Result<Vec<InvalidTail>, WalError> {
     let mut logs = Vec::new();
     if database == Database::Log {
         for name in durable::names_in(dir).map_err(|source| io_error("list", dir, source))? {
@@ -232,14 +232,14 @@ pub(super) fn find_tails(dir: &Path, database: Database) -> Result<Vec<Tail>, Wa
                 "incomplete record in a write-ahead log that is not the newest",
             ));
         }
-        tails.push(Tail::new(path, &bytes, invalid, Some(TailLoss::of(&bytes, invalid.valid_len))));
+        tails.push(InvalidTail::new(path, &bytes, invalid, Some(TailLoss::of(&bytes, invalid.valid_len))));
     }
     Ok(tails)
 }
 
 /// RocksDB deletes a write-ahead log only after the edit that replaces it is synced. So if the valid edits are older than
 /// even the oldest write-ahead log, a synced edit is missing, and with it the entries of a deleted log.
-fn manifest_tail(dir: &Path, oldest_log: Option<u64>) -> Result<Option<Tail>, WalError> {
+fn manifest_tail(dir: &Path, oldest_log: Option<u64>) -> Result<Option<InvalidTail>, WalError> {
     let current = dir.join("CURRENT");
     let name = String::from_utf8_lossy(&read(&current)?).into_owned();
     let named = name.strip_suffix('\n').filter(|name| name.starts_with("MANIFEST-") && !name.contains('/'));
@@ -254,7 +254,7 @@ fn manifest_tail(dir: &Path, oldest_log: Option<u64>) -> Result<Option<Tail>, Wa
     if edits.filter_map(|edit| next_file_number(&edit.payload)).max() <= oldest_log {
         return Err(damaged(path, invalid, "a record that had been synced is incomplete"));
     }
-    Ok(Some(Tail::new(path, &bytes, invalid, None)))
+    Ok(Some(InvalidTail::new(path, &bytes, invalid, None)))
 }
 
 /// The first unused file number when a MANIFEST edit was written. An edit is a series of tagged fields

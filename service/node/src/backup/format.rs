@@ -20,7 +20,7 @@ use holdfast_storage::data_dir::{IDENTITY_RECORD, LAYOUT_OLDEST};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::unpack::Fault;
+use crate::backup::unpack::BackupError;
 
 /// The format that this build writes. It also reads all older ones.
 pub const FORMAT: u32 = 1;
@@ -160,17 +160,17 @@ impl Manifest {
     /// Checks that this build can restore the rows.
     ///
     /// # Errors
-    /// [`Fault::Level`], [`Fault::Newer`] and [`Fault::Older`].
-    pub fn check_readable(&self) -> Result<(), Fault> {
+    /// [`BackupError::Level`], [`BackupError::Newer`] and [`BackupError::Older`].
+    pub fn check_readable(&self) -> Result<(), BackupError> {
         let version = || self.version.clone();
         if supported_level().0 < self.level {
-            return Err(Fault::Level { version: version(), level: self.level });
+            return Err(BackupError::Level { version: version(), level: self.level });
         }
         if IDENTITY_RECORD.version < self.layout {
-            return Err(Fault::Newer { version: version() });
+            return Err(BackupError::Newer { version: version() });
         }
         if self.layout < LAYOUT_OLDEST {
-            return Err(Fault::Older { version: version() });
+            return Err(BackupError::Older { version: version() });
         }
         Ok(())
     }

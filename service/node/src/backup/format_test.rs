@@ -3,7 +3,7 @@
 use holdfast_core::domain::Table;
 
 use crate::backup::format::HEADER_BYTES;
-use crate::backup::{Fault, Manifest, Packer, Piece, Summary, Unpacker, hex};
+use crate::backup::{BackupError, BackupItem, BackupSummary, Manifest, Packer, Unpacker, hex};
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
@@ -45,17 +45,17 @@ fn pack<'a>(rows: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Vec<u8> {
 }
 
 /// Decodes `backup` in chunks of `step` bytes, and returns its summary and rows.
-fn unpack(backup: &[u8], step: usize) -> Result<(Summary, Rows), Fault> {
+fn unpack(backup: &[u8], step: usize) -> Result<(BackupSummary, Rows), BackupError> {
     let (mut unpacker, mut all) = (Unpacker::default(), Vec::new());
     for bytes in backup.chunks(step) {
         unpacker.push(bytes, |piece| {
             match piece {
-                Piece::Manifest(found) => assert_eq!(*found, manifest()),
-                Piece::Rows(rows) => {
+                BackupItem::Manifest(found) => assert_eq!(*found, manifest()),
+                BackupItem::Rows(rows) => {
                     all.extend(rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec())));
                 }
             }
-            Ok::<(), Fault>(())
+            Ok::<(), BackupError>(())
         })?;
     }
     unpacker.finish().map(|summary| (summary, all))
@@ -108,13 +108,13 @@ fn every_changed_byte_is_detected_and_located() {
             altered[at] ^= change;
             let Err(fault) = unpack(&altered, usize::MAX) else { panic!("byte {at} ^ {change}") };
             let named = match fault {
-                Fault::Foreign => 0,
-                Fault::Damaged { at, .. } => usize::try_from(at).unwrap(),
-                Fault::CutOff { .. }
-                | Fault::Trailing { .. }
-                | Fault::Newer { .. }
-                | Fault::Level { .. }
-                | Fault::Older { .. } => {
+                BackupError::Foreign => 0,
+                BackupError::Damaged { at, .. } => usize::try_from(at).unwrap(),
+                BackupError::CutOff { .. }
+                | BackupError::Trailing { .. }
+                | BackupError::Newer { .. }
+                | BackupError::Level { .. }
+                | BackupError::Older { .. } => {
                     panic!("byte {at}: {fault}")
                 }
             };
@@ -130,12 +130,15 @@ fn truncation_and_trailing_bytes_are_detected_and_located() {
     let backup = pack(ROWS);
     for length in 0..backup.len() {
         let fault = unpack(&backup[..length], usize::MAX).unwrap_err();
-        assert!(matches!(fault, Fault::CutOff { at, .. } if at == length as u64), "{length}: {fault}");
+        assert!(matches!(fault, BackupError::CutOff { at, .. } if at == length as u64), "{length}: {fault}");
     }
     for more in 0..=u8::MAX {
         let longer = [backup.as_slice(), &[more]].concat();
-        assert_eq!(unpack(&longer, usize::MAX).unwrap_err(), Fault::Trailing { at: backup.len() as u64 });
-        assert_eq!(unpack(&longer, 1).unwrap_err(), Fault::Trailing { at: backup.len() as u64 });
+        assert_eq!(
+            unpack(&longer, usize::MAX).unwrap_err(),
+            BackupError::Trailing { at: backup.len() as u64 }
+        );
+        assert_eq!(unpack(&longer, 1).unwrap_err(), BackupError::Trailing { at: backup.len() as u64 });
     }
 }
 
@@ -165,9 +168,9 @@ fn intact_parts_that_do_not_belong_are_detected() {
     );
     let two = pack(ROWS);
     let elsewhere = [&one[..end], &two[two.len() - 110..]].concat();
-    assert!(matches!(unpack(&elsewhere, usize::MAX), Err(Fault::Damaged { .. })));
+    assert!(matches!(unpack(&elsewhere, usize::MAX), Err(BackupError::Damaged { .. })));
     let unordered = pack([ROWS[1], ROWS[0]]);
-    assert!(matches!(unpack(&unordered, usize::MAX), Err(Fault::Damaged { .. })));
+    assert!(matches!(unpack(&unordered, usize::MAX), Err(BackupError::Damaged { .. })));
 }
 
 #[test]
@@ -183,22 +186,22 @@ fn a_row_that_was_damaged_before_it_was_backed_up_is_noticed() {
         );
     }
     let unknown = pack([first, (b"\xee", value)]);
-    assert!(matches!(unpack(&unknown, usize::MAX), Err(Fault::Damaged { .. })));
+    assert!(matches!(unpack(&unknown, usize::MAX), Err(BackupError::Damaged { .. })));
 }
 
 #[test]
 fn a_backup_of_a_newer_version_is_refused_by_name() {
     let newer = Manifest { format: 2, version: "9.0.0".to_owned(), ..manifest() };
     let (_, first) = Packer::begin(&newer);
-    let fault = Unpacker::default().push(&first, |_| Ok::<(), Fault>(())).unwrap_err();
-    assert_eq!(fault, Fault::Newer { version: "9.0.0".to_owned() });
+    let fault = Unpacker::default().push(&first, |_| Ok::<(), BackupError>(())).unwrap_err();
+    assert_eq!(fault, BackupError::Newer { version: "9.0.0".to_owned() });
     let newer = Manifest { layout: u8::MAX, ..manifest() };
-    assert_eq!(newer.check_readable(), Err(Fault::Newer { version: "0.1.0".to_owned() }));
+    assert_eq!(newer.check_readable(), Err(BackupError::Newer { version: "0.1.0".to_owned() }));
     let raised = Manifest { level: 200, ..manifest() };
-    assert_eq!(raised.check_readable(), Err(Fault::Level { version: "0.1.0".to_owned(), level: 200 }));
+    assert_eq!(raised.check_readable(), Err(BackupError::Level { version: "0.1.0".to_owned(), level: 200 }));
     let row = [&[1][..], &crc32c::crc32c(b"\xee\x01").to_le_bytes()].concat();
     let newer_table = unpack(&pack([ROWS[0], (b"\xee", &row)]), usize::MAX).unwrap_err();
-    assert_eq!(newer_table, Fault::Newer { version: "0.1.0".to_owned() });
+    assert_eq!(newer_table, BackupError::Newer { version: "0.1.0".to_owned() });
     let older = Manifest { layout: 0, ..manifest() };
-    assert_eq!(older.check_readable(), Err(Fault::Older { version: "0.1.0".to_owned() }));
+    assert_eq!(older.check_readable(), Err(BackupError::Older { version: "0.1.0".to_owned() }));
 }

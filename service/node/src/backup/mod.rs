@@ -19,5 +19,5 @@ mod unpack;
 
 pub use format::{FORMAT, Manifest, hex};
 pub use pack::Packer;
-pub use restore::{Request, Restoration, RestoreError, Stage, restore};
-pub use unpack::{Fault, Piece, Summary, Unpacker, read};
+pub use restore::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
+pub use unpack::{BackupError, BackupItem, BackupSummary, Unpacker, read};

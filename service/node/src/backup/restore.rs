@@ -11,12 +11,12 @@ use holdfast_core::domain::Lineage;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft as raft;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use holdfast_storage::data_dir::{Identity, NewDirectory, Occupant, OpenError, RestoreTarget, Restored};
+use holdfast_storage::data_dir::{NewDirectory, NodeIdentity, Occupant, OpenError, RestoreTarget, Restored};
 use holdfast_storage::state_db::StateDb;
 use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
 
-use crate::backup::unpack::{Fault, Piece, Summary, read};
+use crate::backup::unpack::{BackupError, BackupItem, BackupSummary, read};
 
 /// The start of 2025, in Unix milliseconds.
 const YEAR_2025_MS: i64 = 1_735_689_600_000;
@@ -25,7 +25,7 @@ const YEAR_2025_MS: i64 = 1_735_689_600_000;
 const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
 
 /// The parameters of a restore.
-pub struct Request<'a> {
+pub struct RestoreRequest<'a> {
     /// The backup.
     pub file: &'a Path,
     /// The data directory to create.
@@ -40,7 +40,7 @@ pub struct Request<'a> {
 
 /// The current stage of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum RestoreStage {
     /// Verifying the backup.
     Checking,
     /// Reading it again and writing its rows.
@@ -51,7 +51,7 @@ pub enum Stage {
 #[derive(Debug)]
 pub struct Restoration {
     /// The backup.
-    pub backup: Summary,
+    pub backup: BackupSummary,
     /// The node of the directory.
     pub node_id: NodeId,
     /// Its cluster.
@@ -72,7 +72,7 @@ pub enum RestoreError {
     Read(#[from] io::Error),
     /// The backup is damaged, or this build cannot restore it.
     #[error(transparent)]
-    Backup(#[from] Fault),
+    Backup(#[from] BackupError),
     /// The file changed between the two reads.
     #[error("the backup file changed while it was being read")]
     Changed,
@@ -99,7 +99,7 @@ pub enum RestoreError {
 impl RestoreError {
     /// Whether the backup needs a newer build.
     pub const fn is_newer(&self) -> bool {
-        matches!(self, Self::Backup(Fault::Newer { .. } | Fault::Level { .. }))
+        matches!(self, Self::Backup(BackupError::Newer { .. } | BackupError::Level { .. }))
     }
 }
 
@@ -108,11 +108,11 @@ impl RestoreError {
 /// # Errors
 /// [`RestoreError`]; then the directory is as it was.
 pub fn restore(
-    request: &Request<'_>,
-    mut progress: impl FnMut(Stage, u64),
+    request: &RestoreRequest<'_>,
+    mut progress: impl FnMut(RestoreStage, u64),
 ) -> Result<Restoration, RestoreError> {
     let mut file = File::open(request.file)?;
-    let backup = read::<RestoreError>(&file, |bytes| progress(Stage::Checking, bytes), |_| Ok(()))?;
+    let backup = read::<RestoreError>(&file, |bytes| progress(RestoreStage::Checking, bytes), |_| Ok(()))?;
     backup.manifest.check_readable()?;
     let new = match NewDirectory::begin(request.data_dir, request.replace)? {
         RestoreTarget::Free(new) => new,
@@ -134,17 +134,17 @@ pub fn restore(
     file.rewind()?;
     let copied = read::<RestoreError>(
         &file,
-        |bytes| progress(Stage::Copying, bytes),
+        |bytes| progress(RestoreStage::Copying, bytes),
         |piece| match piece {
-            Piece::Manifest(_) => Ok(()),
-            Piece::Rows(rows) => Ok(state.write(rows.iter().map(|(key, value)| (key, Some(value))))?),
+            BackupItem::Manifest(_) => Ok(()),
+            BackupItem::Rows(rows) => Ok(state.write(rows.iter().map(|(key, value)| (key, Some(value))))?),
         },
     )?;
     if copied != backup {
         return Err(RestoreError::Changed);
     }
     let cluster_id = format!("{:032x}", rand::random::<u128>());
-    let identity = Identity::new_bootstrap_node(request.name.clone(), &cluster_id);
+    let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
     let revision = request.first_revision(raft::revision_of(&state).map_err(RestoreError::Rows)?)?;
     let lineage = Lineage {
         cluster_id: cluster_id.clone(),
@@ -161,9 +161,9 @@ pub fn restore(
     Ok(Restoration { backup, node_id: identity.node_id, cluster_id, revision, kept, earlier: false })
 }
 
-impl Request<'_> {
+impl RestoreRequest<'_> {
     /// Whether a directory already holds the result of this request, which may be a retry.
-    fn is_met_by(&self, backup: &Summary, node: &Identity, restored: &Restored) -> bool {
+    fn is_met_by(&self, backup: &BackupSummary, node: &NodeIdentity, restored: &Restored) -> bool {
         restored.backup == backup.sha256
             && self.revision_min.as_u64() <= restored.revision
             && self.name.as_ref().is_none_or(|name| *name == node.name)

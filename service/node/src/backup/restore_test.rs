@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use holdfast_core::Revision;
 use holdfast_core::domain::{Lineage, Machine, MemoryTables, Table};
 use holdfast_core::testing::history;
-use holdfast_storage::data_dir::{DataDir, Expected, IDENTITY_RECORD, Occupant};
+use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, IDENTITY_RECORD, Occupant};
 use holdfast_storage::state_db::StateDb;
 use tempfile::TempDir;
 
-use crate::backup::{Manifest, Packer, Request, Restoration, RestoreError, Stage, restore};
+use crate::backup::{Manifest, Packer, Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 
 /// Returns a store with a random history.
 fn store(seed: u64) -> MemoryTables {
@@ -69,9 +69,9 @@ impl RestorePaths {
         Self { _dir: dir, file, data_dir }
     }
 
-    fn request(&self) -> Request<'_> {
+    fn request(&self) -> RestoreRequest<'_> {
         let (file, data_dir) = (self.file.as_path(), self.data_dir.as_path());
-        Request { file, data_dir, replace: false, revision_min: Revision::ZERO, name: None }
+        RestoreRequest { file, data_dir, replace: false, revision_min: Revision::ZERO, name: None }
     }
 
     fn restore(&self) -> Result<Restoration, RestoreError> {
@@ -81,7 +81,7 @@ impl RestorePaths {
 
 /// The tables of a directory's store.
 fn tables_in(data_dir: &Path) -> MemoryTables {
-    let data = DataDir::open(data_dir, "node", &Expected::default()).unwrap();
+    let data = DataDir::open(data_dir, "node", &ExpectedIdentity::default()).unwrap();
     let state = StateDb::open(&data.current_state_dir().unwrap()).unwrap();
     let mut changes = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
@@ -132,7 +132,7 @@ fn a_restored_directory_matches_an_in_memory_restore() {
 fn two_restores_of_one_backup_share_no_revision_and_no_identity() {
     let paths = RestorePaths::with_backup_of(&store(1));
     let first = paths.restore().unwrap();
-    let request = Request { replace: true, ..paths.request() };
+    let request = RestoreRequest { replace: true, ..paths.request() };
     let second = restore(&request, |_, _| ()).unwrap();
     assert!(first.revision < second.revision, "{} {}", first.revision, second.revision);
     assert!(first.cluster_id != second.cluster_id && first.node_id != second.node_id);
@@ -149,8 +149,8 @@ fn the_same_restore_again_changes_nothing_and_another_one_is_refused() {
         (again.revision, again.node_id, &again.cluster_id),
         (first.revision, first.node_id, &first.cluster_id)
     );
-    let above = Request { revision_min: Revision::new(first.revision + 1), ..paths.request() };
-    let named = Request { name: Some("other".to_owned()), ..paths.request() };
+    let above = RestoreRequest { revision_min: Revision::new(first.revision + 1), ..paths.request() };
+    let named = RestoreRequest { name: Some("other".to_owned()), ..paths.request() };
     for other in [above, named] {
         let refused = restore(&other, |_, _| ());
         assert!(matches!(refused, Err(RestoreError::Taken(Occupant::Restored(..)))), "{refused:?}");
@@ -163,10 +163,10 @@ fn the_same_restore_again_changes_nothing_and_another_one_is_refused() {
 fn a_restore_starts_at_the_requested_minimum_revision() {
     let paths = RestorePaths::with_backup_of(&store(1));
     let revision_min = Revision::new(1 << 52);
-    let request = Request { revision_min, ..paths.request() };
+    let request = RestoreRequest { revision_min, ..paths.request() };
     assert_eq!(restore(&request, |_, _| ()).unwrap().revision, 1 << 52);
     for revision_min in [Revision::MAX, Revision::new(Revision::MAX.as_u64() - (1 << 40))] {
-        let request = Request { revision_min, replace: true, ..paths.request() };
+        let request = RestoreRequest { revision_min, replace: true, ..paths.request() };
         let restored = restore(&request, |_, _| ());
         assert!(matches!(restored, Err(RestoreError::Exhausted(_))), "{restored:?}");
     }
@@ -192,7 +192,7 @@ fn a_backup_that_changes_meanwhile_is_refused_and_nothing_is_left() {
     let bytes = fs::read(&other.file).unwrap();
     // In place, as when a new backup overwrites the old one.
     let changed = restore(&paths.request(), |stage, _| {
-        if stage == Stage::Checking {
+        if stage == RestoreStage::Checking {
             fs::write(&paths.file, &bytes).unwrap();
         }
     });

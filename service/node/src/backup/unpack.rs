@@ -18,7 +18,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// The reason why a backup cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum BackupError {
     /// It does not start with the first line of a backup.
     #[error("not a Holdfast backup: the first line is not \"holdfast backup\"")]
     Foreign,
@@ -98,7 +98,7 @@ impl fmt::Display for PartPosition {
 
 /// An item of a backup, in file order.
 #[derive(Debug)]
-pub enum Piece<'a> {
+pub enum BackupItem<'a> {
     /// The manifest.
     Manifest(&'a Manifest),
     /// The next keys and values.
@@ -107,7 +107,7 @@ pub enum Piece<'a> {
 
 /// The summary of a verified backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Summary {
+pub struct BackupSummary {
     /// The manifest.
     pub manifest: Manifest,
     /// Its size in bytes.
@@ -118,7 +118,7 @@ pub struct Summary {
     rows: BTreeMap<u8, u64>,
 }
 
-impl Summary {
+impl BackupSummary {
     /// How many rows a table has in it.
     pub fn rows_of(&self, table: Table) -> u64 {
         self.rows.get(&table.number()).copied().unwrap_or(0)
@@ -152,11 +152,11 @@ impl Unpacker {
     /// Decodes the next bytes of a backup, and passes each completed item to `take`.
     ///
     /// # Errors
-    /// A [`Fault`], which does not invalidate earlier items, or the error of `take`.
-    pub fn push<E: From<Fault>>(
+    /// A [`BackupError`], which does not invalidate earlier items, or the error of `take`.
+    pub fn push<E: From<BackupError>>(
         &mut self,
         bytes: &[u8],
-        mut take: impl FnMut(Piece<'_>) -> Result<(), E>,
+        mut take: impl FnMut(BackupItem<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         self.buffered.extend_from_slice(bytes);
         while let Some(header) = self.next_header()? {
@@ -174,25 +174,28 @@ impl Unpacker {
     /// Returns the summary, if the backup was complete.
     ///
     /// # Errors
-    /// [`Fault::CutOff`].
-    pub fn finish(self) -> Result<Summary, Fault> {
+    /// [`BackupError::CutOff`].
+    pub fn finish(self) -> Result<BackupSummary, BackupError> {
         match self.manifest {
-            Some(manifest) if self.ended => {
-                Ok(Summary { manifest, size: self.at, sha256: self.hash.finalize().into(), rows: self.rows })
-            }
+            Some(manifest) if self.ended => Ok(BackupSummary {
+                manifest,
+                size: self.at,
+                sha256: self.hash.finalize().into(),
+                rows: self.rows,
+            }),
             Some(_) | None => {
-                Err(Fault::CutOff { at: self.at + self.buffered.len() as u64, position: self.position })
+                Err(BackupError::CutOff { at: self.at + self.buffered.len() as u64, position: self.position })
             }
         }
     }
 
     /// Returns the header of the next part, once it is buffered.
-    fn next_header(&mut self) -> Result<Option<PartHeader>, Fault> {
+    fn next_header(&mut self) -> Result<Option<PartHeader>, BackupError> {
         if self.position.number == 0 && !self.consume_first_line()? {
             return Ok(None);
         }
         if self.ended && !self.buffered.is_empty() {
-            return Err(Fault::Trailing { at: self.at });
+            return Err(BackupError::Trailing { at: self.at });
         }
         let Some(header) = self.buffered.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let Some(header) = PartHeader::read(self.at, header) else {
@@ -209,10 +212,10 @@ impl Unpacker {
     }
 
     /// Checks the buffered start of the first line, and returns whether the line is complete.
-    fn consume_first_line(&mut self) -> Result<bool, Fault> {
+    fn consume_first_line(&mut self) -> Result<bool, BackupError> {
         let there = self.buffered.len().min(FIRST_LINE.len());
         if self.buffered[..there] != FIRST_LINE[..there] {
-            return Err(Fault::Foreign);
+            return Err(BackupError::Foreign);
         }
         let all = there == FIRST_LINE.len();
         if all {
@@ -229,11 +232,11 @@ impl Unpacker {
         self.position = PartPosition { number: self.position.number + 1, kind: None };
     }
 
-    fn read<E: From<Fault>>(
+    fn read<E: From<BackupError>>(
         &mut self,
         header: PartHeader,
         body: &[u8],
-        take: &mut impl FnMut(Piece<'_>) -> Result<(), E>,
+        take: &mut impl FnMut(BackupItem<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         if crc32c::crc32c(body) != header.checksum {
             return Err(self.damaged(HEADER_BYTES, "checksum mismatch").into());
@@ -241,20 +244,20 @@ impl Unpacker {
         match header.kind {
             PartKind::Manifest => {
                 let manifest = self.read_manifest(body)?;
-                take(Piece::Manifest(&manifest))?;
+                take(BackupItem::Manifest(&manifest))?;
                 self.manifest = Some(manifest);
             }
             PartKind::Rows => {
                 let rows = rows_of(body).ok_or_else(|| self.damaged(HEADER_BYTES, "incomplete row"))?;
                 self.check_rows(&rows)?;
-                take(Piece::Rows(&rows))?;
+                take(BackupItem::Rows(&rows))?;
             }
             PartKind::End => self.read_end(body)?,
         }
         Ok(())
     }
 
-    fn read_manifest(&self, body: &[u8]) -> Result<Manifest, Fault> {
+    fn read_manifest(&self, body: &[u8]) -> Result<Manifest, BackupError> {
         /// The manifest fields that every format has.
         #[derive(Deserialize)]
         struct Origin {
@@ -264,13 +267,13 @@ impl Unpacker {
         let malformed = |_| self.damaged(HEADER_BYTES, "invalid manifest");
         let Origin { format, version } = serde_json::from_slice(body).map_err(malformed)?;
         if FORMAT < format {
-            return Err(Fault::Newer { version });
+            return Err(BackupError::Newer { version });
         }
         serde_json::from_slice(body).map_err(malformed)
     }
 
     /// Counts rows, and checks their order and checksums.
-    fn check_rows(&mut self, rows: &[(&[u8], &[u8])]) -> Result<(), Fault> {
+    fn check_rows(&mut self, rows: &[(&[u8], &[u8])]) -> Result<(), BackupError> {
         let mut recount = Recount::default();
         for (key, value) in rows {
             let Some((table, row_key)) = key.split_first().filter(|_| self.last_key.as_slice() < *key) else {
@@ -288,7 +291,7 @@ impl Unpacker {
             return Ok(());
         };
         if recount.is_newer() {
-            return Err(Fault::Newer { version: manifest.version.clone() });
+            return Err(BackupError::Newer { version: manifest.version.clone() });
         }
         if recount.is_damaged() {
             return Err(self.damaged(HEADER_BYTES, "a row was already damaged when the backup was created"));
@@ -296,7 +299,7 @@ impl Unpacker {
         Ok(())
     }
 
-    fn read_end(&mut self, body: &[u8]) -> Result<(), Fault> {
+    fn read_end(&mut self, body: &[u8]) -> Result<(), BackupError> {
         let end: BackupTrailer =
             serde_json::from_slice(body).map_err(|_| self.damaged(HEADER_BYTES, "invalid end record"))?;
         let sha256 = hex(&self.hash.clone().finalize());
@@ -308,8 +311,8 @@ impl Unpacker {
     }
 
     /// Returns the error for damage at `after` bytes into the current part.
-    fn damaged(&self, after: usize, what: &'static str) -> Fault {
-        Fault::Damaged { at: self.at + after as u64, position: self.position, what }
+    fn damaged(&self, after: usize, what: &'static str) -> BackupError {
+        BackupError::Damaged { at: self.at + after as u64, position: self.position, what }
     }
 }
 
@@ -330,12 +333,12 @@ fn rows_of(body: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
 /// Reads a whole backup. `take` receives its items, and `progress` the number of bytes read.
 ///
 /// # Errors
-/// A [`Fault`], or the error of `from` or `take`.
-pub fn read<E: From<Fault> + From<io::Error>>(
+/// A [`BackupError`], or the error of `from` or `take`.
+pub fn read<E: From<BackupError> + From<io::Error>>(
     mut from: impl Read,
     mut progress: impl FnMut(u64),
-    mut take: impl FnMut(Piece<'_>) -> Result<(), E>,
-) -> Result<Summary, E> {
+    mut take: impl FnMut(BackupItem<'_>) -> Result<(), E>,
+) -> Result<BackupSummary, E> {
     let (mut unpacker, mut chunk, mut total) = (Unpacker::default(), vec![0; CHUNK_BYTES], 0);
     loop {
         let count = match from.read(&mut chunk) {

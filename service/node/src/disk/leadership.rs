@@ -133,7 +133,7 @@ pub(crate) async fn transfer_on_bad_disk(handle: Handle, peers: PeerPool, slow: 
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let latency = window.record(syncs.take_quickest(PERIOD));
+        let latency = window.record(syncs.take_fastest(PERIOD));
         handle.set_sync_latency(latency.map(|(_, of_slowest_second)| of_slowest_second));
         let status = handle.status();
         let Some(leader) = status.leading else {

@@ -61,7 +61,7 @@ struct DiskBudget {
     /// Free bytes, including the reserve.
     total: u64,
     /// Bytes that the databases hold in memory and will flush.
-    owed: u64,
+    unflushed: u64,
     /// The target size of the reserve.
     wanted: u64,
 }
@@ -69,7 +69,7 @@ struct DiskBudget {
 impl DiskBudget {
     /// Returns the space that must be free for the databases.
     const fn need(self) -> u64 {
-        self.owed + SLACK_BYTES
+        self.unflushed + SLACK_BYTES
     }
 
     fn fullness(self, before: Fullness) -> Fullness {
@@ -77,7 +77,7 @@ impl DiskBudget {
         let hysteresis = if before == Fullness::Ample { 0 } else { HYSTERESIS_BYTES };
         if self.total < EXIT_BYTES {
             Fullness::Exhausted
-        } else if self.total < self.owed + SPENT_BYTES {
+        } else if self.total < self.unflushed + SPENT_BYTES {
             Fullness::Spent
         } else if self.total < ample + hysteresis {
             Fullness::Reserve
@@ -174,10 +174,13 @@ impl SpaceMonitor {
         };
         let held = reserve.as_ref().map_or(0, ReserveFile::bytes);
         let wanted = reserve_bytes.unwrap_or_else(|| default_reserve(disk.bytes));
-        let budget =
-            DiskBudget { total: disk.free_bytes + held, owed: LogDb::bytes_to_open(&data.log_dir()), wanted };
-        if budget.total < budget.owed + EXIT_BYTES {
-            let (free, needed) = (budget.total >> 20, (budget.owed + EXIT_BYTES) >> 20);
+        let budget = DiskBudget {
+            total: disk.free_bytes + held,
+            unflushed: LogDb::bytes_to_open(&data.log_dir()),
+            wanted,
+        };
+        if budget.total < budget.unflushed + EXIT_BYTES {
+            let (free, needed) = (budget.total >> 20, (budget.unflushed + EXIT_BYTES) >> 20);
             return Err(Fatal::new(
                 ExitReason::DiskFull,
                 format!(
@@ -225,25 +228,25 @@ impl SpaceMonitor {
         let (log_maintenance, state_maintenance) = (log.maintenance(), state.maintenance());
         let (log_needs, state_needs) = (log_maintenance.space_demand(), state_maintenance.space_demand());
         let held = self.reserve.as_ref().map_or(0, ReserveFile::bytes);
-        let owed = log_needs.owed + state_needs.owed;
-        let budget = DiskBudget { total: disk.free_bytes + held, owed, wanted: self.wanted };
+        let unflushed = log_needs.unflushed + state_needs.unflushed;
+        let budget = DiskBudget { total: disk.free_bytes + held, unflushed, wanted: self.wanted };
         self.resize_reserve(budget.reserve(held));
         let Space { fullness, free_bytes, .. } = self.publish(budget);
-        log.keep_in_memory(free_bytes / MEMORY_SHARE);
+        log.limit_memtable(free_bytes / MEMORY_SHARE);
         // Flush while there is space: flushed data is safe even if another program takes the rest.
-        if fullness != Fullness::Ample && SPENT_BYTES <= owed && owed + EXIT_BYTES <= free_bytes {
-            log.write_out();
+        if fullness != Fullness::Ample && SPENT_BYTES <= unflushed && unflushed + EXIT_BYTES <= free_bytes {
+            log.flush_memtable();
             // A failure is recorded as a sticky error, and the node exits.
             let _ = state.flush();
         }
-        let free = free_bytes.saturating_sub(owed);
+        let free = free_bytes.saturating_sub(unflushed);
         for (maintenance, needs) in [(log_maintenance, log_needs), (state_maintenance, state_needs)] {
             let (before, wanted) =
                 (maintenance.compactions(), compactions(needs, maintenance.compactions(), free));
             // A purge may be recorded only in memory. Without a flush the compaction would copy the
             // purged entries, for which there is no space.
             if wanted == Compactions::Eager && before != wanted {
-                log.write_out();
+                log.flush_memtable();
             }
             maintenance.set_compactions(wanted);
             maintenance.check_background();
@@ -298,8 +301,8 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn budget(total: u64, owed: u64) -> DiskBudget {
-        DiskBudget { total: total * MIB, owed: owed * MIB, wanted: 32 * MIB }
+    fn budget(total: u64, unflushed: u64) -> DiskBudget {
+        DiskBudget { total: total * MIB, unflushed: unflushed * MIB, wanted: 32 * MIB }
     }
 
     #[test]
@@ -310,8 +313,8 @@ mod tests {
 
     #[test]
     fn the_reserve_shrinks_by_what_the_databases_need() {
-        let shown = |total, owed| {
-            let budget = budget(total, owed);
+        let shown = |total, unflushed| {
+            let budget = budget(total, unflushed);
             (budget.fullness(Fullness::Ample), budget.reserve(32 * MIB) / MIB)
         };
         assert_eq!(shown(400, 20), (Fullness::Ample, 32));
@@ -343,7 +346,7 @@ mod tests {
 
     #[test]
     fn compactions_run_only_with_free_space_for_their_output() {
-        let needs = |files, live| SpaceDemand { owed: 0, files: files * MIB, live: live * MIB };
+        let needs = |files, live| SpaceDemand { unflushed: 0, files: files * MIB, live: live * MIB };
         let chosen = |files, live, free| compactions(needs(files, live), Compactions::Undecided, free * MIB);
         assert_eq!(chosen(80, 80, 106), Compactions::Usual);
         assert_eq!(chosen(80, 40, 106), Compactions::Reclaiming);

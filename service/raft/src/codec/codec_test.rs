@@ -289,7 +289,7 @@ proptest! {
     #[test]
     fn no_bytes_make_a_decoder_panic(bytes: Vec<u8>) {
         // A valid envelope around random bytes, so that the payload's reader is reached.
-        let wrap = |kind: holdfast_storage::record::Kind| Bytes::from(kind.seal(b"", |out| out.extend_from_slice(&bytes)));
+        let wrap = |kind: holdfast_storage::record::RecordKind| Bytes::from(kind.seal(b"", |out| out.extend_from_slice(&bytes)));
         drop(decode::<SnapshotMeta>(b"", &wrap(SnapshotMeta::KIND)));
         drop(decode::<VoteRequest>(b"", &wrap(VoteRequest::KIND)));
         drop(decode_append(&wrap(super::APPEND_REQUEST)));

@@ -7,13 +7,15 @@ use std::path::{Path, PathBuf};
 use holdfast_core::NodeId;
 use tempfile::TempDir;
 
-use super::{CURRENT_STATE, DataDir, Expected, FIRST_START, IDENTITY, IDENTITY_RECORD, Identity, OpenError};
+use super::{
+    CURRENT_STATE, DataDir, ExpectedIdentity, FIRST_START, IDENTITY, IDENTITY_RECORD, NodeIdentity, OpenError,
+};
 use crate::record::HEADER_LEN;
 use crate::state_db::StateDb;
 use crate::testing::copy_dir;
 
 fn open(root: &Path) -> Result<DataDir, OpenError> {
-    DataDir::open(root, "node-0", &Expected::default())
+    DataDir::open(root, "node-0", &ExpectedIdentity::default())
 }
 
 fn root() -> (TempDir, PathBuf) {
@@ -23,7 +25,7 @@ fn root() -> (TempDir, PathBuf) {
 }
 
 /// A data directory that was used and closed, whose state holds one row.
-fn used() -> (TempDir, PathBuf, Identity) {
+fn used() -> (TempDir, PathBuf, NodeIdentity) {
     let (dir, root) = root();
     let data = open(&root).unwrap();
     write_state(&data.current_state_dir().unwrap(), "first");
@@ -55,7 +57,7 @@ fn an_empty_directory_gets_a_permanent_identity() {
     let identity = open(&root).unwrap().identity();
     assert_eq!(
         identity,
-        Identity {
+        NodeIdentity {
             node_id: identity.node_id,
             name: "node-0".into(),
             cluster_id: None,
@@ -87,7 +89,7 @@ fn a_directory_in_use_is_refused() {
 fn a_cluster_id_is_set_once_and_refuses_another() {
     let (_dir, root) = root();
     let data = open(&root).unwrap();
-    let red = Expected { cluster_id: Some("red".into()) };
+    let red = ExpectedIdentity { cluster_id: Some("red".into()) };
     data.join_cluster("red").unwrap();
     data.join_cluster("red").unwrap();
     assert!(matches!(data.join_cluster("blue"), Err(OpenError::AnotherCluster { .. })));
@@ -95,7 +97,7 @@ fn a_cluster_id_is_set_once_and_refuses_another() {
     let data = DataDir::open(&root, "node-0", &red).unwrap();
     assert_eq!(data.identity().cluster_id.as_deref(), Some("red"));
     drop(data);
-    let blue = Expected { cluster_id: Some("blue".into()) };
+    let blue = ExpectedIdentity { cluster_id: Some("blue".into()) };
     let error = DataDir::open(&root, "node-0", &blue).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -106,14 +108,14 @@ fn a_cluster_id_is_set_once_and_refuses_another() {
 #[test]
 fn a_directory_that_belongs_to_no_cluster_may_join_the_expected_one() {
     let (_dir, root, _) = used();
-    let red = Expected { cluster_id: Some("red".into()) };
+    let red = ExpectedIdentity { cluster_id: Some("red".into()) };
     assert_eq!(DataDir::open(&root, "node-0", &red).unwrap().identity().cluster_id, None);
 }
 
 #[test]
 fn another_nodes_directory_is_rejected_with_its_owner() {
     let (_dir, root, identity) = used();
-    let error = DataDir::open(&root, "node-1", &Expected::default()).unwrap_err();
+    let error = DataDir::open(&root, "node-1", &ExpectedIdentity::default()).unwrap_err();
     let OpenError::AnotherNode { node, found, expected, .. } = error else { panic!("{error}") };
     assert_eq!((node, &*found, &*expected), (identity.node_id, "node-0", "node-1"));
 }
@@ -137,7 +139,7 @@ fn only_the_bootstrap_node_may_resume_a_bootstrap() {
 #[test]
 fn a_newer_directory_is_refused_by_name() {
     let (_dir, root, _) = used();
-    let newer = super::Kind { version: 5, ..IDENTITY_RECORD };
+    let newer = super::RecordKind { version: 5, ..IDENTITY_RECORD };
     fs::write(root.join(IDENTITY), newer.seal(IDENTITY.as_bytes(), |out| out.push(0))).unwrap();
     let error = open(&root).unwrap_err();
     let reason = "data directory format 5 is newer than 4, the newest that this build supports";
@@ -148,7 +150,7 @@ fn a_newer_directory_is_refused_by_name() {
 fn a_directory_from_before_the_first_release_is_refused_by_name_and_kept() {
     let (_dir, root, _) = used();
     let intact = fs::read(root.join(IDENTITY)).unwrap();
-    let older = super::Kind { version: 3, ..IDENTITY_RECORD };
+    let older = super::RecordKind { version: 3, ..IDENTITY_RECORD };
     let payload = &intact[HEADER_LEN..];
     let older = older.seal(IDENTITY.as_bytes(), |out| out.extend_from_slice(payload));
     fs::write(root.join(IDENTITY), &older).unwrap();
@@ -185,7 +187,7 @@ fn every_flipped_bit_of_identity_and_pointer_is_damage() {
 
 #[test]
 fn golden_bytes_of_the_identity() {
-    let identity = Identity {
+    let identity = NodeIdentity {
         node_id: NodeId::new(5).unwrap(),
         name: "n".into(),
         cluster_id: Some("c".into()),

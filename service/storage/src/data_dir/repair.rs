@@ -7,7 +7,7 @@ use super::{
     DirLock, IDENTITY, LOG, OpenError, STATE, io_error, lock, names_in, read_identity, read_pointer,
 };
 use crate::durable;
-use crate::wal_check::{self, Database, Tail, WalError};
+use crate::wal_check::{self, Database, InvalidTail, WalError};
 
 /// The directory that keeps what was cut off, in one numbered directory for each cut.
 const REPAIR: &str = "repair";
@@ -29,7 +29,7 @@ pub enum RepairError {
 /// The cuts that a data directory needs. Holds its lock.
 pub struct Repair {
     root: PathBuf,
-    tails: Vec<Tail>,
+    tails: Vec<InvalidTail>,
     _lock: DirLock,
 }
 
@@ -51,7 +51,7 @@ impl Repair {
     }
 
     /// What has to be cut off.
-    pub fn tails(&self) -> &[Tail] {
+    pub fn tails(&self) -> &[InvalidTail] {
         &self.tails
     }
 
@@ -59,7 +59,7 @@ impl Repair {
     ///
     /// # Errors
     /// When the copy or the cut fails. Nothing is cut without a copy.
-    pub fn cut(&self, tail: &Tail) -> Result<PathBuf, RepairError> {
+    pub fn cut(&self, tail: &InvalidTail) -> Result<PathBuf, RepairError> {
         let copies = self.root.join(REPAIR);
         fs::create_dir_all(&copies).map_err(|source| io_error("create", &copies, source))?;
         let last = names_in(&copies)?.iter().filter_map(|name| durable::number_of(name)).max();

@@ -14,14 +14,14 @@ use rustix::fs::{CWD, RenameFlags};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DataDir, FIRST_START, IDENTITY, Identity, OpenError, RESTORED, STATE, check_empty, clear, complete,
+    DataDir, FIRST_START, IDENTITY, NodeIdentity, OpenError, RESTORED, STATE, check_empty, clear, complete,
     create_layout, io_error, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
 };
 use crate::durable;
-use crate::record::Kind;
+use crate::record::RecordKind;
 use crate::reserve::RESERVE;
 
-const RESTORED_RECORD: Kind = Kind { what: "restore record", version: 1 };
+const RESTORED_RECORD: RecordKind = RecordKind { what: "restore record", version: 1 };
 
 /// The origin of a restored directory, kept until its node first starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,9 +36,9 @@ pub struct Restored {
 #[derive(Debug)]
 pub enum Occupant {
     /// A restored backup whose node never started.
-    Restored(Identity, Restored),
+    Restored(NodeIdentity, Restored),
     /// A node's data.
-    Node(Identity),
+    Node(NodeIdentity),
     /// A node's data that cannot be opened.
     Unusable(OpenError),
 }
@@ -112,7 +112,7 @@ impl NewDirectory {
     /// [`OpenError`]. The previous data is still in place.
     pub fn complete(
         mut self,
-        identity: &Identity,
+        identity: &NodeIdentity,
         restored: &Restored,
     ) -> Result<Option<PathBuf>, OpenError> {
         let payload = postcard::to_stdvec(restored).expect("it is a few numbers");
@@ -175,7 +175,7 @@ impl DataDir {
     }
 }
 
-impl Identity {
+impl NodeIdentity {
     /// Creates the identity of the first node of the cluster `cluster_id`. Without a name, it gets the name of its
     /// first start.
     pub fn new_bootstrap_node(name: Option<String>, cluster_id: &str) -> Self {
@@ -254,16 +254,16 @@ mod tests {
 
     use tempfile::TempDir;
 
-    use super::super::Expected;
+    use super::super::ExpectedIdentity;
     use super::{
-        DataDir, FIRST_START, Identity, NewDirectory, Occupant, OpenError, RESERVE, RestoreTarget, Restored,
-        names_in,
+        DataDir, FIRST_START, NewDirectory, NodeIdentity, Occupant, OpenError, RESERVE, RestoreTarget,
+        Restored, names_in,
     };
 
     const RESTORED: Restored = Restored { backup: [7; 32], revision: 1 << 40 };
 
     fn open(root: &Path) -> Result<DataDir, OpenError> {
-        DataDir::open(root, "node-0", &Expected::default())
+        DataDir::open(root, "node-0", &ExpectedIdentity::default())
     }
 
     fn begin(root: &Path, replace: bool) -> NewDirectory {
@@ -273,8 +273,8 @@ mod tests {
         }
     }
 
-    fn identity() -> Identity {
-        Identity::new_bootstrap_node(None, "restored")
+    fn identity() -> NodeIdentity {
+        NodeIdentity::new_bootstrap_node(None, "restored")
     }
 
     fn root() -> (TempDir, PathBuf) {
@@ -292,13 +292,13 @@ mod tests {
         let identity = identity();
         assert_eq!(new.complete(&identity, &RESTORED).unwrap(), None);
         let data = open(&root).unwrap();
-        assert_eq!(data.identity(), Identity { name: "node-0".to_owned(), ..identity });
+        assert_eq!(data.identity(), NodeIdentity { name: "node-0".to_owned(), ..identity });
         assert_eq!(data.restored().unwrap(), Some(RESTORED));
         data.forget_restore().unwrap();
         assert_eq!(data.restored().unwrap(), None);
         drop(data);
         assert!(open(&root).is_ok());
-        let another = DataDir::open(&root, "node-1", &Expected::default());
+        let another = DataDir::open(&root, "node-1", &ExpectedIdentity::default());
         assert!(matches!(another, Err(OpenError::AnotherNode { .. })));
     }
 

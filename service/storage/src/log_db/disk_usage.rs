@@ -38,14 +38,14 @@ impl LogDb {
     }
 
     /// Limits the memtable to about `bytes`, all of which need disk space at the next flush.
-    pub fn keep_in_memory(&self, bytes: u64) {
+    pub fn limit_memtable(&self, bytes: u64) {
         let bytes = bytes.clamp(MEMTABLE_BYTES_SWITCH_MIN, MEMTABLE_BYTES_SWITCH);
         self.log.switch_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Flushes the memtable and waits for that, so that a later compaction sees the purges and does not copy purged
     /// entries. Blocks all writes for the duration of a sync.
-    pub fn write_out(&self) {
+    pub fn flush_memtable(&self) {
         let mut writer = self.log.writer();
         let synced = self.log.sticky_error.check().and_then(|()| self.log.flush_wal());
         let written = synced.and_then(|()| self.log.switch(&mut writer)).and_then(|()| {

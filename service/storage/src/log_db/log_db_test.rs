@@ -8,12 +8,12 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{ENTRY_PREFIX, LogBounds, LogDb, LogOpenError, MetaRow, TAIL_CACHE_BYTES_MAX, entry_key};
-use crate::record::Kind;
+use crate::record::RecordKind;
 use crate::sticky_error::StorageError;
 use crate::testing::copy_dir;
 use crate::wal_check;
 
-const ROW: Kind = Kind { what: "log entry", version: 1 };
+const ROW: RecordKind = RecordKind { what: "log entry", version: 1 };
 
 struct Fixture {
     dir: TempDir,
@@ -167,12 +167,12 @@ fn a_memtable_flush_leaves_nothing_unflushed_and_keeps_the_entries() {
     let Fixture { dir: _dir, db } = fixture();
     append(&db, 0, vec![vec![b'x'; 1_000]; 1_000]);
     let before = db.maintenance().space_demand();
-    assert!(1_000_000 <= before.owed, "{before:?}");
-    db.write_out();
+    assert!(1_000_000 <= before.unflushed, "{before:?}");
+    db.flush_memtable();
     let begun = Instant::now();
     loop {
         let now = db.maintenance().space_demand();
-        if now.owed < before.owed && before.files < now.files {
+        if now.unflushed < before.unflushed && before.files < now.files {
             break;
         }
         assert!(begun.elapsed() < Duration::from_secs(10), "{before:?}, {now:?}");
@@ -308,7 +308,7 @@ fn a_damaged_row_is_refused_with_its_index_and_a_newer_one_by_name() {
     assert_eq!(open_error(&path), format!("in {}: log entry 1 is damaged", path.display()));
 
     let db = rocksdb::DB::open_default(&path).unwrap();
-    let newer = Kind { version: 2, ..ROW };
+    let newer = RecordKind { version: 2, ..ROW };
     db.put(entry_key(1), newer.seal(&entry_key(1), |out| out.push(ENTRY_PREFIX))).unwrap();
     drop(db);
     let reason = "log entry format 2 is newer than 1, the newest that this build supports";

@@ -29,7 +29,7 @@ use crate::state_db::RetiredDir;
 const INCOMING: &str = "incoming";
 
 /// A snapshot on its way from another node.
-pub struct Incoming {
+pub struct IncomingSnapshot {
     path: PathBuf,
     manifest: Bytes,
     meta: Bytes,
@@ -37,7 +37,7 @@ pub struct Incoming {
     verified: bool,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// The sender's metadata.
     pub fn meta(&self) -> &Bytes {
         &self.meta
@@ -59,7 +59,7 @@ impl Incoming {
     }
 
     /// Whether this transfer resumes an earlier one.
-    pub fn is_continued(&self) -> bool {
+    pub fn is_resumed(&self) -> bool {
         durable::names_in(&self.files_dir()).is_ok_and(|names| !names.is_empty())
     }
 
@@ -93,14 +93,14 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// When the manifest is damaged or newer than this build, or the directory cannot be made.
-    pub fn receive(&self, manifest: Bytes) -> Result<Incoming, SnapshotError> {
+    pub fn receive(&self, manifest: Bytes) -> Result<IncomingSnapshot, SnapshotError> {
         let path = self.root.join(INCOMING);
         let SnapshotManifest { meta, files } = SnapshotManifest::decode(&manifest)
             .map_err(|source| SnapshotError::Manifest { path: path.clone(), source })?;
         if !fs::read(path.join(MANIFEST)).is_ok_and(|found| found == manifest) {
             self.begin(&path, &manifest).map_err(|source| io_error("initialize", &path, source))?;
         }
-        Ok(Incoming { path, manifest, meta: meta.into(), files, verified: false })
+        Ok(IncomingSnapshot { path, manifest, meta: meta.into(), files, verified: false })
     }
 
     fn begin(&self, path: &Path, manifest: &Bytes) -> io::Result<()> {
@@ -127,7 +127,7 @@ impl SnapshotStore {
     /// # Errors
     /// [`SnapshotError::Damaged`] with the first file that is incomplete or differs; the others are kept. After a
     /// failed sync nothing is kept, because data that reads back correctly may still not be on the disk.
-    pub fn accept(&self, mut incoming: Incoming) -> Result<Arc<Snapshot>, SnapshotError> {
+    pub fn accept(&self, mut incoming: IncomingSnapshot) -> Result<Arc<Snapshot>, SnapshotError> {
         if !incoming.verified {
             incoming.verify()?;
         }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{
-    Incoming, MANIFEST, SNAPSHOTS_KEPT, Snapshot, SnapshotError, SnapshotFile, SnapshotManifest,
+    IncomingSnapshot, MANIFEST, SNAPSHOTS_KEPT, Snapshot, SnapshotError, SnapshotFile, SnapshotManifest,
     SnapshotStore,
 };
-use crate::data_dir::{DataDir, Expected};
+use crate::data_dir::{DataDir, ExpectedIdentity};
 use crate::state_db::{StateDb, StateHandle, StateView};
 
 pub(super) struct TestNode {
@@ -22,7 +22,7 @@ pub(super) struct TestNode {
 
 pub(super) fn node() -> TestNode {
     let dir = TempDir::new().unwrap();
-    let data = DataDir::open(&dir.path().join("data"), "node-0", &Expected::default()).unwrap();
+    let data = DataDir::open(&dir.path().join("data"), "node-0", &ExpectedIdentity::default()).unwrap();
     let state = StateHandle::new(StateDb::open(&data.current_state_dir().unwrap()).unwrap());
     let (store, errors) = SnapshotStore::open(&data.snapshots_dir()).unwrap();
     assert!(errors.is_empty());
@@ -62,7 +62,7 @@ fn describe(view: &StateView<'_>) -> Result<Bytes, super::StorageError> {
 }
 
 /// Copies all files, as a transfer does.
-pub(super) fn send(snapshot: &Snapshot, incoming: &Incoming) {
+pub(super) fn send(snapshot: &Snapshot, incoming: &IncomingSnapshot) {
     fs::create_dir(incoming.files_dir()).unwrap();
     for file in incoming.files() {
         fs::copy(snapshot.file_path(file), incoming.files_dir().join(&file.name)).unwrap();
@@ -172,7 +172,7 @@ fn the_installed_state_is_there_after_a_crash() {
     let TestNode { _dir, data, state: old, store } = node;
     let root = data.root().to_owned();
     drop((state, old, store, data, snapshot));
-    let data = DataDir::open(&root, "node-0", &Expected::default()).unwrap();
+    let data = DataDir::open(&root, "node-0", &ExpectedIdentity::default()).unwrap();
     let state = StateDb::open(&data.current_state_dir().unwrap()).unwrap();
     assert_eq!(value_of(&state), "snapshot");
 }
@@ -194,7 +194,7 @@ fn no_damaged_byte_of_any_file_is_installed() {
             assert!(snapshot.verify().is_err(), "{} at {offset}", path.display());
         }
         let longer = [&*intact, b"x"].concat();
-        snapshot.doubt();
+        snapshot.mark_unverified();
         for damaged in [&longer[..], &intact[..intact.len().saturating_sub(1)]] {
             fs::write(&path, damaged).unwrap();
             let refused = snapshot.verify().is_err();
@@ -226,7 +226,7 @@ fn a_damaged_snapshot_is_skipped_and_removed_once_enough_others_exist() {
     let file = newest.file_path(&newest.files()[0]);
     fs::write(file, "x").unwrap();
     assert_eq!(node.store.newest_valid().0.unwrap().meta(), "new", "what was read once is not read again");
-    newest.doubt();
+    newest.mark_unverified();
     let (valid, errors) = node.store.newest_valid();
     assert_eq!((valid.unwrap().meta(), errors.len()), (&Bytes::from("old"), 1));
 

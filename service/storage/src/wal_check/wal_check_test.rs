@@ -8,14 +8,14 @@ use std::sync::mpsc::channel;
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::{Database, Tail, WalError, check_and_cut, find_tails};
+use super::{Database, InvalidTail, WalError, check_and_cut, find_tails};
 use crate::log_db::{LogDb, MetaRow, entry_key};
-use crate::record::{Finding, Kind};
+use crate::record::{FailureKind, RecordKind};
 use crate::record_file::{BLOCK, SECTOR};
 use crate::state_db::StateDb;
 use crate::testing::copy_dir;
 
-const ROW: Kind = Kind { what: "log entry", version: 1 };
+const ROW: RecordKind = RecordKind { what: "log entry", version: 1 };
 
 /// A log as a crash leaves it, and what was in it.
 struct CrashedLog {
@@ -59,7 +59,7 @@ impl CrashedLog {
     }
 
     /// Checks the log with `wal` as its write-ahead log; then the file is `wal` again.
-    fn check(&self, wal: &[u8]) -> Result<Option<Tail>, WalError> {
+    fn check(&self, wal: &[u8]) -> Result<Option<InvalidTail>, WalError> {
         fs::write(&self.wal, wal).unwrap();
         let result = check_and_cut(&self.path(), Database::Log).map(|mut cuts| cuts.pop());
         let kept = fs::read(&self.wal).unwrap();
@@ -352,7 +352,7 @@ fn a_torn_manifest_edit_is_cut_off_in_both_databases() {
     fs::write(manifest_of(&path), bytes).unwrap();
     let error = StateDb::open(&path).err().unwrap();
     assert!(
-        error.finding() == Finding::Damaged && error.to_string().contains("`holdfast repair`"),
+        error.failure_kind() == FailureKind::Damaged && error.to_string().contains("`holdfast repair`"),
         "{error}"
     );
 }
@@ -363,7 +363,7 @@ fn a_manifest_edit_that_replaced_a_write_ahead_log_is_never_cut_off() {
     let db = LogDb::open(&crashed.path(), ROW).unwrap();
     let before = fs::read(manifest_of(&crashed.path())).unwrap().len();
     db.save_vote(b"vote", Box::new(drop));
-    db.write_out();
+    db.flush_memtable();
     drop(db);
     let manifest = manifest_of(&crashed.path());
     fs::write(&manifest, with_hole(&fs::read(&manifest).unwrap(), before)).unwrap();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::data_dir::{DataDir, Expected};
+use crate::data_dir::{DataDir, ExpectedIdentity};
 use crate::durable;
 use crate::snapshot_store::snapshot_store_test::{node, send};
 use crate::snapshot_store::{SnapshotError, SnapshotFile, SnapshotManifest, SnapshotStore};
@@ -13,7 +13,7 @@ fn a_transfer_resumes_after_a_crash() {
     leader.write("value");
     let sent = leader.build();
     let incoming = follower.store.receive(sent.manifest().clone()).unwrap();
-    assert!(!incoming.is_continued());
+    assert!(!incoming.is_resumed());
     assert_eq!((incoming.size(), incoming.missing_bytes()), (sent.size(), sent.size()));
     send(&sent, &incoming);
     let largest = incoming.files().iter().max_by_key(|file| file.size).unwrap().clone();
@@ -24,11 +24,11 @@ fn a_transfer_resumes_after_a_crash() {
 
     let root = follower.data.root().to_owned();
     drop((follower.store, follower.state, follower.data));
-    let data = DataDir::open(&root, "node-0", &Expected::default()).unwrap();
+    let data = DataDir::open(&root, "node-0", &ExpectedIdentity::default()).unwrap();
     let (store, errors) = SnapshotStore::open(&data.snapshots_dir()).unwrap();
     assert!(errors.is_empty() && store.newest().is_none(), "a part is no snapshot");
     let incoming = store.receive(sent.manifest().clone()).unwrap();
-    assert!(incoming.is_continued());
+    assert!(incoming.is_resumed());
     assert_eq!(fs::read(&path).unwrap().len(), whole.len() / 2);
     assert_eq!(incoming.missing_bytes(), (whole.len() - whole.len() / 2) as u64);
     fs::write(&path, &whole).unwrap();
@@ -45,7 +45,7 @@ fn another_snapshot_replaces_a_partial_one() {
     let new = leader.build();
     send(&old, &follower.store.receive(old.manifest().clone()).unwrap());
     let incoming = follower.store.receive(new.manifest().clone()).unwrap();
-    assert!(!incoming.is_continued());
+    assert!(!incoming.is_resumed());
     assert!(!incoming.files_dir().exists());
     assert_eq!(follower.numbers(), ["incoming"], "there is one at most");
 }
@@ -90,7 +90,7 @@ fn nothing_stays_of_a_snapshot_that_could_not_be_made_durable() {
     fs::create_dir_all(&taken).unwrap();
     assert!(follower.store.accept(incoming).is_err());
     assert_eq!(follower.numbers(), [durable::numbered(1)]);
-    assert!(!follower.store.receive(sent.manifest().clone()).unwrap().is_continued());
+    assert!(!follower.store.receive(sent.manifest().clone()).unwrap().is_resumed());
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_stored_snapshot_is_not_sent_again() {
     send(&sent, &incoming);
     follower.store.accept(incoming).unwrap();
     let mut again = follower.store.receive(sent.manifest().clone()).unwrap();
-    assert!(again.is_continued());
+    assert!(again.is_resumed());
     again.verify().unwrap();
 }
 
