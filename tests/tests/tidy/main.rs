@@ -12,6 +12,7 @@ mod packages;
 mod references;
 mod repository;
 mod tokens;
+mod type_names;
 mod vocabulary;
 
 use repository::Repository;
@@ -60,6 +61,11 @@ fn every_rust_file_has_module_docs() {
 #[test]
 fn no_file_or_module_has_a_meaningless_name() {
     assert_none(&naming::violations(&Repository::open().files));
+}
+
+#[test]
+fn types_and_constants_have_standard_names() {
+    assert_none(&type_names::violations(&Repository::open().files));
 }
 
 #[test]
