@@ -12,6 +12,7 @@ mod contract;
 mod disks;
 mod durability;
 mod endurance;
+mod forwarding;
 mod getting_started;
 mod gossip;
 mod history;
