@@ -25,9 +25,9 @@ const RESPONSE_DELAY_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Releases a claim when dropped, as the server drops a handler whose connection has closed.
-pub(super) struct Unclaimed(Option<Release>);
+pub(super) struct ReleaseOnDrop(Option<PendingRelease>);
 
-struct Release {
+struct PendingRelease {
     app: Arc<App>,
     /// It keeps the request's permit, which bounds the number of releases.
     caller: Caller,
@@ -35,13 +35,13 @@ struct Release {
     claim: ClaimRef,
 }
 
-impl Unclaimed {
+impl ReleaseOnDrop {
     /// Guards the claim at `path`, which the request of `context` is about to create.
     pub(super) fn new(app: &Arc<App>, context: &Context, claim: ClaimRef, path: &str) -> Self {
         let relay = Arc::new(context.relay.delete(path));
         let caller = Caller::new(context.caller.identity().clone(), Arc::clone(context.caller.permit()));
         let caller = caller.with_relay(Arc::clone(&relay) as _, false);
-        Self(Some(Release { app: Arc::clone(app), caller, relay, claim }))
+        Self(Some(PendingRelease { app: Arc::clone(app), caller, relay, claim }))
     }
 
     /// Passes on the result of the request. The claim is released if the outcome is unknown.
@@ -60,7 +60,7 @@ impl Unclaimed {
     }
 }
 
-impl Drop for Unclaimed {
+impl Drop for ReleaseOnDrop {
     fn drop(&mut self) {
         if let Some(release) = self.0.take() {
             tokio::spawn(release.run());
@@ -68,7 +68,7 @@ impl Drop for Unclaimed {
     }
 }
 
-impl Release {
+impl PendingRelease {
     async fn run(self) {
         let Self { app, caller, relay, claim } = self;
         caller.permit().begin_wait();

@@ -13,7 +13,7 @@ use holdfast_node::service::{Admission, Limit, Permit, Priority, SMALL_BYTES_MAX
 use http::{HeaderValue, Method};
 
 use crate::connection::OVERFLOW_TIMEOUT;
-use crate::connections::Spare;
+use crate::connections::OverflowConnection;
 use crate::error::ApiError;
 use crate::request::{Admitted, TXN_BODY_BYTES_MAX};
 use crate::respond::node_header;
@@ -48,9 +48,9 @@ fn body_bytes(request: &Request, priority: Priority) -> Option<usize> {
 
 /// Handles a request if the node has capacity for it, and rejects it otherwise.
 pub(super) async fn admit(service: &Service, request: Request, route: &str, next: Next) -> Response {
-    let is_spare = request.extensions().get::<Spare>().is_some();
-    let mut response = handle(service.admission(), request, route, is_spare, next).await.into_response();
-    if is_spare {
+    let is_overflow = request.extensions().get::<OverflowConnection>().is_some();
+    let mut response = handle(service.admission(), request, route, is_overflow, next).await.into_response();
+    if is_overflow {
         response.headers_mut().insert(http::header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -60,11 +60,11 @@ async fn handle(
     admission: &Arc<Admission>,
     mut request: Request,
     route: &str,
-    is_spare: bool,
+    is_overflow: bool,
     next: Next,
 ) -> Result<Response, ApiError> {
     let priority = priority(request.method(), route);
-    if is_spare && priority == Priority::Normal {
+    if is_overflow && priority == Priority::Normal {
         return Err(admission.reject(Limit::Connections).into());
     }
     let body_bytes = body_bytes(&request, priority);
@@ -75,7 +75,7 @@ async fn handle(
     if body_bytes.is_none() {
         request = request.map(|chunked| body::metered(chunked, Arc::clone(&permit)));
     }
-    if is_spare {
+    if is_overflow {
         request = request.map(|sent| body::within(sent, OVERFLOW_TIMEOUT));
     }
     let response = next.run(request).await;

@@ -12,10 +12,10 @@ use holdfast_core::{ClaimId, FencingToken, RESERVED_ID_PREFIX, SessionId, limits
 use holdfast_node::service::{Acquisition, GetClaim, Revised};
 use http::StatusCode;
 
-use crate::abandoned::Unclaimed;
+use crate::abandoned::ReleaseOnDrop;
 use crate::acquire::{self, LiveClaim};
-use crate::contest::{claim_ref, kind_and_name, lock_ref};
 use crate::error::{self, ApiError};
+use crate::lock_names::{claim_ref, kind_and_name, lock_ref};
 use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::{App, read, respond};
 
@@ -70,9 +70,9 @@ async fn create(
     let result = if keyed || outlives_request {
         acquiring.await
     } else {
-        let unclaimed = Unclaimed::new(&app, &context, claim, &location);
+        let release_on_drop = ReleaseOnDrop::new(&app, &context, claim, &location);
         let result = acquiring.await;
-        unclaimed.settle(context.relay.take_response().map_or(result, Ok)).await
+        release_on_drop.settle(context.relay.take_response().map_or(result, Ok)).await
     };
     // The id comes from the key, so another body under the same id is another request under the same key.
     respond::created_at(&context, result, &location, keyed.then_some(ErrorCode::ClaimConflict)).await

@@ -13,7 +13,7 @@ use holdfast_node::service::{GetConfig, ListConfig, Revised};
 use http::{HeaderValue, StatusCode};
 
 use crate::error::ApiError;
-use crate::read::{self, Page};
+use crate::read::{self, PageParams};
 use crate::request::conditions::{self, ReadCondition};
 use crate::request::{self, Context, OCTETS, content_type};
 use crate::{App, item, respond};
@@ -106,7 +106,7 @@ pub(crate) async fn list(
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
     let namespace = request::namespace(namespace)?;
-    let page = Page::at_any_revision(&context)?;
+    let page = PageParams::at_any_revision(&context)?;
     let query =
         ListConfig { namespace, page: page.request(ConfigKey::new)?, at: page.at, with_values: page.values };
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;

@@ -30,7 +30,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-use crate::server::Served;
+use crate::server::HttpService;
 
 /// The largest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -43,54 +43,54 @@ pub(super) const OVERFLOW_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a client may take.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Patience {
+pub(super) struct ConnectionTimeouts {
     /// Without a byte, between two requests and before the first.
-    pub(super) silence: Duration,
+    pub(super) idle: Duration,
     /// From the first byte of a request's head to its last.
     pub(super) head: Duration,
 }
 
-impl Patience {
+impl ConnectionTimeouts {
     /// The timeouts of a connection beyond the limit. They are short, so that slow clients cannot keep keepalives out.
-    pub(super) const OVERFLOW: Self = Self { silence: OVERFLOW_TIMEOUT, head: OVERFLOW_TIMEOUT };
+    pub(super) const OVERFLOW: Self = Self { idle: OVERFLOW_TIMEOUT, head: OVERFLOW_TIMEOUT };
 }
 
-/// Serves a connection until its client goes, or is too slow, or `stop` fires and the request in flight has ended. `turns` tells
+/// Serves a connection until its client goes, or is too slow, or `stop` fires and the request in flight has ended. `exchanges` tells
 /// others what it is doing.
 pub(super) async fn serve<S>(
     mut stream: S,
-    served: impl Served,
-    patience: Patience,
-    turns: Turns,
+    handler: impl HttpService,
+    timeouts: ConnectionTimeouts,
+    exchanges: ExchangeCounter,
     stop: CancellationToken,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let paced = PacedStream {
+    let timed = HeadTimeoutStream {
         stream: &mut stream,
-        turns: turns.clone(),
-        head_max: patience.head,
+        exchanges: exchanges.clone(),
+        head_timeout: timeouts.head,
         head: None,
-        late: None,
+        timer: None,
     };
     let announced_close = Arc::new(AtomicBool::new(false));
     let closes = Arc::clone(&announced_close);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let exchange = turns.begin_exchange();
-        let answering = served.clone().oneshot(request);
+        let exchange = exchanges.begin_exchange();
+        let responding = handler.clone().oneshot(request);
         let closes = Arc::clone(&closes);
         async move {
-            let answer = answering.await?;
-            if answer.headers().get(header::CONNECTION).is_some_and(|value| value == "close") {
+            let response = responding.await?;
+            if response.headers().get(header::CONNECTION).is_some_and(|value| value == "close") {
                 closes.store(true, Ordering::Relaxed);
             }
-            Ok::<_, Infallible>(answer.map(|body| AnswerBody { body, _exchange: exchange }))
+            Ok::<_, Infallible>(response.map(|body| ResponseBody { body, _exchange: exchange }))
         }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(patience.silence).max_buf_size(HEAD_BYTES_MAX);
+    builder.timer(TokioTimer::new()).header_read_timeout(timeouts.idle).max_buf_size(HEAD_BYTES_MAX);
     let ended = {
-        let serving = builder.serve_connection(TokioIo::new(paced), service);
+        let serving = builder.serve_connection(TokioIo::new(timed), service);
         tokio::pin!(serving);
         tokio::select! {
             ended = serving.as_mut() => ended,
@@ -106,7 +106,7 @@ pub(super) async fn serve<S>(
     }
     // hyper itself responds to headers that it cannot parse.
     if announced_close.load(Ordering::Relaxed) || ended.is_err_and(|error| error.is_parse()) {
-        linger(stream, LINGER_TIMEOUT.min(patience.silence), &stop).await;
+        linger(stream, LINGER_TIMEOUT.min(timeouts.idle), &stop).await;
     }
 }
 
@@ -133,46 +133,46 @@ async fn linger(
 
 /// Counts the beginnings and the ends of exchanges: odd while a request is being answered.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Turns(Arc<AtomicU64>);
+pub(super) struct ExchangeCounter(Arc<AtomicU64>);
 
-impl Turns {
+impl ExchangeCounter {
     /// A request begins to be answered.
-    pub(super) fn begin_exchange(&self) -> Exchange {
+    pub(super) fn begin_exchange(&self) -> ExchangeGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
-        Exchange { turns: self.clone() }
+        ExchangeGuard { exchanges: self.clone() }
     }
 
     /// The present turn, unless a request is being answered.
-    pub(super) fn between_exchanges(&self) -> Option<u64> {
-        let turn = self.0.load(Ordering::Relaxed);
-        turn.is_multiple_of(2).then_some(turn)
+    pub(super) fn idle_count(&self) -> Option<u64> {
+        let count = self.0.load(Ordering::Relaxed);
+        count.is_multiple_of(2).then_some(count)
     }
 
     /// Whether nobody else has these: then the connection is closed.
-    pub(super) fn are_over(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 }
 
 /// A request that is being answered, until this is dropped.
 #[derive(Debug)]
-pub(super) struct Exchange {
-    turns: Turns,
+pub(super) struct ExchangeGuard {
+    exchanges: ExchangeCounter,
 }
 
-impl Drop for Exchange {
+impl Drop for ExchangeGuard {
     fn drop(&mut self) {
-        self.turns.0.fetch_add(1, Ordering::Relaxed);
+        self.exchanges.0.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// The body of an answer. The exchange lasts as long as it does.
-struct AnswerBody {
+struct ResponseBody {
     body: Body,
-    _exchange: Exchange,
+    _exchange: ExchangeGuard,
 }
 
-impl hyper::body::Body for AnswerBody {
+impl hyper::body::Body for ResponseBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -193,17 +193,17 @@ impl hyper::body::Body for AnswerBody {
 }
 
 /// A stream that fails when the head of a request comes too slowly.
-struct PacedStream<S> {
+struct HeadTimeoutStream<S> {
     stream: S,
-    turns: Turns,
-    head_max: Duration,
+    exchanges: ExchangeCounter,
+    head_timeout: Duration,
     /// The turn in which the present head began, and when it must be there.
     head: Option<(u64, Instant)>,
     /// The alarm of that, set only when the head is not there at once.
-    late: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for PacedStream<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for HeadTimeoutStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -213,23 +213,23 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedStream<S> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(cx, buffer);
         // What comes during an exchange is a body, or a request ahead of its time.
-        let Some(turn) = this.turns.between_exchanges() else { return read };
-        let begun = this.head.filter(|(began, _)| *began == turn);
+        let Some(count) = this.exchanges.idle_count() else { return read };
+        let begun = this.head.filter(|(began, _)| *began == count);
         if read.is_ready() {
             if begun.is_none() && before < buffer.filled().len() {
-                this.head = Some((turn, Instant::now() + this.head_max));
-                this.late = None;
+                this.head = Some((count, Instant::now() + this.head_timeout));
+                this.timer = None;
             }
             return read;
         }
         let Some((_, until)) = begun else { return Poll::Pending };
-        let late = this.late.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
-        ready!(late.as_mut().poll(cx));
+        let timer = this.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
+        ready!(timer.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "timed out reading the request headers")))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for PacedStream<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for HeadTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -264,16 +264,16 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
     use tokio_util::sync::CancellationToken;
 
-    use super::{LINGER_BYTES_MAX, Patience, Turns, linger, serve};
+    use super::{ConnectionTimeouts, ExchangeCounter, LINGER_BYTES_MAX, linger, serve};
 
-    const ASK: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
+    const GET_REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
     /// Shorter than what the tests let pass where it must not count.
     const SHORT: Duration = Duration::from_millis(200);
     /// Longer than any test takes.
     const LONG: Duration = Duration::from_secs(600);
 
     /// A client of a server that answers `ok`, also slowly, and repeats what it is sent.
-    fn client(patience: Patience) -> DuplexStream {
+    fn client(timeouts: ConnectionTimeouts) -> DuplexStream {
         let slowly = get(async || {
             tokio::time::sleep(SHORT * 3).await;
             "ok"
@@ -281,11 +281,11 @@ mod tests {
         let repeated = post(async |body: String| body);
         let router = Router::new().route("/", get("ok")).route("/slow", slowly).route("/repeat", repeated);
         let (client, server) = tokio::io::duplex(1 << 16);
-        tokio::spawn(serve(server, router, patience, Turns::default(), CancellationToken::new()));
+        tokio::spawn(serve(server, router, timeouts, ExchangeCounter::default(), CancellationToken::new()));
         client
     }
 
-    async fn answer(client: &mut DuplexStream) -> String {
+    async fn read_response(client: &mut DuplexStream) -> String {
         let mut bytes = Vec::new();
         while !bytes.ends_with(b"ok") {
             assert_ne!(client.read_buf(&mut bytes).await.unwrap(), 0, "closed after {bytes:?}");
@@ -293,35 +293,35 @@ mod tests {
         String::from_utf8(bytes).unwrap()
     }
 
-    async fn ask(client: &mut DuplexStream, request: &[u8]) {
+    async fn send_request(client: &mut DuplexStream, request: &[u8]) {
         client.write_all(request).await.unwrap();
-        assert!(answer(client).await.starts_with("HTTP/1.1 200 "));
+        assert!(read_response(client).await.starts_with("HTTP/1.1 200 "));
     }
 
     #[tokio::test]
-    async fn a_silent_connection_outlives_the_time_of_a_head() {
-        let mut client = client(Patience { silence: LONG, head: SHORT });
+    async fn an_idle_connection_outlives_the_head_timeout() {
+        let mut client = client(ConnectionTimeouts { idle: LONG, head: SHORT });
         for _ in 0..3 {
             tokio::time::sleep(SHORT * 3).await;
-            ask(&mut client, ASK).await;
+            send_request(&mut client, GET_REQUEST).await;
         }
     }
 
     #[tokio::test]
-    async fn a_silent_connection_is_closed_in_the_end() {
-        let mut client = client(Patience { silence: SHORT, head: LONG });
-        ask(&mut client, ASK).await;
+    async fn an_idle_connection_is_closed_after_the_idle_timeout() {
+        let mut client = client(ConnectionTimeouts { idle: SHORT, head: LONG });
+        send_request(&mut client, GET_REQUEST).await;
         assert_eq!(client.read(&mut [0; 1]).await.unwrap(), 0);
     }
 
     #[tokio::test]
-    async fn a_head_that_does_not_end_is_cut_off_in_every_turn() {
-        for asked_before in [0, 1, 2] {
-            let mut client = client(Patience { silence: LONG, head: SHORT });
-            for _ in 0..asked_before {
-                ask(&mut client, ASK).await;
+    async fn an_incomplete_head_times_out_on_every_request() {
+        for earlier_requests in [0, 1, 2] {
+            let mut client = client(ConnectionTimeouts { idle: LONG, head: SHORT });
+            for _ in 0..earlier_requests {
+                send_request(&mut client, GET_REQUEST).await;
             }
-            client.write_all(&ASK[..10]).await.unwrap();
+            client.write_all(&GET_REQUEST[..10]).await.unwrap();
             let mut rest = Vec::new();
             client.read_to_end(&mut rest).await.unwrap();
             assert!(!rest.starts_with(b"HTTP/1.1 2"), "{rest:?}");
@@ -330,7 +330,7 @@ mod tests {
 
     #[tokio::test]
     async fn headers_that_are_too_large_get_their_response_after_they_are_sent() {
-        let mut client = client(Patience { silence: LONG, head: LONG });
+        let mut client = client(ConnectionTimeouts { idle: LONG, head: LONG });
         let request = [b"GET / HTTP/1.1\r\nLong: ".as_slice(), &vec![b'x'; 1 << 20], b"\r\n\r\n"].concat();
         client.write_all(&request).await.unwrap();
         let mut response = String::new();
@@ -356,11 +356,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_and_an_answer_take_their_time() {
-        let mut client = client(Patience { silence: LONG, head: SHORT });
-        ask(&mut client, b"GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    async fn the_head_timeout_does_not_limit_a_body_or_a_response() {
+        let mut client = client(ConnectionTimeouts { idle: LONG, head: SHORT });
+        send_request(&mut client, b"GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").await;
         client.write_all(b"POST /repeat HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\no").await.unwrap();
         tokio::time::sleep(SHORT * 3).await;
-        ask(&mut client, b"k").await;
+        send_request(&mut client, b"k").await;
     }
 }

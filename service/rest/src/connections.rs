@@ -10,38 +10,38 @@ const OPS_CONNECTIONS_MAX: usize = 256;
 /// Files that are left for everything else: the databases, the peers and the ops port.
 const OTHER_FILES_MAX: u64 = 2_048;
 /// Connections beyond those, for one request each, so that locks can be kept and released when others hold all the rest.
-const SPARE_MAX: usize = 256;
+const OVERFLOW_MAX: usize = 256;
 
 /// Marks the requests of a connection that is there for one of them.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Spare;
+pub(super) struct OverflowConnection;
 
 /// The connections of one server.
 #[derive(Debug)]
-pub(crate) struct Connections {
+pub(crate) struct ConnectionLimit {
     max: usize,
     open: AtomicUsize,
 }
 
 /// The place of a connection, given back when it is dropped.
 #[derive(Debug)]
-#[must_use = "a place that is dropped is given back"]
-pub(super) struct Seat {
-    connections: Arc<Connections>,
+#[must_use = "dropping a slot frees it"]
+pub(super) struct ConnectionSlot {
+    connections: Arc<ConnectionLimit>,
     /// Whether it is one of those for a single request.
-    pub(super) is_spare: bool,
+    pub(super) is_overflow: bool,
 }
 
-impl Connections {
+impl ConnectionLimit {
     /// Those of the REST API, in a process that may open so many files. Each may need a second one, to the leader. Where files
     /// are few, half of them are for everything else.
-    pub(crate) fn of_api(files: u64) -> Arc<Self> {
+    pub(crate) fn for_api(files: u64) -> Arc<Self> {
         let max = (files - OTHER_FILES_MAX.min(files / 2)) / 2;
         Self::up_to(usize::try_from(max).unwrap_or(usize::MAX).min(CONNECTIONS_MAX))
     }
 
     /// Those of the ops port.
-    pub(crate) fn of_ops() -> Arc<Self> {
+    pub(crate) fn for_ops() -> Arc<Self> {
         Self::up_to(OPS_CONNECTIONS_MAX)
     }
 
@@ -61,18 +61,18 @@ impl Connections {
 
     fn max_with_overflow(&self) -> usize {
         // With few files the spare ones are few, too.
-        self.max + SPARE_MAX.min(self.max / 4)
+        self.max + OVERFLOW_MAX.min(self.max / 4)
     }
 
     /// A place for one more; none when even the spare ones are taken.
-    pub(super) fn admit(self: &Arc<Self>) -> Option<Seat> {
+    pub(super) fn admit(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let added = |open: usize| (open < self.max_with_overflow()).then_some(open + 1);
         let before = self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added).ok()?;
-        Some(Seat { connections: Arc::clone(self), is_spare: self.max <= before })
+        Some(ConnectionSlot { connections: Arc::clone(self), is_overflow: self.max <= before })
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.connections.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -92,24 +92,24 @@ pub(crate) fn raise_open_files() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{CONNECTIONS_MAX, Connections, raise_open_files};
+    use super::{CONNECTIONS_MAX, ConnectionLimit, raise_open_files};
 
     #[test]
-    fn beyond_the_bound_come_spare_ones_and_then_nobody() {
-        let connections = Connections::of_api(64);
-        let seats: Vec<_> = (0..20).map(|_| connections.admit().unwrap()).collect();
-        let spare: Vec<_> = seats.iter().map(|seat| seat.is_spare).collect();
-        assert_eq!((&spare[..16], &spare[16..]), (&[false; 16][..], &[true; 4][..]));
+    fn overflow_slots_follow_the_limit_and_are_limited_too() {
+        let connections = ConnectionLimit::for_api(64);
+        let slots: Vec<_> = (0..20).map(|_| connections.admit().unwrap()).collect();
+        let overflow: Vec<_> = slots.iter().map(|slot| slot.is_overflow).collect();
+        assert_eq!((&overflow[..16], &overflow[16..]), (&[false; 16][..], &[true; 4][..]));
         assert!(connections.admit().is_none());
-        drop(seats);
+        drop(slots);
         assert_eq!(connections.open(), 0);
-        assert!(!connections.admit().unwrap().is_spare);
+        assert!(!connections.admit().unwrap().is_overflow);
     }
 
     #[test]
     fn enough_files_allow_all_connections() {
-        assert_eq!(Connections::of_api(u64::MAX).max, CONNECTIONS_MAX);
-        assert_eq!((Connections::of_api(20_000).max, Connections::of_api(1_024).max), (8_976, 256));
+        assert_eq!(ConnectionLimit::for_api(u64::MAX).max, CONNECTIONS_MAX);
+        assert_eq!((ConnectionLimit::for_api(20_000).max, ConnectionLimit::for_api(1_024).max), (8_976, 256));
         assert!(0 < raise_open_files());
     }
 }

@@ -12,8 +12,8 @@ use holdfast_core::domain::{ElectionValueView, Guard, Proclaim};
 use holdfast_core::limits;
 
 use crate::App;
-use crate::contest::lock_ref;
 use crate::error::ApiError;
+use crate::lock_names::lock_ref;
 use crate::locks;
 use crate::request::{self, Context, content_type, invalid_header};
 use crate::respond;

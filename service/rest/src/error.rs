@@ -11,7 +11,7 @@ use holdfast_node::auth::Denial;
 use holdfast_node::service::{ClusterRefusal, ServiceError};
 use http::{HeaderValue, StatusCode};
 
-use crate::contest::{contest_name, kind_and_name, share};
+use crate::lock_names::{api_mode, api_name, kind_and_name};
 
 /// A request that was refused or failed, with the document to answer.
 #[derive(Debug)]
@@ -213,7 +213,7 @@ pub(crate) fn end_reason(reason: EndReason) -> ApiEndReason {
 /// The API's view of a holder.
 pub(crate) fn holder_view(holder: &Holder) -> HolderView {
     let Holder { claim, session, session_name, mode, label, token, held_ms } = holder;
-    let (mode, permits) = share(*mode);
+    let (mode, permits) = api_mode(*mode);
     HolderView {
         mode,
         permits,
@@ -373,7 +373,7 @@ fn would_deadlock(stuck: Vec<StuckWait>) -> ApiError {
         session: String::from(session),
         session_name: Some(session_name).filter(|name| !name.is_empty()),
         namespace: String::from(namespace),
-        waits_for: contest_name(&lock),
+        waits_for: api_name(&lock),
     };
     let stuck: Vec<_> = stuck.into_iter().map(wait).collect();
     let ways =

@@ -43,11 +43,11 @@ impl Service<Request<Incoming>> for Explaining {
         target::restore(&mut request);
         let prefix = public_prefix(request.headers()).map(str::to_owned);
         let method = request.method().clone();
-        let answering = self.0.call(request);
+        let responding = self.0.call(request);
         Box::pin(async move {
-            let response = answering.await?;
-            let refused = response.status() == StatusCode::METHOD_NOT_ALLOWED;
-            let response = if refused { explain(&method, &response) } else { response };
+            let response = responding.await?;
+            let is_bad_method = response.status() == StatusCode::METHOD_NOT_ALLOWED;
+            let response = if is_bad_method { explain(&method, &response) } else { response };
             Ok(complete(response, prefix.as_deref()).await)
         })
     }

@@ -14,7 +14,7 @@ use http::StatusCode;
 use crate::config::{etag, parse_path};
 use crate::error::{self, ApiError};
 use crate::request::{self, Context, conditions};
-use crate::text_diff::{self, Side};
+use crate::text_diff::{self, DiffSide};
 use crate::{App, item, read, respond};
 
 /// `GET …/history/{key…}`: the versions that are kept, the newest first.
@@ -64,7 +64,7 @@ pub(crate) async fn diff(
     let mode = read::mode_of(consistency, min_revision)?;
     let query = ConfigVersions { namespace, key: key.clone(), from, to };
     let Revised { value: [old, new], revision } = app.service.read(&context.caller, mode, query).await?;
-    let (from, to) = (Side { at: from, value: old }, Side { at: to.unwrap_or(revision), value: new });
+    let (from, to) = (DiffSide { at: from, value: old }, DiffSide { at: to.unwrap_or(revision), value: new });
     // Large texts take a while.
     let diff = tokio::task::spawn_blocking(move || text_diff::compare(key.into(), &from, &to))
         .await

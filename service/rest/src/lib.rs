@@ -13,12 +13,12 @@ mod cluster;
 mod config;
 mod connection;
 mod connections;
-mod contest;
 mod elections;
 mod error;
 mod explain;
 mod history;
 mod item;
+mod lock_names;
 mod lock_sets;
 mod locks;
 mod markdown;
@@ -44,7 +44,7 @@ use holdfast_node::service::Service;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::connections::{Connections, raise_open_files};
+use crate::connections::{ConnectionLimit, raise_open_files};
 pub use crate::openapi::text as openapi_document;
 pub use crate::ops::OpsPort;
 use crate::router::NodeHeaders;
@@ -52,7 +52,7 @@ use crate::router::NodeHeaders;
 /// The REST API of one node.
 pub struct App {
     service: Arc<Service>,
-    connections: Arc<Connections>,
+    connections: Arc<ConnectionLimit>,
     headers: NodeHeaders,
 }
 
@@ -60,7 +60,7 @@ impl App {
     /// Returns the REST API of a node, and raises the process's limit of open files for it.
     pub fn new(service: Arc<Service>) -> Arc<Self> {
         let headers = NodeHeaders::of(service.node_id());
-        Arc::new(Self { service, connections: Connections::of_api(raise_open_files()), headers })
+        Arc::new(Self { service, connections: ConnectionLimit::for_api(raise_open_files()), headers })
     }
 
     /// Serves requests until `stop` is cancelled, and then for a limited time those in flight.

@@ -14,9 +14,9 @@ use holdfast_node::service::{ForceReleased, GetLock, ListLocks, LockInfo, Revise
 use http::StatusCode;
 use serde::Serialize;
 
-use crate::contest::{kind_and_name, lock_ref, share};
 use crate::error::{self, ApiError};
-use crate::read::{self, Page};
+use crate::lock_names::{api_mode, kind_and_name, lock_ref};
+use crate::read::{self, PageParams};
 use crate::request::{self, Context, short_text};
 use crate::{App, respond};
 
@@ -27,16 +27,16 @@ pub(crate) fn view(info: LockInfo) -> LockView {
         claim: waiter.claim.as_str().to_owned(),
         session: waiter.session.as_str().to_owned(),
         label: respond::non_empty(waiter.label),
-        mode: share(waiter.mode).0,
-        permits: share(waiter.mode).1,
+        mode: api_mode(waiter.mode).0,
+        permits: api_mode(waiter.mode).1,
         position,
         waiting_ms: waiter.waited_ms,
     });
     LockView {
         namespace: lock.namespace.as_str().to_owned(),
         name: kind_and_name(&lock.lock).1.to_owned(),
-        mode: found.mode.map(|mode| share(mode).0),
-        permits: found.mode.and_then(|mode| share(mode).1),
+        mode: found.mode.map(|mode| api_mode(mode).0),
+        permits: found.mode.and_then(|mode| api_mode(mode).1),
         of: found.mode.and_then(|mode| match mode.kind() {
             LockKind::Permits { of } => Some(of),
             LockKind::Exclusion => None,
@@ -78,7 +78,7 @@ pub(crate) async fn list(
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
     let namespace = request::namespace(namespace)?;
-    let page = Page::of(&context)?;
+    let page = PageParams::of(&context)?;
     let query =
         ListLocks { namespace, page: page.request(LockName::new)?, queue_max: QUEUE_SHOWN_IN_LIST_MAX };
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;

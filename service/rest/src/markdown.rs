@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_told_apart() {
+    fn blocks_are_rendered() {
         let markdown = "# a\n\none\ntwo\n\n## b\n- x\n  y\n- z\n\n```json\n- {\n\n}\n```\nafter\n";
         let html = "<h1>a</h1>\n<p>one\ntwo</p>\n<h2>b</h2>\n<ul>\n<li>x\ny</li>\n<li>z</li>\n</ul>\n\
             <pre><code class=\"language-json\">- {\n\n}\n</code></pre>\n<p>after</p>\n";

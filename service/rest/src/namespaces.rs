@@ -10,7 +10,7 @@ use holdfast_node::service::{GetNamespace, ListNamespaces, Revised};
 use http::StatusCode;
 
 use crate::error::ApiError;
-use crate::read::{self, Page};
+use crate::read::{self, PageParams};
 use crate::request::{self, Context};
 use crate::{App, respond};
 
@@ -69,7 +69,7 @@ pub(crate) async fn get(
 /// `GET /v1/namespaces`.
 pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let page = Page::of(&context)?;
+    let page = PageParams::of(&context)?;
     let query = ListNamespaces(page.request(NamespaceName::new)?);
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
     let (items, next_cursor) =

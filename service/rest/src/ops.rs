@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::App;
 use crate::browser;
-use crate::connections::Connections;
+use crate::connections::ConnectionLimit;
 use crate::server::serve;
 
 /// How long the threads of the node may carry out nothing at all, not even this question. A busy node answers it in milliseconds.
-const STUCK_AFTER: Duration = Duration::from_secs(5);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The port of a node that starts. It is served from its making on.
 #[must_use = "it reports a starting node until the node is attached"]
@@ -39,7 +39,7 @@ struct OpsState {
     /// The node, once it runs.
     app: Arc<OnceLock<Arc<App>>>,
     /// The threads that the node runs on.
-    threads: Handle,
+    node_runtime: Handle,
     /// The `Host` headers that the port accepts.
     hosts: Hosts,
 }
@@ -52,10 +52,10 @@ impl OpsPort {
     pub fn open(listener: TcpListener, hosts: Hosts, stop: CancellationToken) -> io::Result<Self> {
         let listener = listener.into_std()?;
         let app = Arc::<OnceLock<Arc<App>>>::default();
-        let state = OpsState { app: Arc::clone(&app), threads: Handle::current(), hosts };
+        let state = OpsState { app: Arc::clone(&app), node_runtime: Handle::current(), hosts };
         let (serving, ended) = oneshot::channel::<()>();
         std::thread::Builder::new().name("ops".to_owned()).spawn(move || {
-            if let Err(error) = serve_here(listener, state, stop) {
+            if let Err(error) = serve_on_this_thread(listener, state, stop) {
                 tracing::error!(%error, "failed to serve the ops port");
             }
             // The thread has nothing of the node any more, whose databases can be closed.
@@ -74,14 +74,18 @@ impl OpsPort {
 }
 
 /// Serves the port on this thread.
-fn serve_here(listener: std::net::TcpListener, state: OpsState, stop: CancellationToken) -> io::Result<()> {
+fn serve_on_this_thread(
+    listener: std::net::TcpListener,
+    state: OpsState,
+    stop: CancellationToken,
+) -> io::Result<()> {
     // One thread for what reads the disk: more of them would wait for the same one.
     let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(1).build()?;
     let listener = {
         let _context = runtime.enter();
         TcpListener::from_std(listener)?
     };
-    runtime.block_on(serve(listener, router(state), Connections::of_ops(), stop));
+    runtime.block_on(serve(listener, router(state), ConnectionLimit::for_ops(), stop));
     Ok(())
 }
 
@@ -100,8 +104,8 @@ async fn livez(State(state): State<OpsState>) -> Response {
     if let Some(fatal) = app.service.fatal_error() {
         return (StatusCode::INTERNAL_SERVER_ERROR, format!("{fatal}\n")).into_response();
     }
-    let question = state.threads.spawn(std::future::ready(()));
-    match tokio::time::timeout(STUCK_AFTER, question).await {
+    let probe = state.node_runtime.spawn(std::future::ready(()));
+    match tokio::time::timeout(LIVENESS_TIMEOUT, probe).await {
         Ok(_) => (StatusCode::OK, "ok\n").into_response(),
         Err(_) => {
             (StatusCode::INTERNAL_SERVER_ERROR, "all worker threads are unresponsive\n").into_response()
@@ -147,23 +151,23 @@ mod tests {
     use super::{Hosts, OpsPort};
 
     /// Asks without the runtime of the test, which stands still meanwhile.
-    fn ask(address: SocketAddr, path: &str) -> String {
+    fn http_get(address: SocketAddr, path: &str) -> String {
         let mut stream = TcpStream::connect(address).unwrap();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     }
 
     #[tokio::test]
-    async fn a_node_that_starts_is_live_and_not_ready_whatever_its_threads_do() {
+    async fn a_starting_node_is_live_and_not_ready_even_if_its_runtime_is_blocked() {
         let listener = holdfast_runtime::socket::listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
         let port = OpsPort::open(listener, Hosts::Any, stop.clone()).unwrap();
         for (path, status) in [("/livez", "200"), ("/readyz", "503"), ("/metrics", "503")] {
-            let answer = ask(address, path);
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {answer}");
+            let response = http_get(address, path);
+            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {response}");
         }
         stop.cancel();
         assert!(port.ended.await.is_err(), "nobody says anything in the end");

@@ -123,17 +123,17 @@ fn list() -> String {
 }
 
 fn plain(text: String) -> Response {
-    answer("text/markdown; charset=utf-8", text)
+    page_response("text/markdown; charset=utf-8", text)
 }
 
 fn html(title: &str, text: &str) -> Response {
-    let mut response = answer("text/html; charset=utf-8", markdown::document(title, text));
+    let mut response = page_response("text/html; charset=utf-8", markdown::document(title, text));
     let policy = HeaderValue::from_static("default-src 'none'; style-src 'unsafe-inline'");
     response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, policy);
     response
 }
 
-fn answer(content_type: &'static str, text: String) -> Response {
+fn page_response(content_type: &'static str, text: String) -> Response {
     ([(header::CONTENT_TYPE, content_type), (header::VARY, "Accept")], text).into_response()
 }
 
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn every_page_begins_with_what_its_code_means_everywhere() {
+    fn every_page_starts_with_the_properties_of_its_code() {
         for code in ErrorCode::ALL {
             let applied = match code.applied() {
                 Applied::No => "no",
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn no_file_explains_a_code_that_there_is_not() {
+    fn every_file_belongs_to_a_code() {
         let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
         let files = std::fs::read_dir(std::path::Path::new(&package).join("../docs/errors")).unwrap();
         let names: BTreeSet<String> =
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_prefers_html_gets_html() {
+    fn html_is_served_only_when_it_is_preferred() {
         let check = |accept: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::ACCEPT, HeaderValue::from_static(accept));

@@ -45,7 +45,7 @@ pub(crate) fn query<T: DeserializeOwned>(context: &Context) -> Result<T, ApiErro
 }
 
 /// A page of a list.
-pub(crate) struct Page {
+pub(crate) struct PageParams {
     /// What the names begin with.
     pub prefix: String,
     /// Rows at most.
@@ -83,7 +83,7 @@ impl Cursor {
     }
 }
 
-impl Page {
+impl PageParams {
     /// Returns the selection of rows, with the cursor's name as a `K`.
     pub(crate) fn request<K>(
         &self,
@@ -162,7 +162,7 @@ mod tests {
     use super::{Cursor, ReadMode, mode_of};
 
     #[test]
-    fn a_cursor_reads_back_and_nothing_else_does() {
+    fn a_cursor_round_trips_and_malformed_ones_are_rejected() {
         let cursor = Cursor { revision: Revision::new(42), after: "a.b/c".to_owned() };
         assert_eq!(Cursor::parse(&cursor.to_text()), Some(cursor));
         for bad in ["", "42", "42.", "x.a", "-1.a", "99999999999999999999.a"] {

@@ -23,8 +23,8 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use crate::contest;
 use crate::error::{self, ApiError};
+use crate::lock_names;
 use crate::relay::HttpRelay;
 
 /// What a value without a media type is, and what `curl -d` calls everything.
@@ -41,7 +41,7 @@ const PLACEHOLDER_BYTES_MAX: usize = 256;
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// A body that takes longer than this is waited for without a place among the requests that are carried out.
-const BODY_QUICK: Duration = Duration::from_millis(250);
+const BODY_SLOW_AFTER: Duration = Duration::from_millis(250);
 /// The largest idempotency key: a UUID with a prefix is far shorter.
 pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 
@@ -173,7 +173,7 @@ impl Context {
             .parse::<WriteGuard>()
             .map_err(|invalid| invalid_header(header::GUARD, &invalid.to_string()))?;
         let token = FencingToken::of_grant(Revision::new(token));
-        Ok(Some(Guard { lock: contest::lock_name(kind, name)?, token }))
+        Ok(Some(Guard { lock: lock_names::lock_name(kind, name)?, token }))
     }
 
     /// An id that the server chooses: random, or derived from the idempotency key, so that a replay names the same thing.
@@ -196,12 +196,12 @@ fn identity(headers: &mut HeaderMap) -> Identity {
     if !headers.contains_key(AUTHORIZATION) {
         return Identity::Anonymous;
     }
-    for (_, shown) in headers.iter_mut().filter(|(name, _)| *name == AUTHORIZATION) {
+    for (_, value) in headers.iter_mut().filter(|(name, _)| *name == AUTHORIZATION) {
         // It goes on to the leader, and never into a log.
-        shown.set_sensitive(true);
+        value.set_sensitive(true);
     }
-    let mut shown = headers.get_all(AUTHORIZATION).iter();
-    let (Some(only), None) = (shown.next(), shown.next()) else { return Identity::Anonymous };
+    let mut values = headers.get_all(AUTHORIZATION).iter();
+    let (Some(only), None) = (values.next(), values.next()) else { return Identity::Anonymous };
     match only.as_bytes().split_first_chunk::<7>() {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"Bearer ") => {
             Identity::bearer(token.trim_ascii())
@@ -265,7 +265,7 @@ async fn receive(context: &Context, body: Body, bytes_max: usize) -> Result<Byte
     let until = Instant::now() + BODY_TIMEOUT;
     let collecting = http_body_util::BodyExt::collect(http_body_util::Limited::new(body, bytes_max));
     tokio::pin!(collecting);
-    let collected = match tokio::time::timeout(BODY_QUICK, &mut collecting).await {
+    let collected = match tokio::time::timeout(BODY_SLOW_AFTER, &mut collecting).await {
         Ok(collected) => collected,
         Err(_) => {
             let rest =

@@ -16,9 +16,9 @@ use holdfast_node::service::{GetSession, ListSessions, Renewed, Revised, Session
 use http::StatusCode;
 
 use crate::claims::reserved;
-use crate::contest::contest_name;
 use crate::error::ApiError;
-use crate::read::{self, Page};
+use crate::lock_names::api_name;
+use crate::read::{self, PageParams};
 use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::{App, respond};
 
@@ -111,7 +111,7 @@ pub(crate) fn view(session: SessionInfo) -> SessionView {
 fn claim_ref(claim: &ClaimView) -> ClaimRefView {
     ClaimRefView {
         namespace: claim.claim.lock.namespace.as_str().to_owned(),
-        contest: contest_name(&claim.claim.lock.lock),
+        contest: api_name(&claim.claim.lock.lock),
         claim: claim.claim.claim.as_str().to_owned(),
         state: if claim.token.is_some() { LiveState::Held } else { LiveState::Queued },
         fencing_token: claim.token.map(FencingToken::as_u64),
@@ -150,7 +150,7 @@ pub(crate) async fn get(
 /// `GET /v1/sessions`: live sessions with their claims, by id.
 pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let page = Page::of(&context)?;
+    let page = PageParams::of(&context)?;
     let query = ListSessions(page.request(SessionId::new)?);
     let Revised { value, revision } = app.service.read(&context.caller, page.mode, query).await?;
     let (items, next_cursor) =

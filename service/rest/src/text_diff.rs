@@ -11,20 +11,20 @@ use sha2::{Digest, Sha256};
 /// The largest text that is compared line by line: config that people read is far smaller.
 const TEXT_BYTES_MAX: usize = 256 << 10;
 /// How long a comparison may take: a request must not keep a processor.
-const PATIENCE: Duration = Duration::from_millis(200);
+const DIFF_TIMEOUT: Duration = Duration::from_millis(200);
 /// Equal lines shown around what differs.
 const CONTEXT_LINES: usize = 3;
 
 /// One side of a comparison.
 #[derive(Debug, Clone)]
-pub(crate) struct Side {
+pub(crate) struct DiffSide {
     /// The revision that was asked for.
     pub at: Revision,
     /// What the key had then; none when it did not exist.
     pub value: Option<Bytes>,
 }
 
-impl Side {
+impl DiffSide {
     fn text(&self) -> Option<&str> {
         let bytes = self.value.as_deref().unwrap_or_default();
         if TEXT_BYTES_MAX < bytes.len() { None } else { std::str::from_utf8(bytes).ok() }
@@ -37,7 +37,7 @@ impl Side {
 }
 
 /// The difference from one side to the other.
-pub(crate) fn compare(key: String, from: &Side, to: &Side) -> ConfigDiff {
+pub(crate) fn compare(key: String, from: &DiffSide, to: &DiffSide) -> ConfigDiff {
     ConfigDiff {
         from: from.at.as_u64(),
         to: to.at.as_u64(),
@@ -50,15 +50,15 @@ pub(crate) fn compare(key: String, from: &Side, to: &Side) -> ConfigDiff {
 }
 
 /// The difference in unified form; empty between equal texts.
-fn unified(key: &str, from: &Side, to: &Side) -> Option<String> {
+fn unified(key: &str, from: &DiffSide, to: &DiffSide) -> Option<String> {
     let (old, new) = (from.text()?, to.text()?);
     let began = Instant::now();
-    let diff = similar::TextDiff::configure().deadline(began + PATIENCE).diff_lines(old, new);
-    if PATIENCE <= began.elapsed() {
+    let diff = similar::TextDiff::configure().deadline(began + DIFF_TIMEOUT).diff_lines(old, new);
+    if DIFF_TIMEOUT <= began.elapsed() {
         // From there on it is only an approximation.
         return None;
     }
-    let header = |side: &Side| format!("{key}@{}", side.at);
+    let header = |side: &DiffSide| format!("{key}@{}", side.at);
     Some(diff.unified_diff().context_radius(CONTEXT_LINES).header(&header(from), &header(to)).to_string())
 }
 
@@ -68,10 +68,10 @@ mod tests {
     use holdfast_api::config::ConfigDiff;
     use holdfast_core::Revision;
 
-    use super::{Side, TEXT_BYTES_MAX, compare};
+    use super::{DiffSide, TEXT_BYTES_MAX, compare};
 
-    fn side(at: u64, value: Option<&[u8]>) -> Side {
-        Side { at: Revision::new(at), value: value.map(Bytes::copy_from_slice) }
+    fn side(at: u64, value: Option<&[u8]>) -> DiffSide {
+        DiffSide { at: Revision::new(at), value: value.map(Bytes::copy_from_slice) }
     }
 
     fn compared(from: Option<&[u8]>, to: Option<&[u8]>) -> ConfigDiff {
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_shown_in_its_surroundings_with_key_and_revision() {
+    fn a_diff_has_context_lines_the_key_and_the_revisions() {
         let lines = |changed: &str| format!("1\n2\n3\n4\n{changed}\n6\n7\n8\n9\n").into_bytes();
         let diff = compared(Some(&lines("five")), Some(&lines("5")));
         let expected = "--- app/log@3\n+++ app/log@7\n@@ -2,7 +2,7 @@\n 2\n 3\n 4\n-five\n+5\n 6\n 7\n 8\n";
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_or_too_large_is_told_apart_by_its_digest_only() {
+    fn binary_and_large_values_are_compared_by_digest_only() {
         let large = vec![b'a'; TEXT_BYTES_MAX + 1];
         for (from, to) in [(&b"\xff"[..], &b"a"[..]), (b"a", b"\xff"), (b"a", &large), (&large, b"a")] {
             let diff = compared(Some(from), Some(to));
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_would_take_long_are_given_up_in_time() {
+    fn an_expensive_diff_is_abandoned() {
         // Lines that all differ, in an order that shares nothing: the worst case of the algorithm.
         let lines =
             |from: u32| (0..40_000).map(|n| format!("{:x}\n", from + n * 7_919 % 65_521)).collect::<String>();

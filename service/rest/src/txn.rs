@@ -189,7 +189,7 @@ mod tests {
     use super::{media_type, ops};
 
     #[test]
-    fn a_list_names_a_key_once_and_the_place_of_the_second_is_told() {
+    fn a_duplicate_key_is_rejected_with_its_pointer() {
         let key = |key: &str| TxnKey { key: key.to_owned() };
         assert!(ops("/success", vec![TxnOp::Get(key("a")), TxnOp::Delete(key("b"))]).is_ok());
         let twice = vec![TxnOp::Get(key("a")), TxnOp::Delete(key("b")), TxnOp::Delete(key("a"))];

@@ -30,7 +30,8 @@ pub(super) async fn discard_or_close(request: Request, next: Next) -> Response {
     // Reading would send `100 Continue`, and ask for a body that is not wanted.
     let expects_continue = request.headers().contains_key(header::EXPECT);
     let (owner, mut returned) = oneshot::channel();
-    let mut response = next.run(request.map(|body| Body::new(Lent { body, owner: Some(owner) }))).await;
+    let mut response =
+        next.run(request.map(|body| Body::new(BorrowedBody { body, owner: Some(owner) }))).await;
     if let Ok(rest) = returned.try_recv()
         && (expects_continue || !discard(rest).await)
     {
@@ -49,12 +50,12 @@ async fn discard(body: Body) -> bool {
 }
 
 /// A body that goes back to its owner if it is dropped before its end.
-struct Lent {
+struct BorrowedBody {
     body: Body,
     owner: Option<oneshot::Sender<Body>>,
 }
 
-impl HttpBody for Lent {
+impl HttpBody for BorrowedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -78,7 +79,7 @@ impl HttpBody for Lent {
     }
 }
 
-impl Drop for Lent {
+impl Drop for BorrowedBody {
     fn drop(&mut self) {
         if let Some(owner) = self.owner.take() {
             // The owner is gone if the request was cancelled.

@@ -23,8 +23,8 @@ use holdfast_node::watch::{Prefixes, Subject};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use http::{HeaderValue, StatusCode, header};
 
-use crate::contest::lock_ref;
 use crate::error::ApiError;
+use crate::lock_names::lock_ref;
 use crate::request::{self, Context, invalid_header};
 use crate::{App, locks, read, respond, sessions};
 

@@ -21,7 +21,7 @@ use serde::Serialize;
 use crate::cli::restore;
 
 /// What failures say that could not be done.
-const WHAT: &str = "back up the cluster";
+const OPERATION: &str = "back up the cluster";
 
 /// The flags of `holdfast backup`.
 #[derive(Debug, Args)]
@@ -61,7 +61,7 @@ pub(super) struct VerifyArgs {
 
 /// A backup that was taken, for programs.
 #[derive(Serialize)]
-struct Taken<'a> {
+struct BackupOutput<'a> {
     #[serde(flatten)]
     manifest: &'a Manifest,
     size: u64,
@@ -69,7 +69,7 @@ struct Taken<'a> {
 }
 
 /// Where a backup goes.
-enum Sink {
+enum BackupSink {
     Output,
     File(Draft),
 }
@@ -85,14 +85,14 @@ fn is_standard(file: &Path) -> bool {
 pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> {
     let BackupArgs { file, force, stale, command: _ } = args;
     let file = file.expect("it is required where no command is given");
-    let mut sink = Sink::open(&file, force)?;
+    let mut sink = BackupSink::open(&file, force)?;
     let query = SnapshotQuery { consistency: stale.then_some(Consistency::Stale) };
     let mut backup =
-        target.client().back_up(&query).await.map_err(|error| target.failed(WHAT, &error))?.value;
-    let mut passed = BytesPassed::start();
+        target.client().back_up(&query).await.map_err(|error| target.failed(OPERATION, &error))?.value;
+    let mut progress = BytesPassed::start();
     let (mut unpacker, mut bytes, mut rows_left) = (Unpacker::default(), 0, None);
     let advice = "retry; the data received so far is not a usable backup";
-    let broken = |why: &str| target.refused(ExitReason::Unavailable, WHAT, why, advice);
+    let broken = |why: &str| target.refused(ExitReason::Unavailable, OPERATION, why, advice);
     loop {
         let chunk = backup.chunk().await;
         let chunk =
@@ -108,26 +108,26 @@ pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> 
         checked.map_err(|fault| broken(&fault.to_string()))?;
         sink.write(&file, &chunk)?;
         bytes += chunk.len() as u64;
-        passed.tell("received", bytes, rows_left);
+        progress.on_progress("received", bytes, rows_left);
     }
     let summary = unpacker.finish().map_err(|fault| broken(&fault.to_string()))?;
-    drop(passed);
-    let text = account(&summary);
+    drop(progress);
+    let text = describe(&summary);
     match sink {
-        Sink::Output => {
+        BackupSink::Output => {
             output::complaint(text.trim_end());
             Ok(())
         }
-        Sink::File(draft) => {
+        BackupSink::File(draft) => {
             keep(draft, &summary).map_err(|error| not_written(&file, &error))?;
-            let taken =
-                Taken { manifest: &summary.manifest, size: summary.size, sha256: hex(&summary.sha256) };
-            output::answer(target.output, &taken, |_| output::bytes(text.as_bytes()))
+            let result =
+                BackupOutput { manifest: &summary.manifest, size: summary.size, sha256: hex(&summary.sha256) };
+            output::answer(target.output, &result, |_| output::bytes(text.as_bytes()))
         }
     }
 }
 
-impl Sink {
+impl BackupSink {
     fn open(file: &Path, force: bool) -> Result<Self, Fatal> {
         if !is_standard(file) {
             return Draft::begin(file, force).map(Self::File).map_err(|error| not_written(file, &error));
@@ -164,9 +164,9 @@ fn keep(mut draft: Draft, summary: &BackupSummary) -> io::Result<()> {
 }
 
 fn not_written(file: &Path, error: &io::Error) -> Fatal {
-    let ending =
+    let exit_reason =
         if error.kind() == ErrorKind::AlreadyExists { ExitReason::Conflict } else { ExitReason::Refused };
-    Fatal::new(ending, format!("cannot write {}: {error}; the destination is unchanged", file.display()))
+    Fatal::new(exit_reason, format!("cannot write {}: {error}; the destination is unchanged", file.display()))
 }
 
 /// Checks a backup.
@@ -175,24 +175,24 @@ fn not_written(file: &Path, error: &io::Error) -> Fatal {
 /// [`Fatal`] says what is wrong with it.
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
     let VerifyArgs { file } = args;
-    let refused = |error: RestoreError| restore::unusable("verify", file, &error);
+    let unusable = |error: RestoreError| restore::unusable("verify", file, &error);
     let (from, size): (Box<dyn Read>, Option<u64>) = if is_standard(file) {
         (Box::new(output::stdin()), None)
     } else {
-        let opened = File::open(file).map_err(|error| refused(error.into()))?;
+        let opened = File::open(file).map_err(|error| unusable(error.into()))?;
         let size = opened.metadata().map(|file| file.len()).ok();
         (Box::new(opened), size)
     };
-    let mut passed = BytesPassed::start();
-    let tell = |bytes| passed.tell("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
-    let summary = read::<RestoreError>(from, tell, |_| Ok(())).map_err(refused)?;
-    drop(passed);
-    output::bytes(account(&summary).as_bytes())?;
-    summary.manifest.check_readable().map_err(|fault| refused(fault.into()))
+    let mut progress = BytesPassed::start();
+    let on_progress = |bytes| progress.on_progress("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
+    let summary = read::<RestoreError>(from, on_progress, |_| Ok(())).map_err(unusable)?;
+    drop(progress);
+    output::bytes(describe(&summary).as_bytes())?;
+    summary.manifest.check_readable().map_err(|fault| unusable(fault.into()))
 }
 
 /// What a backup is of and what it holds, for people.
-fn account(summary: &BackupSummary) -> String {
+fn describe(summary: &BackupSummary) -> String {
     let Manifest { version, made_at, node_id, cluster_id, revision, applied_index, term, stale, .. } =
         &summary.manifest;
     let node = NodeId::new(*node_id).map_or_else(|_| node_id.to_string(), |node| node.to_string());

@@ -18,7 +18,7 @@ const CURL: &str = r"curl -sSw ' %{http_code}\n'";
 
 /// One node as the banner shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BannerNode {
     /// Its name.
     pub(super) name: String,
     /// The base URL of its API.
@@ -26,33 +26,35 @@ pub(super) struct Place {
     /// The base URL of its health checks and metrics.
     pub(super) ops: String,
     /// Whether it leads.
-    pub(super) leads: bool,
+    pub(super) is_leader: bool,
 }
 
 /// Where the data is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Data<'a> {
+pub(super) enum DataLocation<'a> {
     /// In a directory that stays.
-    Kept(&'a Path),
+    Persistent(&'a Path),
     /// In one that goes when the command ends.
     Temporary(&'a Path),
 }
 
 /// The whole text. There is at least one node.
-pub(super) fn banner(cluster_id: &str, nodes: &[Place], data: Data<'_>) -> String {
-    let leader = nodes.iter().find(|node| node.leads).map_or("no node", |node| node.name.as_str());
+pub(super) fn banner(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<'_>) -> String {
+    let leader = nodes.iter().find(|node| node.is_leader).map_or("no node", |node| node.name.as_str());
     let version = env!("CARGO_PKG_VERSION");
     let count =
         if nodes.len() == 1 { "1 node running".to_owned() } else { format!("{} nodes running", nodes.len()) };
     let mut text = format!("Holdfast {version}: {count}, {leader} is the leader.\n\n");
-    for Place { name, api, ops, leads } in nodes {
-        let mark = if *leads { "  leader" } else { "" };
+    for BannerNode { name, api, ops, is_leader } in nodes {
+        let mark = if *is_leader { "  leader" } else { "" };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  {name}  {api}   health and metrics: {ops}{mark}");
     }
     let kept = match data {
-        Data::Kept(path) => format!("{} (persistent: reused on the next start)", path.display()),
-        Data::Temporary(path) => {
+        DataLocation::Persistent(path) => {
+            format!("{} (persistent: reused on the next start)", path.display())
+        }
+        DataLocation::Temporary(path) => {
             format!("{} (temporary: removed on exit; use --data-dir to keep data)", path.display())
         }
     };
@@ -62,25 +64,25 @@ pub(super) fn banner(cluster_id: &str, nodes: &[Place], data: Data<'_>) -> Strin
          Trusted network only: there is no access control, so any client has full access.\n\n\
          Try it from another terminal. Each command prints the response body and status code.\n\n"
     );
-    for Request { why, line } in requests(nodes) {
+    for ExampleRequest { why, line } in requests(nodes) {
         let _ = writeln!(text, "# {why}\n{line}");
     }
     text.push_str("\nCtrl-C stops all nodes.");
     text
 }
 
-struct Request {
+struct ExampleRequest {
     why: String,
     line: String,
 }
 
 /// The tour, spread over the nodes.
-fn requests(nodes: &[Place]) -> Vec<Request> {
+fn requests(nodes: &[BannerNode]) -> Vec<ExampleRequest> {
     let at = |index: usize| nodes[index % nodes.len()].api.as_str();
     let elsewhere = if nodes.len() == 1 { "" } else { " through another node" };
     let (lock, key) = (path::lock(NAMESPACE, LOCK), path::config_key(NAMESPACE, KEY));
     let claim = format!(r#"--json '{{"ttl_ms":{}}}'"#, TTL_SECONDS * 1_000);
-    let request = |why: String, line: String| Request { why, line: format!("{CURL} {line}") };
+    let request = |why: String, line: String| ExampleRequest { why, line: format!("{CURL} {line}") };
     let holder = format!(r#"$(curl -sS {}{lock} | sed -n 's/.*"claim":"\([^"]*\).*/\1/p')"#, at(0));
     vec![
         request(
@@ -106,34 +108,34 @@ fn requests(nodes: &[Place]) -> Vec<Request> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Data, Place, banner};
+    use super::{BannerNode, DataLocation, banner};
     use std::path::Path;
 
-    fn places(count: u16) -> Vec<Place> {
-        let place = |index: u16| Place {
+    fn banner_nodes(count: u16) -> Vec<BannerNode> {
+        let node = |index: u16| BannerNode {
             name: format!("n{}", index + 1),
             api: format!("http://127.0.0.1:{}", 7700 + 10 * index),
             ops: format!("http://127.0.0.1:{}", 7703 + 10 * index),
-            leads: index == 0,
+            is_leader: index == 0,
         };
-        (0..count).map(place).collect()
+        (0..count).map(node).collect()
     }
 
     #[test]
-    fn the_banner_says_who_leads_and_where_the_data_is() {
-        let kept = banner("c1", &places(3), Data::Kept(Path::new("/d")));
+    fn the_banner_names_the_leader_and_the_data_directory() {
+        let kept = banner("c1", &banner_nodes(3), DataLocation::Persistent(Path::new("/d")));
         assert!(
             kept.starts_with("Holdfast ") && kept.contains("3 nodes running, n1 is the leader"),
             "{kept}"
         );
         assert!(kept.contains("cluster  c1\n  data     /d (persistent"), "{kept}");
-        let temporary = banner("c1", &places(1), Data::Temporary(Path::new("/t")));
+        let temporary = banner("c1", &banner_nodes(1), DataLocation::Temporary(Path::new("/t")));
         assert!(temporary.contains("1 node running") && temporary.contains("/t (temporary"), "{temporary}");
     }
 
     #[test]
     fn the_tour_visits_every_node() {
-        let text = banner("c1", &places(3), Data::Kept(Path::new("/d")));
+        let text = banner("c1", &banner_nodes(3), DataLocation::Persistent(Path::new("/d")));
         let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("curl ")).collect();
         assert_eq!(lines.len(), 6);
         for port in ["7700", "7710", "7720"] {

@@ -16,7 +16,7 @@ use holdfast_node::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, Serve
 use holdfast_node::{ListenError, Node};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::cli::banner::{self, Data, Place};
+use crate::cli::banner::{self, BannerNode, DataLocation};
 use crate::server::{self, Listeners};
 use crate::telemetry;
 
@@ -27,9 +27,9 @@ const NODES_MAX: u16 = 5;
 /// What each node keeps back of the disk that they share: it is not the place to find out what happens when that is full.
 const DISK_RESERVE_BYTES: u64 = 4 << 20;
 /// How long the nodes may take until all of them serve; elections on a loaded machine.
-const SERVING_PATIENCE: Duration = Duration::from_secs(60);
+const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two looks at the nodes.
-const LOOK_PERIOD: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The flags of `holdfast dev`.
 #[derive(Debug, Clone, Args)]
@@ -65,36 +65,36 @@ fn node_count(text: &str) -> Result<u16, &'static str> {
 /// [`Fatal`] when a node cannot start or cannot go on; all nodes are stopped then.
 pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
     let mut stop = StopSignal::catch()?;
-    let home = Home::choose(args.data_dir.as_deref())?;
+    let data_dir = DevDataDir::choose(args.data_dir.as_deref())?;
     let configs: Vec<NodeConfig> =
-        (0..args.nodes).map(|index| node_config(&args, home.path(), index)).collect::<Result<_, _>>()?;
+        (0..args.nodes).map(|index| node_config(&args, data_dir.path(), index)).collect::<Result<_, _>>()?;
     telemetry::start(&args.log_level, LogFormat::Text);
-    refuse_left_out_nodes(home.path(), args.nodes)?;
+    check_node_count(data_dir.path(), args.nodes)?;
     let mut nodes = start_all(&configs).await?;
     let outcome = tokio::select! {
         () = stop.received() => Ok(()),
         fatal = any_failed(&nodes) => Err(fatal),
-        Err(fatal) = serve(&configs, &home) => Err(fatal),
+        Err(fatal) = serve(&configs, &data_dir) => Err(fatal),
     };
     join_all(nodes.iter_mut().map(Node::end)).await;
     drop(nodes);
-    home.leave();
+    data_dir.clean_up();
     outcome
 }
 
 /// Where the data is.
-enum Home {
-    Kept(PathBuf),
+enum DevDataDir {
+    Persistent(PathBuf),
     Temporary(tempfile::TempDir),
 }
 
-impl Home {
+impl DevDataDir {
     fn choose(given: Option<&Path>) -> Result<Self, Fatal> {
         let failed = |error: std::io::Error| {
             Fatal::new(ExitReason::DataUnwritable, format!("cannot set up the data directory: {error}"))
         };
         match given {
-            Some(path) => std::path::absolute(path).map(Self::Kept).map_err(failed),
+            Some(path) => std::path::absolute(path).map(Self::Persistent).map_err(failed),
             None => tempfile::Builder::new()
                 .prefix("holdfast-dev-")
                 .tempdir()
@@ -105,21 +105,21 @@ impl Home {
 
     fn path(&self) -> &Path {
         match self {
-            Self::Kept(path) => path,
+            Self::Persistent(path) => path,
             Self::Temporary(dir) => dir.path(),
         }
     }
 
-    fn data(&self) -> Data<'_> {
+    fn data(&self) -> DataLocation<'_> {
         match self {
-            Self::Kept(path) => Data::Kept(path),
-            Self::Temporary(dir) => Data::Temporary(dir.path()),
+            Self::Persistent(path) => DataLocation::Persistent(path),
+            Self::Temporary(dir) => DataLocation::Temporary(dir.path()),
         }
     }
 
-    fn leave(self) {
+    fn clean_up(self) {
         match self {
-            Self::Kept(_) => {}
+            Self::Persistent(_) => {}
             Self::Temporary(dir) => {
                 let path = dir.path().to_owned();
                 if let Err(error) = dir.close() {
@@ -134,12 +134,12 @@ fn node_name(index: u16) -> String {
     format!("n{}", index + 1)
 }
 
-fn node_config(args: &DevArgs, home: &Path, index: u16) -> Result<NodeConfig, Fatal> {
+fn node_config(args: &DevArgs, data_dir: &Path, index: u16) -> Result<NodeConfig, Fatal> {
     let name = node_name(index);
     let first = args.base_port + PORTS_PER_NODE * index;
     let address = |offset: u16| Some(format!("127.0.0.1:{}", first + offset));
     let flags = ServeArgs {
-        data_dir: Some(home.join(&name)),
+        data_dir: Some(data_dir.join(&name)),
         name: Some(name),
         api_addr: address(0),
         peer_addr: address(1),
@@ -167,8 +167,8 @@ fn node_config(args: &DevArgs, home: &Path, index: u16) -> Result<NodeConfig, Fa
 }
 
 /// A cluster of which some nodes are left out may have no majority, and would seem to hang.
-fn refuse_left_out_nodes(home: &Path, nodes: u16) -> Result<(), Fatal> {
-    let left_out = (nodes..NODES_MAX).rev().find(|index| home.join(node_name(*index)).exists());
+fn check_node_count(data_dir: &Path, nodes: u16) -> Result<(), Fatal> {
+    let left_out = (nodes..NODES_MAX).rev().find(|index| data_dir.join(node_name(*index)).exists());
     let Some(last) = left_out else { return Ok(()) };
     // The counts are odd, and the first node of a pair is made with the second.
     let count = (last + 1) | 1;
@@ -176,7 +176,7 @@ fn refuse_left_out_nodes(home: &Path, nodes: u16) -> Result<(), Fatal> {
         ExitReason::Usage,
         format!(
             "{} contains a cluster of {count} nodes: start it with --nodes {count}, or use another directory",
-            home.display()
+            data_dir.display()
         ),
     ))
 }
@@ -224,19 +224,19 @@ async fn any_failed(nodes: &[Node]) -> Fatal {
 }
 
 /// Forms the cluster, says so, and stays until the process is told to stop.
-async fn serve(configs: &[NodeConfig], home: &Home) -> Result<std::convert::Infallible, Fatal> {
-    form(configs, home.path()).await?;
+async fn serve(configs: &[NodeConfig], data_dir: &DevDataDir) -> Result<std::convert::Infallible, Fatal> {
+    form(configs, data_dir.path()).await?;
     let view = wait_serving(configs).await?;
-    let places: Vec<Place> = configs
+    let banner_nodes: Vec<BannerNode> = configs
         .iter()
-        .map(|config| Place {
+        .map(|config| BannerNode {
             name: config.name.clone(),
             api: format!("http://{}", config.api_advertised),
             ops: format!("http://{}", config.ops_advertised),
-            leads: view.members.iter().any(|m| m.name == config.name && Some(m.id) == view.leader),
+            is_leader: view.members.iter().any(|m| m.name == config.name && Some(m.id) == view.leader),
         })
         .collect();
-    let banner = banner::banner(view.cluster_id.as_deref().unwrap_or("none"), &places, home.data());
+    let banner = banner::banner(view.cluster_id.as_deref().unwrap_or("none"), &banner_nodes, data_dir.data());
     // The cluster serves whether or not somebody reads where.
     // A blocked standard output must not keep this task from handling a signal or a failed node.
     drop(std::thread::Builder::new().spawn(move || output::line(&banner)));
@@ -252,17 +252,17 @@ async fn views(configs: &[NodeConfig]) -> Result<Vec<ClusterView>, Fatal> {
 }
 
 /// Makes all nodes voters of one cluster. On data of an earlier run this only looks, and finishes what was cut off.
-async fn form(configs: &[NodeConfig], home: &Path) -> Result<(), Fatal> {
+async fn form(configs: &[NodeConfig], data_dir: &Path) -> Result<(), Fatal> {
     let views = views(configs).await?;
-    refuse_mixed_data(&views, home)?;
+    check_data_matches(&views, data_dir)?;
     let mut members: Vec<String> =
         views.iter().filter(|view| !view.members.is_empty()).map(|view| view.this_node.api.clone()).collect();
     if members.is_empty() {
         let first = &views[0];
-        let founder = Cluster::at(std::slice::from_ref(&first.this_node.api))?;
+        let first_node = Cluster::at(std::slice::from_ref(&first.this_node.api))?;
         let request = BootstrapRequest { node_id: first.node_id, cluster_id: first.cluster_id.clone() };
-        let founded = founder.client().bootstrap(&request).await;
-        founded.map_err(|error| founder.failed("bootstrap the cluster", &error))?;
+        let bootstrapped = first_node.client().bootstrap(&request).await;
+        bootstrapped.map_err(|error| first_node.failed("bootstrap the cluster", &error))?;
         members.push(first.this_node.api.clone());
     }
     let cluster = Cluster::at(&members)?;
@@ -274,14 +274,14 @@ async fn form(configs: &[NodeConfig], home: &Path) -> Result<(), Fatal> {
 }
 
 /// Refuses directories that were not made together, or for other ports: their nodes would never find one another.
-fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
-    let home = home.display();
+fn check_data_matches(views: &[ClusterView], data_dir: &Path) -> Result<(), Fatal> {
+    let data_dir = data_dir.display();
     let foreign = |why: String| Err(Fatal::new(ExitReason::DataForeign, why));
     let mut clusters: Vec<&str> = views.iter().filter_map(|view| view.cluster_id.as_deref()).collect();
     clusters.dedup();
     if let [one, other, ..] = clusters.as_slice() {
         return foreign(format!(
-            "{home} contains nodes of different clusters ({one} and {other}): use another directory"
+            "{data_dir} contains nodes of different clusters ({one} and {other}): use another directory"
         ));
     }
     for member in views.iter().flat_map(|view| &view.members) {
@@ -293,13 +293,13 @@ fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
                     views.iter().flat_map(|view| &view.members).find(|member| member.name == node_name(0));
                 let port = port.and_then(|first| first.api.rsplit(':').next()).unwrap_or("?");
                 return foreign(format!(
-                    "the cluster in {home} was created with other ports: start it with --base-port {port}, \
+                    "the cluster in {data_dir} was created with other ports: start it with --base-port {port}, \
                      or use another directory"
                 ));
             }
             (None, Some(node)) => {
                 return foreign(format!(
-                    "the data of node {} in {home} does not match the cluster's membership: use another \
+                    "the data of node {} in {data_dir} does not match the cluster's membership: use another \
                      directory",
                     node.name
                 ));
@@ -312,7 +312,7 @@ fn refuse_mixed_data(views: &[ClusterView], home: &Path) -> Result<(), Fatal> {
 
 /// Waits until all nodes serve under one leader.
 async fn wait_serving(configs: &[NodeConfig]) -> Result<ClusterView, Fatal> {
-    let deadline = Instant::now() + SERVING_PATIENCE;
+    let deadline = Instant::now() + SERVING_TIMEOUT;
     loop {
         let mut views = views(configs).await?;
         let leader = views[0].leader;
@@ -327,11 +327,11 @@ async fn wait_serving(configs: &[NodeConfig]) -> Result<ClusterView, Fatal> {
                 format!(
                     "the nodes did not agree on a leader within {} s ({}); run with --log-level info for \
                      details",
-                    SERVING_PATIENCE.as_secs(),
+                    SERVING_TIMEOUT.as_secs(),
                     phases.join(", ")
                 ),
             ));
         }
-        tokio::time::sleep(LOOK_PERIOD).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

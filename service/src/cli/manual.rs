@@ -42,14 +42,14 @@ pub(super) struct CompletionsArgs {
 ///
 /// # Errors
 /// [`Fatal`] when there is no such command, or the pages cannot be written.
-pub(super) fn man(args: &ManArgs, whole: clap::Command) -> Result<(), Fatal> {
+pub(super) fn man(args: &ManArgs, root: clap::Command) -> Result<(), Fatal> {
     // A page about `help` would say nothing that the others do not.
-    let mut whole = whole.disable_help_subcommand(true);
-    whole.build();
+    let mut root = root.disable_help_subcommand(true);
+    root.build();
     if let Some(dir) = &args.dir {
-        return write_pages(&whole, dir);
+        return write_pages(&root, dir);
     }
-    let mut about = &whole;
+    let mut about = &root;
     for name in &args.command {
         about = about.find_subcommand(name).ok_or_else(|| {
             let names: Vec<&str> = about.get_subcommands().map(clap::Command::get_name).collect();
@@ -102,12 +102,12 @@ fn notes(text: &str) -> Roff {
     roff
 }
 
-fn write_pages(whole: &clap::Command, dir: &Path) -> Result<(), Fatal> {
+fn write_pages(root: &clap::Command, dir: &Path) -> Result<(), Fatal> {
     let failed = |error: std::io::Error| {
         Fatal::new(ExitReason::Refused, format!("cannot write man pages to {}: {error}", dir.display()))
     };
     std::fs::create_dir_all(dir).map_err(failed)?;
-    let mut left = vec![whole];
+    let mut left = vec![root];
     while let Some(command) = left.pop() {
         let (name, text) = page(command);
         std::fs::write(dir.join(name), text).map_err(failed)?;
@@ -120,21 +120,18 @@ fn write_pages(whole: &clap::Command, dir: &Path) -> Result<(), Fatal> {
 ///
 /// # Errors
 /// [`Fatal`] when standard output does not take them.
-pub(super) fn completions(args: &CompletionsArgs, whole: clap::Command) -> Result<(), Fatal> {
+pub(super) fn completions(args: &CompletionsArgs, root: clap::Command) -> Result<(), Fatal> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut with_read_globals(whole), "holdfast", &mut script);
+    clap_complete::generate(args.shell, &mut with_read_globals(root), "holdfast", &mut script);
     output::bytes(&script)
 }
 
 /// The command line with each global flag only at commands that read it: completions also offer what help hides.
-fn with_read_globals(whole: clap::Command) -> clap::Command {
-    let globals: Vec<Arg> = whole
-        .get_arguments()
-        .filter(|arg| arg.is_global_set())
-        .map(|arg| arg.clone().global(false))
-        .collect();
-    let whole = whole.mut_args(|arg| arg.global(false));
-    whole.mut_subcommands(|subcommand| with_globals(subcommand, "", &globals))
+fn with_read_globals(root: clap::Command) -> clap::Command {
+    let globals: Vec<Arg> =
+        root.get_arguments().filter(|arg| arg.is_global_set()).map(|arg| arg.clone().global(false)).collect();
+    let root = root.mut_args(|arg| arg.global(false));
+    root.mut_subcommands(|subcommand| with_globals(subcommand, "", &globals))
 }
 
 fn with_globals(command: clap::Command, above: &str, globals: &[Arg]) -> clap::Command {

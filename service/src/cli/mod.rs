@@ -176,7 +176,7 @@ const LOCAL_COMMANDS: [&str; 9] =
 const CLUSTER_WIDE_COMMANDS: [&str; 4] = ["session", "namespace", "cluster", "backup"];
 
 /// How long blocking work may take after everything else has ended.
-const DISK_PATIENCE: Duration = Duration::from_secs(10);
+const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the command that the arguments name.
 #[must_use]
@@ -186,7 +186,7 @@ pub fn run() -> ExitCode {
     }
     let command = command();
     let matches = command.clone().get_matches();
-    refuse_unread_globals(command, &matches);
+    reject_unused_globals(command, &matches);
     let Cli { globals, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match command {
         Command::Completions(args) => finish(manual::completions(&args, Cli::command())),
@@ -213,19 +213,19 @@ pub fn run() -> ExitCode {
 /// Runs a command that has databases open.
 fn serve_until_end(
     command: impl Future<Output = Result<(), Fatal>>,
-    tell: impl FnOnce(&Fatal) -> ExitCode,
+    report: impl FnOnce(&Fatal) -> ExitCode,
 ) -> ExitCode {
     let outcome = runtime().and_then(|runtime| {
         let outcome = runtime.block_on(holdfast_runtime::exit::supervise(Box::pin(command)));
         // Work on the databases that is under way ends before the process does: RocksDB does not survive its own end.
-        runtime.shutdown_timeout(DISK_PATIENCE);
+        runtime.shutdown_timeout(BLOCKING_SHUTDOWN_TIMEOUT);
         outcome
     });
     let Err(fatal) = outcome else {
         crate::telemetry::flush();
         return ExitCode::SUCCESS;
     };
-    tell(&fatal)
+    report(&fatal)
 }
 
 /// The whole command line as clap parses it.
@@ -257,7 +257,7 @@ fn change(
 }
 
 /// The full name of the command that was given, and its arguments.
-fn asked(matches: &ArgMatches) -> Option<(String, &ArgMatches)> {
+fn invoked(matches: &ArgMatches) -> Option<(String, &ArgMatches)> {
     let (name, mut given) = matches.subcommand()?;
     let mut name = name.to_owned();
     while let Some((below, deeper)) = given.subcommand() {
@@ -268,8 +268,8 @@ fn asked(matches: &ArgMatches) -> Option<(String, &ArgMatches)> {
 }
 
 /// Ends the process if a global flag is given to a command that asks no cluster.
-fn refuse_unread_globals(mut command: clap::Command, matches: &ArgMatches) {
-    let Some((name, given)) = asked(matches).filter(|(name, _)| LOCAL_COMMANDS.contains(&&**name)) else {
+fn reject_unused_globals(mut command: clap::Command, matches: &ArgMatches) {
+    let Some((name, given)) = invoked(matches).filter(|(name, _)| LOCAL_COMMANDS.contains(&&**name)) else {
         return;
     };
     let globals: Vec<Arg> = command.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn global_flags_are_taken_before_and_after_every_command_that_asks_a_cluster() {
+    fn global_flags_are_accepted_before_and_after_a_client_command() {
         for line in [
             "holdfast -n a --endpoint b -o yaml lock get x",
             "holdfast lock -n a --endpoint b get x -o yaml",

@@ -63,17 +63,17 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let revision_min = Revision::new(min_revision.unwrap_or(0));
     let request = RestoreRequest { file: &file, data_dir: &data_dir, replace: force, revision_min, name };
     let size = std::fs::metadata(&file).map(|file| file.len()).ok();
-    let mut passed = BytesPassed::start();
+    let mut progress = BytesPassed::start();
     let restored = restore(&request, |stage, bytes| {
         let doing = match stage {
             RestoreStage::Checking => "checked",
             RestoreStage::Copying => "restored",
         };
-        passed.tell(doing, bytes, size.map(|size| size.saturating_sub(bytes)));
+        progress.tell(doing, bytes, size.map(|size| size.saturating_sub(bytes)));
     });
-    drop(passed);
+    drop(progress);
     let restored = restored.map_err(|error| match error {
-        RestoreError::Taken(occupant) => taken(&data_dir, &occupant),
+        RestoreError::Taken(occupant) => directory_in_use(&data_dir, &occupant),
         RestoreError::Directory(error) => data_refused(&error),
         RestoreError::State(error) => {
             Fatal::new(ExitReason::DataUnwritable, format!("{error}; nothing was changed"))
@@ -84,12 +84,12 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
         | RestoreError::Exhausted(_)
         | RestoreError::Rows(_) => unusable("restore", &file, &error),
     })?;
-    output::bytes(account(&restored, &data_dir).as_bytes())
+    output::bytes(describe(&restored, &data_dir).as_bytes())
 }
 
 /// Why a backup is of no use.
 pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
-    let ending = match error {
+    let exit_reason = match error {
         _ if error.is_newer() => ExitReason::DataNewer,
         RestoreError::Read(error) if error.kind() == ErrorKind::NotFound => ExitReason::NotFound,
         RestoreError::Read(_)
@@ -101,11 +101,11 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
         | RestoreError::State(_)
         | RestoreError::Rows(_) => ExitReason::Refused,
     };
-    Fatal::new(ending, format!("cannot {verb} {}: {error}", file.display()))
+    Fatal::new(exit_reason, format!("cannot {verb} {}: {error}", file.display()))
 }
 
 /// Why nothing is restored over data.
-fn taken(data_dir: &Path, occupant: &Occupant) -> Fatal {
+fn directory_in_use(data_dir: &Path, occupant: &Occupant) -> Fatal {
     let whose = match occupant {
         Occupant::Restored(node, _) => {
             format!("it contains an earlier restore for node {}, which was never started", node.node_id)
@@ -133,7 +133,7 @@ fn taken(data_dir: &Path, occupant: &Occupant) -> Fatal {
 }
 
 /// What was made, and what to do with it.
-fn account(restored: &Restoration, data_dir: &Path) -> String {
+fn describe(restored: &Restoration, data_dir: &Path) -> String {
     let Restoration { backup, node_id, cluster_id, revision, kept, earlier } = restored;
     let (of, dir) = (&backup.manifest, data_dir.display());
     let mut text = if *earlier {

@@ -4,7 +4,7 @@ use holdfast_core::{Revision, limits};
 use serde_json::{Map, Value, json};
 
 /// Members of request bodies that the store bounds: the schema, its member, and what is true of it besides its type.
-fn members() -> Vec<(&'static str, &'static str, Value)> {
+fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
     let number = |min: u64, max: u64| json!({ "minimum": min, "maximum": max });
     let text =
         |bytes_max: usize| json!({ "maxLength": bytes_max, "pattern": "^[^\\x00-\\x1f\\x7f-\\x9f]*$" });
@@ -94,7 +94,7 @@ fn config_key() -> Value {
 }
 
 /// Members of the conditions of a transaction.
-fn condition_members() -> [(&'static str, Value); 5] {
+fn condition_fields() -> [(&'static str, Value); 5] {
     [
         ("key", config_key()),
         ("lock", lock_name()),
@@ -128,15 +128,15 @@ pub(super) fn narrow(schema: &mut Value, more: &Value) {
 }
 
 /// Puts the bounds into the schemas, and says of answers that what they do not have is left out, not null.
-pub(super) fn put_into(schemas: &mut Map<String, Value>) {
-    for (schema, member, bounds) in members() {
+pub(super) fn add_limits(schemas: &mut Map<String, Value>) {
+    for (schema, member, bounds) in field_limits() {
         let properties = schemas.get_mut(schema).and_then(|schema| schema.get_mut("properties"));
         let member = properties.and_then(|properties| properties.get_mut(member));
         narrow(member.expect("a bounded member is one of its schema"), &bounds);
     }
     let conditions = schemas.get_mut("TxnCompare").and_then(|schema| schema["oneOf"].as_array_mut());
     for condition in conditions.expect("a condition is one of several") {
-        for (member, bounds) in condition_members() {
+        for (member, bounds) in condition_fields() {
             if let Some(member) = condition["properties"].get_mut(member) {
                 narrow(member, &bounds);
             }
@@ -152,14 +152,14 @@ pub(super) fn put_into(schemas: &mut Map<String, Value>) {
     for (schema, rule) in bodies() {
         narrow(schemas.get_mut(schema).expect("the body has a schema"), &rule);
     }
-    schemas.values_mut().for_each(say_what_is_left_out);
+    schemas.values_mut().for_each(remove_optional_nulls);
 }
 
 /// In an answer a member that does not have to be there is never null. Request bodies, which know all their members, may
 /// say null.
-fn say_what_is_left_out(schema: &mut Value) {
+fn remove_optional_nulls(schema: &mut Value) {
     let Some(members) = schema.as_object_mut() else {
-        schema.as_array_mut().into_iter().flatten().for_each(say_what_is_left_out);
+        schema.as_array_mut().into_iter().flatten().for_each(remove_optional_nulls);
         return;
     };
     if members.get("additionalProperties") == Some(&Value::Bool(false)) {
@@ -171,13 +171,13 @@ fn say_what_is_left_out(schema: &mut Value) {
         properties
             .iter_mut()
             .filter(|(name, _)| !is_required(name))
-            .for_each(|(_, member)| leave_out_null(member));
+            .for_each(|(_, member)| remove_null(member));
     }
-    members.values_mut().for_each(say_what_is_left_out);
+    members.values_mut().for_each(remove_optional_nulls);
 }
 
 /// Takes null from what a schema allows.
-pub(super) fn leave_out_null(schema: &mut Value) {
+pub(super) fn remove_null(schema: &mut Value) {
     let Some(members) = schema.as_object_mut() else { return };
     if let Some(Value::Array(types)) = members.get_mut("type") {
         types.retain(|kind| kind != "null");

@@ -1,5 +1,5 @@
 //! The description of the REST API (OpenAPI 3.1), made from the code: schemas from the types of `holdfast-api`, bounds from
-//! `holdfast-core`, refusals from the closed list of codes and from their pages. `docs/openapi.json` is its golden copy.
+//! `holdfast-core`, errors from the closed list of codes and from their pages. `docs/openapi.json` is its golden copy.
 //!
 //! ```text
 //!   routes/*     every route in words: what it takes, answers and refuses
@@ -28,7 +28,7 @@ pub(super) use page::{file, index, show, to_page};
 use serde_json::{Map, Value, json};
 
 use crate::openapi::route::{
-    ADMIN_TOKEN, Route, Schemas, by_status, header_references, reference, refusal_name,
+    ADMIN_TOKEN, Route, Schemas, by_status, error_response_name, header_references, reference,
 };
 use crate::pages;
 
@@ -38,7 +38,7 @@ const INTRODUCTION: &str = include_str!("introduction.md");
 const MEMBERSHIP_EXAMPLE: &str = "3-0011223344556677-7";
 
 /// Routes that belong together.
-struct Group {
+struct RouteGroup {
     name: &'static str,
     about: &'static str,
     routes: Vec<Route>,
@@ -55,19 +55,19 @@ pub fn text() -> &'static str {
     &DOCUMENT
 }
 
-fn document(groups: Vec<Group>) -> Value {
+fn document(groups: Vec<RouteGroup>) -> Value {
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
     let mut tags = Vec::new();
     let mut schemas = Schemas::new();
-    let mut refusals = BTreeMap::new();
+    let mut errors = BTreeMap::new();
     let problem = reference::<Problem>(&mut schemas);
-    for Group { name, about, routes } in groups {
+    for RouteGroup { name, about, routes } in groups {
         tags.push(json!({ "name": name, "description": about }));
         for route in routes {
             let operation = route.operation(name);
             paths.entry(route.path).or_default().insert(route.method.to_owned(), operation);
-            for codes in by_status(&route.refusals) {
-                refusals.entry(refusal_name(&codes)).or_insert_with(|| refusal(&codes, &problem));
+            for codes in by_status(&route.errors) {
+                errors.entry(error_response_name(&codes)).or_insert_with(|| error_response(&codes, &problem));
             }
             schemas.extend(route.schemas);
         }
@@ -87,7 +87,7 @@ fn document(groups: Vec<Group>) -> Value {
         "paths": paths,
         "components": {
             "schemas": described(schemas),
-            "responses": refusals,
+            "responses": errors,
             "headers": headers(),
             "examples": Map::from_iter(examples),
             "securitySchemes": {
@@ -108,13 +108,13 @@ fn described(schemas: Schemas) -> Map<String, Value> {
     let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
     let mut schemas: Map<String, Value> =
         schemas.into_iter().map(|(name, schema)| (name, value(schema))).collect();
-    bounds::put_into(&mut schemas);
+    bounds::add_limits(&mut schemas);
     unions::reshape(&mut schemas);
     schemas
 }
 
 /// The refusal by one of these codes, which share a status.
-fn refusal(codes: &[ErrorCode], problem: &Value) -> Value {
+fn error_response(codes: &[ErrorCode], problem: &Value) -> Value {
     let about: Vec<String> =
         codes.iter().map(|code| format!("[`{code}`](../errors/{code}): {}.", code.title())).collect();
     let reference =

@@ -29,7 +29,7 @@ pub(crate) async fn to_page() -> Redirect {
 
 /// `GET /docs/`.
 pub(crate) async fn index() -> Result<Response, ApiError> {
-    answer("index.html")
+    asset("index.html")
 }
 
 /// `GET /docs/{file}`.
@@ -37,10 +37,10 @@ pub(crate) async fn file(Path(name): Path<String>) -> Result<Response, ApiError>
     if name == "swagger-initializer.js" {
         return Ok(([(header::CONTENT_TYPE, "text/javascript")], INITIALIZER).into_response());
     }
-    answer(&name)
+    asset(&name)
 }
 
-fn answer(name: &str) -> Result<Response, ApiError> {
+fn asset(name: &str) -> Result<Response, ApiError> {
     let found = utoipa_swagger_ui::serve(name, Arc::new(Config::default())).ok().flatten();
     let absent =
         || ApiError::new(ErrorCode::RouteNotFound, format!("the API documentation has no file {name:?}"));

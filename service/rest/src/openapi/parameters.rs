@@ -65,7 +65,7 @@ pub(super) fn in_query(parameter: Parameter) -> Value {
     let mut parameter = serde_json::to_value(parameter).expect("a parameter is plain data");
     let name = parameter["name"].as_str().expect("a parameter has a name").to_owned();
     let schema = &mut parameter["schema"];
-    super::bounds::leave_out_null(schema);
+    super::bounds::remove_null(schema);
     let revisions = json!({ "minimum": 0, "maximum": Revision::MAX.as_u64() });
     let (bounds, example) = match name.as_str() {
         "limit" => (json!({ "minimum": 1, "maximum": limits::PAGE_ROWS_MAX }), None),
@@ -90,7 +90,7 @@ pub(super) fn in_query(parameter: Parameter) -> Value {
 
 /// A header of a request that means something to a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Heeded {
+pub(super) enum RequestHeader {
     /// `Idempotency-Key`.
     IdempotencyKey,
     /// `If-Match`.
@@ -110,13 +110,13 @@ pub(super) enum Heeded {
 }
 
 /// A header of a request.
-pub(super) fn in_header(heeded: Heeded) -> Value {
+pub(super) fn in_header(kind: RequestHeader) -> Value {
     let number = "(0|[1-9][0-9]{0,15})";
-    let contest = format!("{SEGMENT}(/{SEGMENT})*");
+    let lock_name = format!("{SEGMENT}(/{SEGMENT})*");
     // Segments that fit one by one may be too long together. An election that the path names as well fits there.
-    let bounded = format!("(?=[^;]{{1,{}}};){contest}", limits::LOCK_NAME_BYTES_MAX);
-    let (name, about, pattern, example) = match heeded {
-        Heeded::IdempotencyKey => (
+    let bounded = format!("(?=[^;]{{1,{}}};){lock_name}", limits::LOCK_NAME_BYTES_MAX);
+    let (name, about, pattern, example) = match kind {
+        RequestHeader::IdempotencyKey => (
             header::IDEMPOTENCY_KEY,
             "Identifies one logical write. A retry with the same key returns the original response and is \
              not applied again.",
@@ -124,61 +124,61 @@ pub(super) fn in_header(heeded: Heeded) -> Value {
             "[\\t -~\\xa0-\\xff]*[!#-~\\xa1-\\xff][\\t -~\\xa0-\\xff]*".to_owned(),
             "5f0c6a52-0001",
         ),
-        Heeded::IfMatch => (
+        RequestHeader::IfMatch => (
             "If-Match",
             "Proceed only if the item has one of these entity tags, weak or strong. With `*`, proceed only \
              if the item exists.",
             format!("(\\*|(W/)?\"{number}\"([\\t ]*,[\\t ]*(W/)?\"{number}\")*)"),
             "\"812\"",
         ),
-        Heeded::IfNoneMatch => {
+        RequestHeader::IfNoneMatch => {
             ("If-None-Match", "Set to `*` to write only if the item does not exist.", "\\*".to_owned(), "*")
         }
-        Heeded::IfChanged => (
+        RequestHeader::IfChanged => (
             "If-None-Match",
             "Return 304 without the value if the item still has one of these entity tags. A malformed tag \
              matches nothing.",
             "[\\t -~]*".to_owned(),
             "\"812\"",
         ),
-        Heeded::Guard => (
+        RequestHeader::Guard => (
             header::GUARD,
             "Write only if this lock is held, or this election is led, with exactly this fencing token.",
             format!("(lock|election)={bounded}; token={number}"),
             "lock=jobs/nightly; token=812",
         ),
-        Heeded::LeaderGuard => (
+        RequestHeader::LeaderGuard => (
             header::GUARD,
             "The election named in the path, and the fencing token of its leader.",
-            format!("election={contest}; token={number}"),
+            format!("election={lock_name}; token={number}"),
             "election=scheduler; token=812",
         ),
-        Heeded::ManagedBy => (
+        RequestHeader::ManagedBy => (
             header::MANAGED_BY,
             "Tool or person that manages the item. It is returned with the item and has no other effect.",
             "[\\t -~\\xa0-\\xff]*".to_owned(),
             "git",
         ),
-        Heeded::LastEventId => (
+        RequestHeader::LastEventId => (
             header::LAST_EVENT_ID,
             "Resume after the event with this id. Overrides `from_revision` and `initial`.",
             format!("(0|[1-9a-f][0-9a-f]{{0,15}})-{number}"),
             "1f03a9-812",
         ),
     };
-    let bytes_max = match heeded {
-        Heeded::IdempotencyKey => Some(IDEMPOTENCY_KEY_BYTES_MAX),
-        Heeded::ManagedBy => Some(limits::MANAGED_BY_BYTES_MAX),
-        Heeded::IfMatch
-        | Heeded::IfNoneMatch
-        | Heeded::IfChanged
-        | Heeded::Guard
-        | Heeded::LeaderGuard
-        | Heeded::LastEventId => None,
+    let bytes_max = match kind {
+        RequestHeader::IdempotencyKey => Some(IDEMPOTENCY_KEY_BYTES_MAX),
+        RequestHeader::ManagedBy => Some(limits::MANAGED_BY_BYTES_MAX),
+        RequestHeader::IfMatch
+        | RequestHeader::IfNoneMatch
+        | RequestHeader::IfChanged
+        | RequestHeader::Guard
+        | RequestHeader::LeaderGuard
+        | RequestHeader::LastEventId => None,
     };
     // In words: blanks around a header do not count, which a schema cannot say.
     let bound = bytes_max.map_or_else(String::new, |bytes| format!(" At most {bytes} bytes."));
-    let required = heeded == Heeded::LeaderGuard;
+    let required = kind == RequestHeader::LeaderGuard;
     let mut parameter = json!({
         "name": name, "in": "header", "required": required,
         "description": format!("{about}{bound} Example: `{example}`."),

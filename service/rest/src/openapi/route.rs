@@ -1,6 +1,6 @@
 //! One route in words, and the operation that it becomes.
 //!
-//! Most refusals follow from what a route is: a route in a namespace can miss it, a body can be no JSON, a write can meet a
+//! Most errors follow from what a route is: a route in a namespace can miss it, a body can be no JSON, a write can meet a
 //! cluster without a leader. They are said here once; what is left for a route is what only it can answer.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::admission;
 use crate::openapi::bounds::narrow;
-use crate::openapi::parameters::{self, Heeded};
+use crate::openapi::parameters::{self, RequestHeader};
 use crate::request::OCTETS;
 
 /// The name of the one way to show who asks.
@@ -32,17 +32,17 @@ pub(super) struct Route {
     about: &'static str,
     parameters: Vec<Value>,
     body: Option<Value>,
-    answers: BTreeMap<u16, Answer>,
+    successes: BTreeMap<u16, SuccessResponse>,
     /// Whether it takes an admin token where nodes have some.
     administers: bool,
     /// What it can be refused with, besides its answers.
-    pub(super) refusals: BTreeSet<ErrorCode>,
+    pub(super) errors: BTreeSet<ErrorCode>,
     /// The schemas that it names.
     pub(super) schemas: Schemas,
 }
 
 /// An answer that is no refusal.
-struct Answer {
+struct SuccessResponse {
     about: &'static str,
     headers: Vec<&'static str>,
     /// The body, by media type.
@@ -58,26 +58,26 @@ pub(super) fn reference<T: ToSchema>(schemas: &mut Schemas) -> Value {
 
 impl Route {
     fn new(method: &'static str, path: &'static str, id: &'static str, summary: &'static str) -> Self {
-        let mut refusals = BTreeSet::from([ErrorCode::Overloaded]);
+        let mut errors = BTreeSet::from([ErrorCode::Overloaded]);
         if admission::is_exempt(method, path) {
-            refusals.remove(&ErrorCode::Overloaded);
+            errors.remove(&ErrorCode::Overloaded);
         }
         // Every route rejects the conditions that it cannot evaluate.
-        refusals.insert(ErrorCode::InvalidHeader);
+        errors.insert(ErrorCode::InvalidHeader);
         if path.starts_with("/v1/") {
             // An unknown query parameter is a misunderstanding, so it is refused everywhere.
-            refusals.insert(ErrorCode::InvalidField);
+            errors.insert(ErrorCode::InvalidField);
         }
         if !path.starts_with("/v1/cluster") {
-            refusals.insert(ErrorCode::ShuttingDown);
+            errors.insert(ErrorCode::ShuttingDown);
         }
         if path.starts_with("/v1/namespaces/{namespace}/") {
-            refusals.insert(ErrorCode::NamespaceNotFound);
+            errors.insert(ErrorCode::NamespaceNotFound);
         }
         let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
         let parameters: Vec<Value> = names.map(|(name, _)| parameters::in_path(name, method)).collect();
         if !parameters.is_empty() {
-            refusals.insert(ErrorCode::InvalidName);
+            errors.insert(ErrorCode::InvalidName);
         }
         Self {
             method,
@@ -87,9 +87,9 @@ impl Route {
             about: "",
             parameters,
             body: None,
-            answers: BTreeMap::new(),
+            successes: BTreeMap::new(),
             administers: false,
-            refusals,
+            errors,
             schemas: Schemas::new(),
         }
     }
@@ -122,7 +122,7 @@ impl Route {
 
     /// What else it is refused with.
     pub(super) fn refuses(mut self, codes: &[ErrorCode]) -> Self {
-        self.refusals.extend(codes);
+        self.errors.extend(codes);
         self
     }
 
@@ -144,11 +144,11 @@ impl Route {
 
     /// It reads one thing, with the freshness that the caller asks for.
     pub(super) fn reads(self) -> Self {
-        self.queries::<ReadQuery>(&["at_revision"]).reads_as_asked()
+        self.queries::<ReadQuery>(&["at_revision"]).consistency_errors()
     }
 
-    /// The refusals of a read whose parameters say how fresh it must be.
-    pub(super) fn reads_as_asked(self) -> Self {
+    /// The errors of a read whose parameters say how fresh it must be.
+    pub(super) fn consistency_errors(self) -> Self {
         self.asks_the_leader().refuses(&[ErrorCode::RevisionNotReached])
     }
 
@@ -161,14 +161,14 @@ impl Route {
     }
 
     /// Headers of the request that mean something to it.
-    pub(super) fn heeds(mut self, headers: &[Heeded]) -> Self {
+    pub(super) fn request_headers(mut self, headers: &[RequestHeader]) -> Self {
         self.parameters.extend(headers.iter().copied().map(parameters::in_header));
         self.refuses(&[ErrorCode::InvalidHeader])
     }
 
     /// Repeating it with the same `Idempotency-Key` has no second effect.
     pub(super) fn replays(self) -> Self {
-        self.heeds(&[Heeded::IdempotencyKey]).refuses(&[ErrorCode::IdempotencyKeyReused])
+        self.request_headers(&[RequestHeader::IdempotencyKey]).refuses(&[ErrorCode::IdempotencyKeyReused])
     }
 
     /// A JSON body that may be left out.
@@ -213,15 +213,15 @@ impl Route {
         self.refuses(&[ErrorCode::TooLarge, ErrorCode::UnsupportedMediaType])
     }
 
-    fn answers(mut self, status: u16, about: &'static str, content: Option<(&'static str, Value)>) -> Self {
+    fn success(mut self, status: u16, about: &'static str, content: Option<(&'static str, Value)>) -> Self {
         let content = content.map(|(media_type, content)| json!({ media_type: content }));
-        self.answers.insert(status, Answer { about, headers: Vec::new(), content });
+        self.successes.insert(status, SuccessResponse { about, headers: Vec::new(), content });
         self
     }
 
     /// An answer without a body.
     pub(super) fn gives_nothing(self, status: u16, about: &'static str) -> Self {
-        self.answers(status, about, None)
+        self.success(status, about, None)
     }
 
     /// An answer of this type, with examples by name.
@@ -239,7 +239,7 @@ impl Route {
                 ((*name).to_owned(), json!({ "value": value }))
             })
             .collect();
-        self.answers(
+        self.success(
             status,
             about,
             Some(("application/json", json!({ "schema": schema, "examples": examples }))),
@@ -255,13 +255,13 @@ impl Route {
         example: &str,
     ) -> Self {
         let content = json!({ "schema": { "type": "string" }, "example": example });
-        self.answers(status, about, Some((media_type, content)))
+        self.success(status, about, Some((media_type, content)))
     }
 
     /// A response of raw bytes. Client generators know bytes only as `application/octet-stream`, so that is listed too.
     pub(super) fn gives_bytes(mut self, status: u16, about: &'static str, media_type: &'static str) -> Self {
         let content = Some(json!({ media_type: binary(), OCTETS: binary() }));
-        self.answers.insert(status, Answer { about, headers: Vec::new(), content });
+        self.successes.insert(status, SuccessResponse { about, headers: Vec::new(), content });
         self
     }
 
@@ -269,7 +269,7 @@ impl Route {
     pub(super) fn gives_json(self, status: u16, about: &'static str, example: Value) -> Self {
         let schema = json!({ "type": "object", "additionalProperties": true });
         let content = json!({ "schema": schema, "example": example });
-        self.answers(status, about, Some(("application/json", content)))
+        self.success(status, about, Some(("application/json", content)))
     }
 
     /// An endless answer of events: the schema of the data of each kind, and how they look.
@@ -277,13 +277,13 @@ impl Route {
         let content = json!({ "x-event-data": data, "example": example });
         let about = "A stream of server-sent events. It ends after an `error` event or when the node becomes \
             unavailable. To resume, reconnect with the id of the last event in `Last-Event-ID`.";
-        self.answers(200, about, Some((header::EVENT_STREAM, content)))
+        self.success(200, about, Some((header::EVENT_STREAM, content)))
     }
 
     /// Headers that answers of a status have, besides those that all have.
     pub(super) fn with_headers(mut self, status: u16, headers: &[&'static str]) -> Self {
-        let answer = self.answers.get_mut(&status).expect("a response is described before its headers");
-        answer.headers.extend(headers);
+        let response = self.successes.get_mut(&status).expect("a response is described before its headers");
+        response.headers.extend(headers);
         self
     }
 
@@ -314,15 +314,15 @@ impl Route {
 
     fn responses(&self) -> Value {
         let mut responses = Map::new();
-        for (status, Answer { about, headers, content }) in &self.answers {
+        for (status, SuccessResponse { about, headers, content }) in &self.successes {
             let mut response = json!({ "description": about, "headers": header_references(headers) });
             if let Some(content) = content {
                 response["content"] = content.clone();
             }
             responses.insert(status.to_string(), response);
         }
-        for codes in by_status(&self.refusals) {
-            let reference = format!("#/components/responses/{}", refusal_name(&codes));
+        for codes in by_status(&self.errors) {
+            let reference = format!("#/components/responses/{}", error_response_name(&codes));
             responses.insert(codes[0].status().to_string(), json!({ "$ref": reference }));
         }
         responses.into()
@@ -350,6 +350,6 @@ pub(super) fn by_status(codes: &BTreeSet<ErrorCode>) -> Vec<Vec<ErrorCode>> {
 }
 
 /// The name under which routes share a refusal by these codes.
-pub(super) fn refusal_name(codes: &[ErrorCode]) -> String {
+pub(super) fn error_response_name(codes: &[ErrorCode]) -> String {
     codes.iter().map(|code| code.as_str()).collect::<Vec<_>>().join(".")
 }

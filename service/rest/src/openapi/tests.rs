@@ -32,7 +32,7 @@ fn found<'a>(value: &'a Value, name: &str) -> Vec<&'a Value> {
 /// `docs/openapi.json` is what people read and compare: a difference is a change of the API. Run with `HOLDFAST_BLESS=1` to
 /// accept it, and say so in the commit.
 #[test]
-fn the_description_in_the_repository_is_the_one_that_is_served() {
+fn the_document_in_the_repository_is_the_one_that_is_served() {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     let path = Path::new(&package).join("../docs/openapi.json");
     if std::env::var_os("HOLDFAST_BLESS").is_some() {
@@ -48,7 +48,7 @@ fn the_description_in_the_repository_is_the_one_that_is_served() {
 }
 
 #[test]
-fn every_reference_leads_somewhere_and_nothing_is_there_for_nobody() {
+fn every_reference_resolves_and_every_component_is_used() {
     let document = document();
     let references: BTreeSet<&str> = found(&document, "$ref").iter().filter_map(|to| to.as_str()).collect();
     for reference in &references {
@@ -70,7 +70,7 @@ fn every_reference_leads_somewhere_and_nothing_is_there_for_nobody() {
 }
 
 #[test]
-fn the_description_has_the_paths_of_the_router_and_no_other() {
+fn the_document_has_exactly_the_paths_of_the_router() {
     let document = document();
     let described: BTreeSet<String> = document["paths"].as_object().unwrap().keys().cloned().collect();
     let routed = crate::router::routes().into_iter().map(|(path, _)| path.replace("{*", "{"));
@@ -114,7 +114,7 @@ fn no_request_body_narrows_an_enum_that_the_server_accepts_in_full() {
 }
 
 #[test]
-fn nothing_in_the_description_speaks_of_the_source() {
+fn no_description_mentions_rust_items() {
     let document = document();
     for description in found(&document, "description") {
         let text = description.as_str().unwrap_or_default();

@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::openapi::bounds::{leave_out_null, narrow};
+use crate::openapi::bounds::{narrow, remove_null};
 
 /// Rewrites the unions among the schemas.
 pub(super) fn reshape(schemas: &mut Map<String, Value>) {
@@ -39,7 +39,7 @@ pub(super) fn reshape(schemas: &mut Map<String, Value>) {
 /// Returns the variant of an object that has the property `given`, and not `absent`.
 fn with_only(object: &Value, given: &str, absent: &str) -> Value {
     let mut variant = object.clone();
-    leave_out_null(&mut variant["properties"][given]);
+    remove_null(&mut variant["properties"][given]);
     variant["properties"][absent] =
         json!({ "type": "null", "description": format!("Not allowed with `{given}`.") });
     let mut required = object["required"].as_array().cloned().unwrap_or_default();

@@ -18,9 +18,9 @@ use holdfast_node::service::ServiceError;
 use holdfast_node::watch::{Delivery, ExitReason, Form, Frame, Happened};
 use serde::Serialize;
 
-use crate::contest::{contest_name, share};
 use crate::error::{self, ApiError};
 use crate::item;
+use crate::lock_names::{api_mode, api_name};
 
 /// The first line of a stream: how long a reader waits, in milliseconds, before it connects again.
 pub(super) const RETRY: &[u8] = b"retry: 1000\n\n";
@@ -88,8 +88,8 @@ fn change(delivery: &Delivery, history_id: u64, form: Form) -> Bytes {
     let mut text = Vec::with_capacity(128 + bytes);
     head(&mut text, Some(EventId { history_id, revision: revision.as_u64() }), EventKind::Change);
     text.extend_from_slice(format!("{{\"revision\":{revision},\"changes\":[").as_bytes());
-    for (place, change) in changes.into_iter().enumerate() {
-        if place != 0 {
+    for (index, change) in changes.into_iter().enumerate() {
+        if index != 0 {
             text.push(b',');
         }
         text.extend_from_slice(change);
@@ -134,12 +134,12 @@ fn config_change(change: &Change, revision: Revision) -> Option<ConfigChange> {
 fn lock_change(change: &Change, revision: Revision) -> Option<LockChange> {
     match change {
         Change::ClaimQueued { claim, session, mode, .. } => {
-            let (mode, permits) = share(*mode);
+            let (mode, permits) = api_mode(*mode);
             let (claim, session) = (id(claim), session.as_str().to_owned());
             Some(LockChange::Queued { claim, session, mode, permits })
         }
         Change::ClaimGranted { claim, session, mode, token } => {
-            let (mode, permits) = share(*mode);
+            let (mode, permits) = api_mode(*mode);
             let (claim, session) = (id(claim), session.as_str().to_owned());
             Some(LockChange::Granted { claim, session, mode, permits, fencing_token: token.as_u64() })
         }
@@ -216,7 +216,7 @@ fn id(claim: &ClaimRef) -> String {
 
 fn names(claim: &ClaimRef) -> (String, ContestName, String) {
     let ClaimRef { lock, claim } = claim;
-    (lock.namespace.as_str().to_owned(), contest_name(&lock.lock), claim.as_str().to_owned())
+    (lock.namespace.as_str().to_owned(), api_name(&lock.lock), claim.as_str().to_owned())
 }
 
 /// The problem that ends a stream.

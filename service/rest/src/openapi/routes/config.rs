@@ -11,14 +11,14 @@ use holdfast_core::limits;
 use serde_json::json;
 
 use super::{golden, sent, stream};
-use crate::openapi::parameters::Heeded;
+use crate::openapi::parameters::RequestHeader;
 use crate::openapi::route::Route;
 
 const ONE: &str = "/v1/namespaces/{namespace}/config/{key}";
 
 pub(super) fn routes() -> Vec<Route> {
     let mut routes = item_routes();
-    routes.extend(past_routes());
+    routes.extend(history_routes());
     let watch = Route::get("/v1/namespaces/{namespace}/watch", "watchConfig", "Watch config items")
         .about(
             "Delivers every change exactly once and in order, with one event per revision. `prefix` can be \
@@ -34,7 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn item_routes() -> Vec<Route> {
-    let conditions = [Heeded::IfMatch, Heeded::IfNoneMatch, Heeded::Guard];
+    let conditions = [RequestHeader::IfMatch, RequestHeader::IfNoneMatch, RequestHeader::Guard];
     let unmet = [ErrorCode::RevisionMismatch, ErrorCode::StaleToken];
     vec![
         Route::put(ONE, "putConfig", "Write a config item")
@@ -44,8 +44,8 @@ fn item_routes() -> Vec<Route> {
                  is held. With `session`, the item is deleted when that session ends.",
             )
             .queries::<PutQuery>(&[])
-            .heeds(&conditions)
-            .heeds(&[Heeded::ManagedBy])
+            .request_headers(&conditions)
+            .request_headers(&[RequestHeader::ManagedBy])
             .takes_bytes("The value.", limits::VALUE_BYTES_MAX, &json!({ "color": "blue" }))
             .adds_data()
             .replays()
@@ -61,8 +61,8 @@ fn item_routes() -> Vec<Route> {
                  earlier version.",
             )
             .queries::<ReadQuery>(&[])
-            .reads_as_asked()
-            .heeds(&[Heeded::IfMatch, Heeded::IfChanged])
+            .consistency_errors()
+            .request_headers(&[RequestHeader::IfMatch, RequestHeader::IfChanged])
             .refuses(&[ErrorCode::RevisionMismatch])
             .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
             .gives_bytes(200, "The value.", "*/*")
@@ -70,7 +70,7 @@ fn item_routes() -> Vec<Route> {
             .with_headers(200, &["ETag"])
             .with_headers(304, &["ETag"]),
         Route::delete(ONE, "deleteConfig", "Delete a config item")
-            .heeds(&conditions)
+            .request_headers(&conditions)
             .asks_the_leader()
             .replays()
             .refuses(&unmet)
@@ -80,7 +80,7 @@ fn item_routes() -> Vec<Route> {
                 "All pages of a list are read at the same revision. Set `values=true` to include the values.",
             )
             .queries::<ListQuery>(&[])
-            .reads_as_asked()
+            .consistency_errors()
             .refuses(&[ErrorCode::OutOfRange, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
             .gives::<ConfigList>(200, "A page of items, sorted by key.", &[golden!("config_list")]),
         Route::post("/v1/namespaces/{namespace}/txn", "transact", "Run a transaction")
@@ -89,7 +89,7 @@ fn item_routes() -> Vec<Route> {
                  chosen operations are applied atomically, in one revision. Add a condition on a lock's \
                  fencing token to write only while that lock is held.",
             )
-            .heeds(&[Heeded::Guard])
+            .request_headers(&[RequestHeader::Guard])
             .takes::<TxnRequest>(sent(&txn()))
             .adds_data()
             .replays()
@@ -130,7 +130,7 @@ fn txn() -> TxnRequest {
     }
 }
 
-fn past_routes() -> Vec<Route> {
+fn history_routes() -> Vec<Route> {
     vec![
         Route::get(
             "/v1/namespaces/{namespace}/history/{key}",
@@ -138,7 +138,7 @@ fn past_routes() -> Vec<Route> {
             "Get the history of a config item",
         )
         .queries::<HistoryQuery>(&[])
-        .reads_as_asked()
+        .consistency_errors()
         .refuses(&[ErrorCode::KeyNotFound, ErrorCode::OutOfRange])
         .gives::<ConfigHistory>(
             200,
@@ -151,7 +151,7 @@ fn past_routes() -> Vec<Route> {
             "Compare two revisions of a config item",
         )
         .queries::<DiffQuery>(&[])
-        .reads_as_asked()
+        .consistency_errors()
         .refuses(&[ErrorCode::KeyNotFound, ErrorCode::FutureRevision, ErrorCode::RevisionCompacted])
         .gives::<ConfigDiff>(
             200,
@@ -164,7 +164,12 @@ fn past_routes() -> Vec<Route> {
             "Roll back a config item to an earlier revision",
         )
         .about("A rollback writes a new version, so it can itself be rolled back.")
-        .heeds(&[Heeded::IfMatch, Heeded::IfNoneMatch, Heeded::Guard, Heeded::ManagedBy])
+        .request_headers(&[
+            RequestHeader::IfMatch,
+            RequestHeader::IfNoneMatch,
+            RequestHeader::Guard,
+            RequestHeader::ManagedBy,
+        ])
         .takes::<RollbackRequest>(sent(&RollbackRequest { to_revision: 1 }))
         .adds_data()
         .replays()

@@ -8,7 +8,7 @@ use holdfast_core::limits;
 use serde_json::{Value, json};
 
 use super::{golden, locks, stream};
-use crate::openapi::parameters::Heeded;
+use crate::openapi::parameters::RequestHeader;
 use crate::openapi::route::Route;
 
 const ONE: &str = "/v1/namespaces/{namespace}/elections/{election}";
@@ -55,7 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Publishes a value, such as the leader's address. The request must carry the fencing token of \
              the current leader. The value is removed when that leadership ends.",
         )
-        .heeds(&[Heeded::LeaderGuard])
+        .request_headers(&[RequestHeader::LeaderGuard])
         .takes_bytes(
             "The value to publish.",
             limits::ELECTION_VALUE_BYTES_MAX,

@@ -24,7 +24,7 @@ pub(super) fn request() -> ClaimRequest {
 }
 
 /// What claims of every kind are refused with.
-pub(super) fn refusals(route: Route) -> Route {
+pub(super) fn errors(route: Route) -> Route {
     route.adds_data().refuses(&[
         ErrorCode::SessionNotFound,
         ErrorCode::SessionExpired,
@@ -39,7 +39,7 @@ pub(super) fn refusals(route: Route) -> Route {
 
 /// How a claim of one lock, or a candidate, is answered.
 pub(super) fn claims(route: Route) -> Route {
-    refusals(route)
+    errors(route)
         .takes::<ClaimRequest>(sent(&request()))
         .gives::<ClaimView>(
             201,
@@ -122,7 +122,7 @@ fn set_routes() -> Vec<Route> {
         )
         .refuses(&[ErrorCode::ClaimConflict, ErrorCode::LockModeConflict]);
     vec![
-        refusals(take)
+        errors(take)
             .takes::<LockSetRequest>(sent(&request))
             .gives::<LockSetView>(201, "All locks were granted.", &[golden!("lock_set_held")])
             .gives::<LockSetView>(
@@ -170,7 +170,7 @@ fn lock_routes() -> Vec<Route> {
             "List locks that are in use or were used recently",
         )
         .queries::<ListQuery>(&["at_revision", "values"])
-        .reads_as_asked()
+        .consistency_errors()
         .refuses(&[ErrorCode::OutOfRange])
         .gives::<LockList>(200, "A page of locks, sorted by name.", &[golden!("lock_list")]),
         Route::post(

@@ -13,8 +13,8 @@ use holdfast_api::{ErrorCode, Problem};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use crate::openapi::Group;
-use crate::openapi::parameters::Heeded;
+use crate::openapi::RouteGroup;
+use crate::openapi::parameters::RequestHeader;
 use crate::openapi::route::{Route, Schemas, reference};
 
 /// A golden file of a body: an example that is certainly one.
@@ -27,8 +27,8 @@ macro_rules! golden {
 use golden;
 
 /// All routes.
-pub(super) fn all() -> Vec<Group> {
-    let group = |name, about, routes| Group { name, about, routes };
+pub(super) fn all() -> Vec<RouteGroup> {
+    let group = |name, about, routes| RouteGroup { name, about, routes };
     vec![
         group("Locks", "Acquire, wait for and release locks.", locks::routes()),
         group("Sessions", "Sessions own locks and keys, and are renewed by keepalives.", sessions::routes()),
@@ -66,8 +66,8 @@ fn stream<S: ToSchema, C: ToSchema>(route: Route, example: &str) -> Route {
         "error": reference::<Problem>(&mut schemas),
     });
     let mut route = route
-        .heeds(&[Heeded::LastEventId])
-        .reads_as_asked()
+        .request_headers(&[RequestHeader::LastEventId])
+        .consistency_errors()
         .refuses(&[ErrorCode::FutureRevision, ErrorCode::RevisionCompacted, ErrorCode::HistoryChanged])
         .streams(data, example);
     route.schemas.extend(schemas);

@@ -15,7 +15,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/namespaces", "listNamespaces", "List namespaces")
             .queries::<ListQuery>(&["at_revision", "values"])
-            .reads_as_asked()
+            .consistency_errors()
             .refuses(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
             .gives::<NamespaceList>(
                 200,

@@ -75,7 +75,7 @@ pub(super) fn routes() -> Vec<Route> {
             .gives_nothing(204, "The session was ended, or had already ended."),
         Route::get(ALL, "listSessions", "List live sessions")
             .queries::<ListQuery>(&["at_revision", "values"])
-            .reads_as_asked()
+            .consistency_errors()
             .refuses(&[ErrorCode::InvalidName, ErrorCode::OutOfRange])
             .gives::<SessionList>(200, "A page of sessions, sorted by id.", &[golden!("session_list")]),
         stream::<SessionStateEvent, SessionChange>(

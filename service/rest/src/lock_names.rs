@@ -28,13 +28,13 @@ pub(crate) fn kind_and_name(lock: &LockName) -> (ContestKind, &str) {
 }
 
 /// The name as answers show it.
-pub(crate) fn contest_name(lock: &LockName) -> ContestName {
+pub(crate) fn api_name(lock: &LockName) -> ContestName {
     let (kind, name) = kind_and_name(lock);
     ContestName::new(kind, name)
 }
 
 /// How a claim shares its lock, in the words of the API, with its permits.
-pub(crate) fn share(mode: LockMode) -> (ClaimMode, Option<u32>) {
+pub(crate) fn api_mode(mode: LockMode) -> (ClaimMode, Option<u32>) {
     match mode {
         LockMode::Exclusive => (ClaimMode::Exclusive, None),
         LockMode::Shared => (ClaimMode::Shared, None),
@@ -60,7 +60,7 @@ mod tests {
     use super::{ContestKind, kind_and_name, lock_name};
 
     #[test]
-    fn a_lock_and_an_election_of_one_name_differ_inside_and_look_alike_outside() {
+    fn a_lock_and_an_election_with_one_name_have_distinct_internal_names() {
         let names = ContestKind::ALL.map(|kind| lock_name(kind, "a/b".to_owned()).unwrap());
         assert_ne!(names[0], names[1]);
         for (kind, name) in ContestKind::ALL.iter().zip(&names) {
