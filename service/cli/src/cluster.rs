@@ -11,10 +11,10 @@ use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::health;
-use crate::membership::{Cluster, Goal, Joining};
+use crate::membership::{ClusterClient, JoinGoal, JoinProgress};
 use crate::output::{self, Format};
-use crate::progress::Progress;
-use crate::target::{Endpoints, Target};
+use crate::progress::ProgressLine;
+use crate::target::{Endpoints, ClientTarget};
 
 /// The flags of `holdfast cluster`.
 #[derive(Debug, Args)]
@@ -168,7 +168,7 @@ enum Command {
 ///
 /// # Errors
 /// [`Fatal`] says what failed, where, and what to do.
-pub async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> {
+pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
     let ClusterArgs { command } = args;
     if matches!(command, Command::Bootstrap { .. }) && target.endpoint_count() != 1 {
         return Err(Fatal::new(
@@ -177,7 +177,7 @@ pub async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> {
         ));
     }
     let (output, retries) = (target.output, target.retries());
-    let cluster = Cluster::behind(target.into_endpoints());
+    let cluster = ClusterClient::new(target.into_endpoints());
     match command {
         Command::Bootstrap { cluster_id } => bootstrap(&cluster, cluster_id, output).await,
         Command::Status => status(&cluster, output).await,
@@ -185,11 +185,11 @@ pub async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> {
         Command::Gossip => gossip(&cluster, output).await,
         Command::Add { node, wait, observer } => {
             let goal = match (wait, observer) {
-                (_, true) => Goal::Observer,
-                (true, false) => Goal::Voter,
-                (false, false) => Goal::Learner,
+                (_, true) => JoinGoal::Observer,
+                (true, false) => JoinGoal::Voter,
+                (false, false) => JoinGoal::Learner,
             };
-            let joining = Cluster::behind(Endpoints::asked(std::slice::from_ref(&node), None, retries)?);
+            let joining = ClusterClient::new(Endpoints::with_options(std::slice::from_ref(&node), None, retries)?);
             add(&cluster, &node, &joining, goal, output).await
         }
         Command::Promote { member } => promote(&cluster, &member, output).await,
@@ -201,13 +201,13 @@ pub async fn run(args: ClusterArgs, target: Target) -> Result<(), Fatal> {
     }
 }
 
-async fn bootstrap(cluster: &Cluster, cluster_id: Option<String>, output: Format) -> Result<(), Fatal> {
+async fn bootstrap(cluster: &ClusterClient, cluster_id: Option<String>, output: Format) -> Result<(), Fatal> {
     let view = cluster.view().await?;
     let request = BootstrapRequest { node_id: view.node_id, cluster_id };
     let founded = cluster.client().bootstrap(&request).await;
     let founded = founded.map_err(|error| cluster.failed("bootstrap a cluster", &error))?.value;
     let done = if view.members.is_empty() { "bootstrapped" } else { "was already bootstrapped" };
-    output::answer(output, &founded, |founded| {
+    output::result(output, &founded, |founded| {
         output::line(&format!(
             "cluster {} {done} with {} ({})",
             founded.cluster_id, view.name, founded.node_id
@@ -225,7 +225,7 @@ struct StatusOutput {
     levels: Option<LevelView>,
 }
 
-async fn status(cluster: &Cluster, output: Format) -> Result<(), Fatal> {
+async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     let client = cluster.status_client();
     let (view, levels) = tokio::join!(cluster.view_with_health(), client.cluster_level());
     let view = view?;
@@ -235,7 +235,7 @@ async fn status(cluster: &Cluster, output: Format) -> Result<(), Fatal> {
         (Some(outage), Format::Json | Format::Yaml) => output::warning(&outage),
         (None, _) => {}
     }
-    output::answer(output, &StatusOutput { view, levels }, show_status)
+    output::result(output, &StatusOutput { view, levels }, show_status)
 }
 
 fn show_status(StatusOutput { view, levels }: &StatusOutput) -> Result<(), Fatal> {
@@ -276,7 +276,7 @@ fn show_status(StatusOutput { view, levels }: &StatusOutput) -> Result<(), Fatal
             view.name
         ))?;
     }
-    Cluster::show_moved(view)?;
+    ClusterClient::show_moved(view)?;
     if view.joint.is_some() {
         output::line("\nA membership change is in progress (joint consensus); the leader will complete it.")?;
     }
@@ -308,10 +308,10 @@ fn show_members(
     output::table(&["ID", "NAME", "ROLE", "HEALTH", "LAG", "ADDRESS", "VERSION", "LEVEL"], &rows)
 }
 
-async fn gossip(cluster: &Cluster, output: Format) -> Result<(), Fatal> {
+async fn gossip(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     let heard = cluster.client().gossip().await;
     let heard = heard.map_err(|error| cluster.failed("get the gossip view", &error))?.value;
-    output::answer(output, &heard, show_gossip)
+    output::result(output, &heard, show_gossip)
 }
 
 fn show_gossip(GossipView { nodes }: &GossipView) -> Result<(), Fatal> {
@@ -344,10 +344,10 @@ fn word(value: &impl serde::Serialize) -> String {
 }
 
 async fn add(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     node: &str,
-    joining: &Cluster,
-    goal: Goal,
+    joining: &ClusterClient,
+    goal: JoinGoal,
     output: Format,
 ) -> Result<(), Fatal> {
     let what = format!("add the node at {node}");
@@ -367,12 +367,12 @@ async fn add(
             "restart the node on an empty data directory, then add it",
         ));
     }
-    let mut progress = Progress::start();
-    let tell = |step: &Joining| match step.snapshot {
-        Some(bytes) => progress.tell_share(&step.to_string(), bytes.bytes_done, bytes.bytes_total),
-        None => progress.tell(&step.to_string(), step.lag),
+    let mut progress = ProgressLine::start();
+    let on_progress = |step: &JoinProgress| match step.snapshot {
+        Some(bytes) => progress.update_fraction(&step.to_string(), bytes.bytes_done, bytes.bytes_total),
+        None => progress.update(&step.to_string(), step.lag),
     };
-    let membership = cluster.join(joining, &theirs.this_node, goal, tell).await?;
+    let membership = cluster.join(joining, &theirs.this_node, goal, on_progress).await?;
     drop(progress);
     let role = membership.members.iter().find(|member| member.id == theirs.node_id).map(|member| member.role);
     let done = match role {
@@ -388,7 +388,7 @@ async fn add(
     show_change(&done, &membership, output)
 }
 
-async fn promote(cluster: &Cluster, named: &str, output: Format) -> Result<(), Fatal> {
+async fn promote(cluster: &ClusterClient, named: &str, output: Format) -> Result<(), Fatal> {
     let what = format!("promote {named}");
     let (view, expected_membership_log_id) = cluster.membership(&what).await?;
     let member = cluster.member(&view, &what, named)?;
@@ -398,7 +398,7 @@ async fn promote(cluster: &Cluster, named: &str, output: Format) -> Result<(), F
     show_change(&format!("{} ({}) is a voter", member.name, member.id), &changed, output)
 }
 
-async fn remove(cluster: &Cluster, named: &str, output: Format) -> Result<(), Fatal> {
+async fn remove(cluster: &ClusterClient, named: &str, output: Format) -> Result<(), Fatal> {
     let what = format!("remove {named}");
     let (view, expected) = cluster.membership(&what).await?;
     let member = cluster.member(&view, &what, named)?;
@@ -408,7 +408,7 @@ async fn remove(cluster: &Cluster, named: &str, output: Format) -> Result<(), Fa
     show_change(&done, &changed, output)
 }
 
-async fn transfer(cluster: &Cluster, to: Option<&str>, output: Format) -> Result<(), Fatal> {
+async fn transfer(cluster: &ClusterClient, to: Option<&str>, output: Format) -> Result<(), Fatal> {
     let what =
         to.map_or_else(|| "transfer leadership".to_owned(), |to| format!("transfer leadership to {to}"));
     let (view, _) = cluster.membership(&what).await?;
@@ -419,13 +419,13 @@ async fn transfer(cluster: &Cluster, to: Option<&str>, output: Format) -> Result
         let why = if to.is_some() { "that member is already the leader" } else { "there is no other voter" };
         output::warning(&format!("leadership was not transferred: {why}"));
     }
-    output::answer(output, &handed, |handed| {
+    output::result(output, &handed, |handed| {
         let name = view.members.iter().find(|member| member.id == handed.leader).map_or("?", |m| &m.name);
         output::line(&format!("{name} ({}) is the leader in term {}", handed.leader, handed.term))
     })
 }
 
-async fn raise_level(cluster: &Cluster, level: u32, output: Format) -> Result<(), Fatal> {
+async fn raise_level(cluster: &ClusterClient, level: u32, output: Format) -> Result<(), Fatal> {
     let what = format!("raise the cluster level to {level}");
     let raised = cluster.client().raise_cluster_level(level).await.map_err(|error| {
         let why = if let ClientError::Problem(problem) = &error
@@ -441,31 +441,31 @@ async fn raise_level(cluster: &Cluster, level: u32, output: Format) -> Result<()
             "upgrade, start or remove the members that lack the level; `holdfast cluster status` shows them";
         cluster.refused(ExitReason::Conflict, &what, why, advice)
     })?;
-    output::answer(output, &raised.value, |raised| {
+    output::result(output, &raised.value, |raised| {
         output::line(&format!("the cluster level is {}", raised.level))
     })
 }
 
-async fn rebuild(cluster: &Cluster, named: &str, output: Format) -> Result<(), Fatal> {
+async fn rebuild(cluster: &ClusterClient, named: &str, output: Format) -> Result<(), Fatal> {
     let what = format!("rebuild {named}");
     let view = cluster.view_with_health().await?;
     let member = cluster.member(&view, &what, named)?;
-    let mut progress = Progress::start();
+    let mut progress = ProgressLine::start();
     // Each call waits a few seconds, and the leader gives up a rebuild that stands still: so this ends.
     let done = loop {
-        let told = cluster.client().rebuild_member(member.id).await;
-        let told = told.map_err(|error| cluster.failed(&what, &error))?.value;
-        if told.rebuilt {
-            break told;
+        let status = cluster.client().rebuild_member(member.id).await;
+        let status = status.map_err(|error| cluster.failed(&what, &error))?.value;
+        if status.rebuilt {
+            break status;
         }
-        progress.tell(&format!("{}: receiving the leader's state", member.name), None);
+        progress.update(&format!("{}: receiving the leader's state", member.name), None);
     };
     drop(progress);
-    output::answer(output, &done, |done| {
+    output::result(output, &done, |done| {
         output::line(&format!("{} ({}) was rebuilt from the leader's state", member.name, done.id))
     })
 }
 
 fn show_change(done: &str, membership: &MembershipView, output: Format) -> Result<(), Fatal> {
-    output::answer(output, membership, |_| output::line(done))
+    output::result(output, membership, |_| output::line(done))
 }

@@ -14,7 +14,7 @@ use holdfast_api::watch::LockChange;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::lock_run::{self, RunArgs, ShareArgs};
-use crate::target::Target;
+use crate::target::ClientTarget;
 use crate::{output, signal::StopSignal};
 
 /// The flags of `holdfast elect`.
@@ -94,7 +94,7 @@ enum Command {
 ///
 /// # Errors
 /// [`Fatal`] with the operation, the endpoints and advice.
-pub async fn run(args: ElectArgs, target: &Target) -> Result<ExitCode, Fatal> {
+pub async fn run(args: ElectArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Run(args) => lock_run::run(args, ShareArgs::default(), ContestKind::Election, target).await,
         Command::Leader { name, watch: false } => leader(target, &name).await.map(|()| ExitCode::SUCCESS),
@@ -108,11 +108,11 @@ pub async fn run(args: ElectArgs, target: &Target) -> Result<ExitCode, Fatal> {
     }
 }
 
-async fn leader(target: &Target, name: &str) -> Result<(), Fatal> {
+async fn leader(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
     let view = read_election(target, name, None)
         .await
         .map_err(|error| target.failed(&operation(target, name), &error))?;
-    output::answer(target.output, &view, |view| match &view.leader {
+    output::result(target.output, &view, |view| match &view.leader {
         Some(leader) => {
             output::table(&["LEADER", "TOKEN", "HELD", "SESSION", "CANDIDATE"], &[row(leader)])?;
             view.published.as_ref().map_or(Ok(()), |published| {
@@ -153,13 +153,13 @@ fn row(leader: &HolderView) -> Vec<String> {
     ]
 }
 
-fn operation(target: &Target, name: &str) -> String {
+fn operation(target: &ClientTarget, name: &str) -> String {
     format!("get the leader of election {name} in namespace {}", target.namespace)
 }
 
 /// Reads the election at `min_revision` or later.
 async fn read_election(
-    target: &Target,
+    target: &ClientTarget,
     name: &str,
     min_revision: Option<u64>,
 ) -> Result<ElectionView, ClientError> {
@@ -168,7 +168,7 @@ async fn read_election(
 }
 
 /// Prints the leader on every change, until a stop signal arrives.
-async fn follow(target: &Target, name: &str) -> Result<(), Fatal> {
+async fn follow(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
     let query = EventsQuery { initial: Some(Initial::State), ..EventsQuery::default() };
     let mut watch = target.client().watch_election(&target.namespace, name, &query);
     let mut stop = StopSignal::catch()?;
@@ -201,7 +201,7 @@ async fn follow(target: &Target, name: &str) -> Result<(), Fatal> {
 
 /// Waits for the next event and reads the election, because events have claim ids but no labels.
 async fn next_view(
-    target: &Target,
+    target: &ClientTarget,
     name: &str,
     watch: &mut Watch<LockChange>,
 ) -> Result<ElectionView, Fatal> {

@@ -8,7 +8,7 @@ use holdfast_core::NamespaceName;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
-use crate::membership::Cluster;
+use crate::membership::ClusterClient;
 use crate::output::{self, Format};
 
 /// The output of `cluster health`.
@@ -23,7 +23,7 @@ struct HealthOutput {
 ///
 /// # Errors
 /// [`Fatal`] unless the cluster is healthy.
-pub(crate) async fn run(cluster: &Cluster, format: Format) -> Result<(), Fatal> {
+pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), Fatal> {
     let (report, outcome) = match problems(cluster).await {
         Ok(problems) if problems.is_empty() => (HealthOutput { status: "healthy", problems }, Ok(())),
         Ok(problems) => {
@@ -36,7 +36,7 @@ pub(crate) async fn run(cluster: &Cluster, format: Format) -> Result<(), Fatal> 
             (HealthOutput { status: "unavailable", problems }, Err(fatal))
         }
     };
-    let printed = output::answer(format, &report, |report| {
+    let printed = output::result(format, &report, |report| {
         output::line(report.status)?;
         report.problems.iter().try_for_each(|problem| output::line(&format!("  {}", printable(problem))))
     });
@@ -45,7 +45,7 @@ pub(crate) async fn run(cluster: &Cluster, format: Format) -> Result<(), Fatal> 
 }
 
 /// Lists the problems of a cluster that has a quorum.
-async fn problems(cluster: &Cluster) -> Result<Vec<String>, Fatal> {
+async fn problems(cluster: &ClusterClient) -> Result<Vec<String>, Fatal> {
     // A node's status can be seconds out of date, but a linearizable read needs a quorum now.
     let (client, namespace) = (cluster.status_client(), NamespaceName::default_namespace());
     let read = client.get_namespace(namespace.as_str(), &ReadQuery::default()).await;

@@ -12,7 +12,7 @@ use holdfast_api::query::ReadQuery;
 use holdfast_runtime::exit::Fatal;
 
 use crate::lock_run::{self, RunArgs, ShareArgs};
-use crate::target::Target;
+use crate::target::ClientTarget;
 use crate::{names, output, pages};
 
 /// The flags of `holdfast lock`.
@@ -126,7 +126,7 @@ enum Command {
 ///
 /// # Errors
 /// [`Fatal`] with the operation, the endpoints and advice.
-pub async fn run(args: LockArgs, target: &Target) -> Result<ExitCode, Fatal> {
+pub async fn run(args: LockArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Run { args, share } => return lock_run::run(args, share, ContestKind::Lock, target).await,
         Command::List { prefix } => list(target, prefix).await?,
@@ -136,14 +136,14 @@ pub async fn run(args: LockArgs, target: &Target) -> Result<ExitCode, Fatal> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn list(target: &Target, prefix: Option<String>) -> Result<(), Fatal> {
+async fn list(target: &ClientTarget, prefix: Option<String>) -> Result<(), Fatal> {
     let namespace = &target.namespace;
     let list = pages::all(prefix, async |query| {
         let page = target.client().list_locks(namespace, &query).await;
         let what = format!("list locks in namespace {namespace}");
         Ok(page.map_err(|error| target.failed(&what, &error))?.value)
     });
-    output::answer(target.output, &list.await?, |list: &LockList| {
+    output::result(target.output, &list.await?, |list: &LockList| {
         let rows: Vec<Vec<String>> = list.items.iter().map(row).collect();
         output::table(&["NAME", "MODE", "HOLDER", "TOKEN", "HELD", "QUEUE"], &rows)
     })
@@ -173,12 +173,12 @@ fn queue_length(lock: &LockView) -> String {
     format!("{}{more}", lock.queue.len())
 }
 
-async fn get(target: &Target, name: &str) -> Result<(), Fatal> {
+async fn get(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
     let namespace = &target.namespace;
     let view = target.client().get_lock(namespace, name, &ReadQuery::default()).await;
     let what = format!("get lock {name} in namespace {namespace}");
     let view = view.map_err(|error| target.failed(&what, &error))?.value;
-    output::answer(target.output, &view, show)
+    output::result(target.output, &view, show)
 }
 
 /// Formats the mode of a claim, with its permits.
@@ -235,12 +235,12 @@ fn show(lock: &LockView) -> Result<(), Fatal> {
     Ok(())
 }
 
-async fn force_release(target: &Target, name: &str, token: u64, reason: String) -> Result<(), Fatal> {
+async fn force_release(target: &ClientTarget, name: &str, token: u64, reason: String) -> Result<(), Fatal> {
     let request = ForceReleaseRequest { fencing_token: token, reason };
     let released = target.client().force_release(&target.namespace, name, &request).await;
     let what = format!("force-release lock {name} (token {token}) in namespace {}", target.namespace);
     let released = released.map_err(|error| target.failed(&what, &error))?.value;
-    output::answer(target.output, &released, |released| {
+    output::result(target.output, &released, |released| {
         output::line(&format!(
             "session {} no longer holds {name}: token {} released at revision {}",
             released.session, released.fencing_token, released.revision

@@ -29,7 +29,7 @@ const JOIN_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The role that a joining node should reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Goal {
+pub enum JoinGoal {
     /// A member that replicates the log and can be promoted.
     Learner,
     /// A member that votes.
@@ -40,7 +40,7 @@ pub enum Goal {
 
 /// The progress of a joining node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joining {
+pub struct JoinProgress {
     name: String,
     is_member: bool,
     /// The snapshot that the node is receiving or installing.
@@ -49,14 +49,14 @@ pub struct Joining {
     pub lag: Option<u64>,
 }
 
-impl Joining {
+impl JoinProgress {
     fn of(node: &NodeView, member: Option<&MemberView>, snapshot: Option<SnapshotProgress>) -> Self {
         let (name, lag) = (node.name.clone(), member.and_then(|member| member.lag));
         Self { name, is_member: member.is_some(), snapshot, lag }
     }
 }
 
-impl fmt::Display for Joining {
+impl fmt::Display for JoinProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, is_member, snapshot, lag } = self;
         match (snapshot, lag) {
@@ -78,21 +78,21 @@ impl fmt::Display for Joining {
 
 /// A client for the status and membership of a cluster.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct ClusterClient {
     endpoints: Endpoints,
 }
 
-impl Cluster {
+impl ClusterClient {
     /// Creates a client for these endpoints without sending a request.
     ///
     /// # Errors
     /// As [`Endpoints::at`].
     pub fn at(endpoints: &[String]) -> Result<Self, Fatal> {
-        Endpoints::at(endpoints).map(Self::behind)
+        Endpoints::at(endpoints).map(Self::new)
     }
 
     /// Wraps existing endpoints.
-    pub(crate) const fn behind(endpoints: Endpoints) -> Self {
+    pub(crate) const fn new(endpoints: Endpoints) -> Self {
         Self { endpoints }
     }
 
@@ -129,7 +129,7 @@ impl Cluster {
     /// leader knows their health.
     ///
     /// # Errors
-    /// As [`Cluster::view`].
+    /// As [`ClusterClient::view`].
     pub(crate) async fn view_with_health(&self) -> Result<ClusterView, Fatal> {
         let mut view = self.view().await?;
         if let Some(led) = leader_view(&view).await {
@@ -208,8 +208,8 @@ impl Cluster {
         &self,
         joining: &Self,
         node: &NodeView,
-        goal: Goal,
-        mut on_progress: impl FnMut(&Joining),
+        goal: JoinGoal,
+        mut on_progress: impl FnMut(&JoinProgress),
     ) -> Result<MembershipView, Fatal> {
         let what = format!("add {} ({}, {})", node.name, node.id, node.api);
         let mut reported = None;
@@ -227,7 +227,7 @@ impl Cluster {
             let member = view.members.iter().find(|member| member.id == node.id);
             let settled = view.joint.is_none();
             let step = match member {
-                Some(member) if goal == Goal::Observer && member.role != MemberRole::Observer => {
+                Some(member) if goal == JoinGoal::Observer && member.role != MemberRole::Observer => {
                     return Err(self.refused(
                         ExitReason::Conflict,
                         &what,
@@ -236,7 +236,7 @@ impl Cluster {
                     ));
                 }
                 Some(MemberView { role: MemberRole::Voter | MemberRole::Observer, .. }) if settled => None,
-                Some(_) if goal == Goal::Learner => None,
+                Some(_) if goal == JoinGoal::Learner => None,
                 Some(member) if member.role == MemberRole::Learner => {
                     let request = PromoteRequest { expected_membership_log_id: expected.clone() };
                     Some(self.client().promote_member(node.id, &request).await)
@@ -248,11 +248,11 @@ impl Cluster {
             match step {
                 None => return Ok(MembershipView { membership_log_id: expected, members: view.members }),
                 Some(Ok(_)) => {}
-                Some(Err(error)) if goal == Goal::Voter && is_transient(&error) => {}
+                Some(Err(error)) if goal == JoinGoal::Voter && is_transient(&error) => {}
                 Some(Err(error)) => return Err(self.failed(&what, &error)),
             }
             let snapshot = if member.is_some() { joining.incoming_snapshot().await } else { None };
-            let now = Joining::of(node, member, snapshot);
+            let now = JoinProgress::of(node, member, snapshot);
             if reported.as_ref() != Some(&now) {
                 on_progress(&now);
                 (reported, reported_at) = (Some(now), Instant::now());
@@ -276,7 +276,7 @@ async fn leader_view(view: &ClusterView) -> Option<ClusterView> {
     (led.cluster_id == view.cluster_id && led.leader == Some(led.node_id)).then_some(led)
 }
 
-fn join_request(node: &NodeView, goal: Goal, expected_membership_log_id: String) -> AddMemberRequest {
+fn join_request(node: &NodeView, goal: JoinGoal, expected_membership_log_id: String) -> AddMemberRequest {
     AddMemberRequest {
         id: node.id,
         name: node.name.clone(),
@@ -284,8 +284,8 @@ fn join_request(node: &NodeView, goal: Goal, expected_membership_log_id: String)
         peer: node.peer.clone(),
         gossip: node.gossip.clone(),
         role: match goal {
-            Goal::Learner | Goal::Voter => JoinRole::Voter,
-            Goal::Observer => JoinRole::Observer,
+            JoinGoal::Learner | JoinGoal::Voter => JoinRole::Voter,
+            JoinGoal::Observer => JoinRole::Observer,
         },
         expected_membership_log_id,
     }
@@ -303,11 +303,11 @@ fn change_in_flight() -> ClientError {
 
 #[cfg(test)]
 mod tests {
-    use super::{Joining, SnapshotProgress};
+    use super::{JoinProgress, SnapshotProgress};
 
     #[test]
     fn join_progress_shows_the_snapshot_in_ten_steps_and_then_the_lag() {
-        let joining = |snapshot: Option<(u64, u64)>, lag| Joining {
+        let joining = |snapshot: Option<(u64, u64)>, lag| JoinProgress {
             name: "n3".to_owned(),
             is_member: true,
             snapshot: snapshot.map(|(bytes_done, bytes_total)| SnapshotProgress { bytes_done, bytes_total }),

@@ -5,7 +5,7 @@ use holdfast_api::namespaces::{NamespaceList, NamespaceView};
 use holdfast_api::query::ReadQuery;
 use holdfast_runtime::exit::Fatal;
 
-use crate::target::Target;
+use crate::target::ClientTarget;
 use crate::{output, pages};
 
 /// The flags of `holdfast namespace`.
@@ -56,7 +56,7 @@ enum Command {
 ///
 /// # Errors
 /// [`Fatal`] with the operation, the endpoints and advice.
-pub async fn run(args: NamespaceArgs, target: &Target) -> Result<(), Fatal> {
+pub async fn run(args: NamespaceArgs, target: &ClientTarget) -> Result<(), Fatal> {
     match args.command {
         Command::List { prefix } => list(target, prefix).await,
         Command::Get { name } => get(target, &name).await,
@@ -65,31 +65,31 @@ pub async fn run(args: NamespaceArgs, target: &Target) -> Result<(), Fatal> {
     }
 }
 
-async fn list(target: &Target, prefix: Option<String>) -> Result<(), Fatal> {
+async fn list(target: &ClientTarget, prefix: Option<String>) -> Result<(), Fatal> {
     let list = pages::all(prefix, async |query| {
         let page = target.client().list_namespaces(&query).await;
         Ok(page.map_err(|error| target.failed("list namespaces", &error))?.value)
     });
     let list = list.await?;
-    output::answer(target.output, &list, |list: &NamespaceList| show(&list.items))
+    output::result(target.output, &list, |list: &NamespaceList| show(&list.items))
 }
 
-async fn get(target: &Target, name: &str) -> Result<(), Fatal> {
+async fn get(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
     let view = target.client().get_namespace(name, &ReadQuery::default()).await;
     let view = view.map_err(|error| target.failed(&format!("get namespace {name}"), &error))?.value;
-    output::answer(target.output, &view, |view| show(std::slice::from_ref(view)))
+    output::result(target.output, &view, |view| show(std::slice::from_ref(view)))
 }
 
-async fn create(target: &Target, name: &str) -> Result<(), Fatal> {
+async fn create(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
     let created = target.client().put_namespace(name).await;
     let created = created.map_err(|error| target.failed(&format!("create namespace {name}"), &error))?;
     let done = if created.status == 201 { "created" } else { "already exists" };
-    output::answer(target.output, &created.value, |view| {
+    output::result(target.output, &created.value, |view| {
         output::line(&format!("namespace {} {done}", view.name))
     })
 }
 
-async fn delete(target: &Target, name: &str) -> Result<(), Fatal> {
+async fn delete(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
     let deleted = target.client().delete_namespace(name).await;
     deleted.map_err(|error| target.failed(&format!("delete namespace {name}"), &error))?;
     output::done(target.output, &format!("namespace {name} deleted"))

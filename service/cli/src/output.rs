@@ -48,7 +48,7 @@ pub fn line(text: &str) -> Result<(), Fatal> {
 ///
 /// # Errors
 /// As [`bytes()`].
-pub fn answer<T: Serialize>(
+pub fn result<T: Serialize>(
     format: Format,
     value: &T,
     table: impl FnOnce(&T) -> Result<(), Fatal>,
@@ -103,18 +103,18 @@ pub fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Fatal> {
 pub fn stdin() -> Stdin {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
-        complaint("reading from standard input; end with Ctrl-D");
+        notice("reading from standard input; end with Ctrl-D");
     }
     stdin
 }
 
 /// Prints a warning to standard error.
 pub(crate) fn warning(text: &str) {
-    complaint(&format!("warning: {text}"));
+    notice(&format!("warning: {text}"));
 }
 
 /// Prints to standard error.
-pub fn complaint(text: &str) {
+pub fn notice(text: &str) {
     // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }

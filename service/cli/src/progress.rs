@@ -17,14 +17,14 @@ const BAR_TEMPLATE: &str = "{spinner} [{bar:30}] {msg}";
 
 /// A progress line. Dropping it clears the line from the terminal.
 #[derive(Debug)]
-pub struct Progress {
+pub struct ProgressLine {
     line: ProgressBar,
     text: String,
     /// The largest remaining amount seen so far. The bar is full when nothing remains.
     total: u64,
 }
 
-impl Progress {
+impl ProgressLine {
     /// Creates a line that stays hidden until the first update.
     pub fn start() -> Self {
         Self { line: ProgressBar::new_spinner(), text: String::new(), total: 0 }
@@ -36,7 +36,7 @@ impl Progress {
     }
 
     /// Updates the text, and the bar if the remaining amount is known. Does nothing if the text is unchanged.
-    pub fn tell(&mut self, text: &str, left: Option<u64>) {
+    pub fn update(&mut self, text: &str, left: Option<u64>) {
         if self.text == text {
             return;
         }
@@ -48,7 +48,7 @@ impl Progress {
     }
 
     /// Updates the text and the bar for a known total. The bar advances even if the text is unchanged.
-    pub(crate) fn tell_share(&mut self, text: &str, done: u64, total: u64) {
+    pub(crate) fn update_fraction(&mut self, text: &str, done: u64, total: u64) {
         self.fill_bar(done, total);
         if self.text != text {
             self.show(text);
@@ -63,7 +63,7 @@ impl Progress {
     fn show(&mut self, text: &str) {
         text.clone_into(&mut self.text);
         if self.line.is_hidden() {
-            return output::complaint(text);
+            return output::notice(text);
         }
         let template = if self.line.length().unwrap_or(0) == 0 { TEXT_TEMPLATE } else { BAR_TEMPLATE };
         self.line.set_style(ProgressStyle::with_template(template).expect("it names known fields"));
@@ -72,7 +72,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         self.line.finish_and_clear();
     }
@@ -80,23 +80,23 @@ impl Drop for Progress {
 
 /// A byte counter that is shown only on a terminal. Updates are rate-limited.
 #[derive(Debug)]
-pub struct BytesPassed {
-    progress: Option<Progress>,
+pub struct ByteProgress {
+    progress: Option<ProgressLine>,
     shown_at: Option<Instant>,
 }
 
-impl BytesPassed {
+impl ByteProgress {
     /// Creates the counter.
     pub fn start() -> Self {
-        Self { progress: Progress::on_terminal(), shown_at: None }
+        Self { progress: ProgressLine::on_terminal(), shown_at: None }
     }
 
     /// Updates the count. `doing` names the operation, and `left` is the remaining work in any unit.
-    pub fn tell(&mut self, doing: &str, bytes: u64, left: Option<u64>) {
+    pub fn update(&mut self, doing: &str, bytes: u64, left: Option<u64>) {
         let Some(progress) = &mut self.progress else { return };
         if self.shown_at.is_none_or(|at| TICK_PERIOD <= at.elapsed()) {
             self.shown_at = Some(Instant::now());
-            progress.tell(&format!("{doing}: {}", HumanBytes(bytes)), left);
+            progress.update(&format!("{doing}: {}", HumanBytes(bytes)), left);
         }
     }
 }

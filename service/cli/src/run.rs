@@ -6,7 +6,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::runtime::Runtime;
 
 use crate::output;
-use crate::target::{GlobalArgs, Target};
+use crate::target::{GlobalArgs, ClientTarget};
 
 pub fn runtime() -> Result<Runtime, Fatal> {
     let built = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -22,12 +22,12 @@ pub fn finish<T: Termination>(outcome: Result<T, Fatal>) -> ExitCode {
 }
 
 /// Runs a command that is a client of a cluster.
-pub fn ask<T: Termination>(
+pub fn run_client_command<T: Termination>(
     globals: GlobalArgs,
-    command: impl AsyncFnOnce(Target) -> Result<T, Fatal>,
+    command: impl AsyncFnOnce(ClientTarget) -> Result<T, Fatal>,
 ) -> ExitCode {
     finish(runtime().and_then(|runtime| {
-        let outcome = Target::of(globals).and_then(|target| runtime.block_on(Box::pin(command(target))));
+        let outcome = ClientTarget::of(globals).and_then(|target| runtime.block_on(Box::pin(command(target))));
         // No remaining task is worth waiting for, and a read from the terminal would block forever.
         runtime.shutdown_background();
         outcome
@@ -37,7 +37,7 @@ pub fn ask<T: Termination>(
 /// Prints the error and returns its exit code.
 fn explain(fatal: &Fatal) -> ExitCode {
     if fatal.exit != ExitReason::ReaderGone {
-        output::complaint(&format!("error: {fatal}"));
+        output::notice(&format!("error: {fatal}"));
     }
     ExitCode::from(fatal.exit.code())
 }

@@ -7,7 +7,7 @@ use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::Fatal;
 
-use crate::target::Target;
+use crate::target::ClientTarget;
 use crate::{output, pages};
 
 /// The flags of `holdfast session`.
@@ -65,7 +65,7 @@ enum Command {
 ///
 /// # Errors
 /// [`Fatal`] with the operation, the endpoints and advice.
-pub async fn run(args: SessionArgs, target: &Target) -> Result<(), Fatal> {
+pub async fn run(args: SessionArgs, target: &ClientTarget) -> Result<(), Fatal> {
     match args.command {
         Command::List { prefix } => list(target, prefix).await,
         Command::Get { id } => get(target, &id).await,
@@ -73,12 +73,12 @@ pub async fn run(args: SessionArgs, target: &Target) -> Result<(), Fatal> {
     }
 }
 
-async fn list(target: &Target, prefix: Option<String>) -> Result<(), Fatal> {
+async fn list(target: &ClientTarget, prefix: Option<String>) -> Result<(), Fatal> {
     let list = pages::all(prefix, async |query| {
         let page = target.client().list_sessions(&query).await;
         Ok(page.map_err(|error| target.failed("list sessions", &error))?.value)
     });
-    output::answer(target.output, &list.await?, |list: &SessionList| {
+    output::result(target.output, &list.await?, |list: &SessionList| {
         let rows: Vec<Vec<String>> = list.items.iter().map(row).collect();
         output::table(&["ID", "NAME", "TTL", "LEFT", "HOLDS", "WAITS FOR"], &rows)
     })
@@ -96,10 +96,10 @@ fn row(session: &SessionView) -> Vec<String> {
     ]
 }
 
-async fn get(target: &Target, id: &str) -> Result<(), Fatal> {
+async fn get(target: &ClientTarget, id: &str) -> Result<(), Fatal> {
     let view = target.client().get_session(id, &ReadQuery::default()).await;
     let view = view.map_err(|error| target.failed(&format!("get session {id}"), &error))?.value;
-    output::answer(target.output, &view, show)
+    output::result(target.output, &view, show)
 }
 
 fn show(session: &SessionView) -> Result<(), Fatal> {
@@ -134,7 +134,7 @@ fn show(session: &SessionView) -> Result<(), Fatal> {
     output::table(&["NAMESPACE", "KIND", "NAME", "STATE", "TOKEN", "CLAIM"], &rows)
 }
 
-async fn end(target: &Target, id: &str) -> Result<(), Fatal> {
+async fn end(target: &ClientTarget, id: &str) -> Result<(), Fatal> {
     let failed = |error| target.failed(&format!("end session {id}"), &error);
     // The delete has the same response whether or not the session was active.
     let inactive = match target.client().get_session(id, &ReadQuery::default()).await {

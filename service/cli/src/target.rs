@@ -60,7 +60,7 @@ pub struct GlobalArgs {
     /// Time limit of each request, including its retries, such as 2s or 1m30s. It does not
     /// shorten --wait, a watch or a backup download [default: 15s; 10s for `lock run` and
     /// `elect run`; 5s to read the cluster status or health]
-    // Parsed by `Target::of`: a bad value in the environment must not stop `holdfast serve`.
+    // Parsed by `ClientTarget::of`: a bad value in the environment must not stop `holdfast serve`.
     #[arg(long, env = "HOLDFAST_TIMEOUT", value_name = "TIME", global = true)]
     timeout: Option<String>,
     /// File whose first entry is an admin token, for clusters that require one. Alternatively,
@@ -96,14 +96,14 @@ impl Endpoints {
     /// # Errors
     /// [`Fatal`] if an endpoint is malformed.
     pub fn at(endpoints: &[String]) -> Result<Self, Fatal> {
-        Self::asked(endpoints, None, Retries::default())
+        Self::with_options(endpoints, None, Retries::default())
     }
 
     /// Creates a client with an optional admin token and these retry settings.
     ///
     /// # Errors
     /// As [`Endpoints::at`].
-    pub fn asked(endpoints: &[String], token: Option<&str>, retries: Retries) -> Result<Self, Fatal> {
+    pub fn with_options(endpoints: &[String], token: Option<&str>, retries: Retries) -> Result<Self, Fatal> {
         let mut client = Client::builder(endpoints);
         if let Some(warnings) = retries.warnings.clone() {
             let unknown = Arc::clone(&warnings);
@@ -130,7 +130,7 @@ impl Endpoints {
     /// As [`Endpoints::at`].
     pub(crate) fn at_node(&self, url: &str) -> Result<Self, Fatal> {
         let retries = Retries { timeout: self.retries.timeout, warnings: None };
-        Self::asked(&[url.to_owned()], self.token.as_deref(), retries)
+        Self::with_options(&[url.to_owned()], self.token.as_deref(), retries)
     }
 
     /// Returns the client.
@@ -177,7 +177,7 @@ fn parse_timeout(text: &str) -> Result<Duration, Fatal> {
 
 /// The cluster, namespace and output format of a client command.
 #[derive(Debug)]
-pub struct Target {
+pub struct ClientTarget {
     endpoints: Endpoints,
     /// The namespace of the locks, elections and keys.
     pub namespace: String,
@@ -185,7 +185,7 @@ pub struct Target {
     pub output: Format,
 }
 
-impl Target {
+impl ClientTarget {
     /// Builds the target from the flags, without sending a request.
     ///
     /// # Errors
@@ -199,7 +199,7 @@ impl Target {
             None => holdfast_api::text::first_entry(std::env::var(TOKEN_ENV).unwrap_or_default().as_bytes())
                 .map_err(|error| Fatal::new(ExitReason::Usage, format!("{TOKEN_ENV}: {error}")))?,
         };
-        let endpoints = Endpoints::asked(
+        let endpoints = Endpoints::with_options(
             &endpoint,
             token.as_deref(),
             Retries { timeout, warnings: Some(Arc::default()) },

@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 use holdfast_api::draft::Draft;
 use holdfast_api::query::{Consistency, SnapshotQuery};
 use holdfast_cli::output;
-use holdfast_cli::progress::BytesPassed;
-use holdfast_cli::target::Target;
+use holdfast_cli::progress::ByteProgress;
+use holdfast_cli::target::ClientTarget;
 use holdfast_core::NodeId;
 use holdfast_core::domain::Table;
 use holdfast_node::backup::{
@@ -82,14 +82,14 @@ fn is_standard(file: &Path) -> bool {
 ///
 /// # Errors
 /// [`Fatal`] says why there is none. A file with its name is always a whole one.
-pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let BackupArgs { file, force, stale, command: _ } = args;
     let file = file.expect("it is required where no command is given");
     let mut sink = BackupSink::open(&file, force)?;
     let query = SnapshotQuery { consistency: stale.then_some(Consistency::Stale) };
     let mut backup =
         target.client().back_up(&query).await.map_err(|error| target.failed(OPERATION, &error))?.value;
-    let mut progress = BytesPassed::start();
+    let mut progress = ByteProgress::start();
     let (mut unpacker, mut bytes, mut rows_left) = (Unpacker::default(), 0, None);
     let advice = "retry; the data received so far is not a usable backup";
     let broken = |why: &str| target.refused(ExitReason::Unavailable, OPERATION, why, advice);
@@ -115,14 +115,14 @@ pub(super) async fn run(args: BackupArgs, target: &Target) -> Result<(), Fatal> 
     let text = describe(&summary);
     match sink {
         BackupSink::Output => {
-            output::complaint(text.trim_end());
+            output::notice(text.trim_end());
             Ok(())
         }
         BackupSink::File(draft) => {
             keep(draft, &summary).map_err(|error| not_written(&file, &error))?;
             let result =
                 BackupOutput { manifest: &summary.manifest, size: summary.size, sha256: hex(&summary.sha256) };
-            output::answer(target.output, &result, |_| output::bytes(text.as_bytes()))
+            output::result(target.output, &result, |_| output::bytes(text.as_bytes()))
         }
     }
 }
@@ -183,7 +183,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
         let size = opened.metadata().map(|file| file.len()).ok();
         (Box::new(opened), size)
     };
-    let mut progress = BytesPassed::start();
+    let mut progress = ByteProgress::start();
     let on_progress = |bytes| progress.on_progress("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
     let summary = read::<RestoreError>(from, on_progress, |_| Ok(())).map_err(unusable)?;
     drop(progress);

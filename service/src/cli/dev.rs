@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures_util::future::{join_all, select_all};
 use holdfast_api::cluster::{BootstrapRequest, ClusterView, Phase};
-use holdfast_cli::membership::{Cluster, Goal};
+use holdfast_cli::membership::{ClusterClient, JoinGoal};
 use holdfast_cli::output;
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::Hosts;
@@ -246,7 +246,7 @@ async fn serve(configs: &[NodeConfig], data_dir: &DevDataDir) -> Result<std::con
 async fn views(configs: &[NodeConfig]) -> Result<Vec<ClusterView>, Fatal> {
     let mut views = Vec::with_capacity(configs.len());
     for config in configs {
-        views.push(Cluster::at(std::slice::from_ref(&config.api_advertised))?.view().await?);
+        views.push(ClusterClient::at(std::slice::from_ref(&config.api_advertised))?.view().await?);
     }
     Ok(views)
 }
@@ -259,16 +259,16 @@ async fn form(configs: &[NodeConfig], data_dir: &Path) -> Result<(), Fatal> {
         views.iter().filter(|view| !view.members.is_empty()).map(|view| view.this_node.api.clone()).collect();
     if members.is_empty() {
         let first = &views[0];
-        let first_node = Cluster::at(std::slice::from_ref(&first.this_node.api))?;
+        let first_node = ClusterClient::at(std::slice::from_ref(&first.this_node.api))?;
         let request = BootstrapRequest { node_id: first.node_id, cluster_id: first.cluster_id.clone() };
         let bootstrapped = first_node.client().bootstrap(&request).await;
         bootstrapped.map_err(|error| first_node.failed("bootstrap the cluster", &error))?;
         members.push(first.this_node.api.clone());
     }
-    let cluster = Cluster::at(&members)?;
+    let cluster = ClusterClient::at(&members)?;
     for view in &views {
-        let joining = Cluster::at(std::slice::from_ref(&view.this_node.api))?;
-        cluster.join(&joining, &view.this_node, Goal::Voter, |step| tracing::info!("{step}")).await?;
+        let joining = ClusterClient::at(std::slice::from_ref(&view.this_node.api))?;
+        cluster.join(&joining, &view.this_node, JoinGoal::Voter, |step| tracing::info!("{step}")).await?;
     }
     Ok(())
 }

@@ -35,7 +35,7 @@ use holdfast_cli::elect::ElectArgs;
 use holdfast_cli::gossip_sim::GossipSimArgs;
 use holdfast_cli::lock::LockArgs;
 use holdfast_cli::namespace::NamespaceArgs;
-use holdfast_cli::run::{ask, finish, runtime};
+use holdfast_cli::run::{run_client_command, finish, runtime};
 use holdfast_cli::session::SessionArgs;
 use holdfast_cli::target::GlobalArgs;
 use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, namespace, output, session};
@@ -193,16 +193,16 @@ pub fn run() -> ExitCode {
         Command::Man(args) => finish(manual::man(&args, self::command())),
         Command::GossipSim(args) => finish(gossip_sim::run(&args)),
         Command::Openapi => finish(output::bytes(holdfast_rest::openapi_document().as_bytes())),
-        Command::Lock(args) => ask(globals, async |target| lock::run(args, &target).await),
-        Command::Config(args) => ask(globals, async |target| config::run(args, &target).await),
-        Command::Elect(args) => ask(globals, async |target| elect::run(args, &target).await),
-        Command::Session(args) => ask(globals, async |target| session::run(args, &target).await),
-        Command::Namespace(args) => ask(globals, async |target| namespace::run(args, &target).await),
-        Command::Cluster(args) => ask(globals, async |target| cluster::run(args, target).await),
+        Command::Lock(args) => run_client_command(globals, async |target| lock::run(args, &target).await),
+        Command::Config(args) => run_client_command(globals, async |target| config::run(args, &target).await),
+        Command::Elect(args) => run_client_command(globals, async |target| elect::run(args, &target).await),
+        Command::Session(args) => run_client_command(globals, async |target| session::run(args, &target).await),
+        Command::Namespace(args) => run_client_command(globals, async |target| namespace::run(args, &target).await),
+        Command::Cluster(args) => run_client_command(globals, async |target| cluster::run(args, target).await),
         Command::Backup(BackupArgs { command: Some(BackupCommand::Verify(args)), .. }) => {
             finish(backup::verify(&args))
         }
-        Command::Backup(args) => ask(globals, async |target| backup::run(args, &target).await),
+        Command::Backup(args) => run_client_command(globals, async |target| backup::run(args, &target).await),
         Command::Restore(args) => finish(restore::run(args)),
         Command::Repair(args) => finish(repair::run(&args)),
         Command::Dev(args) => serve_until_end(dev::run(args), Fatal::report_as_text),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use holdfast_cli::output;
-use holdfast_cli::progress::BytesPassed;
+use holdfast_cli::progress::ByteProgress;
 use holdfast_core::Revision;
 use holdfast_node::backup::{Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 use holdfast_node::config::check_name;
@@ -63,13 +63,13 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let revision_min = Revision::new(min_revision.unwrap_or(0));
     let request = RestoreRequest { file: &file, data_dir: &data_dir, replace: force, revision_min, name };
     let size = std::fs::metadata(&file).map(|file| file.len()).ok();
-    let mut progress = BytesPassed::start();
+    let mut progress = ByteProgress::start();
     let restored = restore(&request, |stage, bytes| {
         let doing = match stage {
             RestoreStage::Checking => "checked",
             RestoreStage::Copying => "restored",
         };
-        progress.tell(doing, bytes, size.map(|size| size.saturating_sub(bytes)));
+        progress.update(doing, bytes, size.map(|size| size.saturating_sub(bytes)));
     });
     drop(progress);
     let restored = restored.map_err(|error| match error {

@@ -17,7 +17,7 @@ use crate::config::value;
 use crate::descendants::{Descendants, GRACE_DEFAULT};
 use crate::output;
 use crate::signal::StopSignal;
-use crate::target::Target;
+use crate::target::ClientTarget;
 
 /// The editor to use if neither `VISUAL` nor `EDITOR` is set.
 const EDITOR_DEFAULT: &str = "vi";
@@ -35,7 +35,7 @@ pub(super) struct EditArgs {
 }
 
 /// `holdfast config edit`.
-pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let EditArgs { key, content_type } = args;
     let what = format!("edit {}", describe_key(target, &key));
     let item = find(target, &key, None).await.map_err(|error| target.failed(&what, &error))?;
@@ -75,7 +75,7 @@ pub(super) async fn edit(args: EditArgs, target: &Target) -> Result<(), Fatal> {
 }
 
 /// Returns the value as text, or an empty string for a missing key.
-fn text_of(target: &Target, what: &str, item: Option<&ConfigItem>) -> Result<String, Fatal> {
+fn text_of(target: &ClientTarget, what: &str, item: Option<&ConfigItem>) -> Result<String, Fatal> {
     let Some(item) = item else { return Ok(String::new()) };
     String::from_utf8(item.value.clone().unwrap_or_default()).map_err(|_| {
         let advice =

@@ -7,8 +7,8 @@ use holdfast_runtime::exit::Fatal;
 use crate::config::archive::{self, ExportHeader};
 use crate::config::item::list_all;
 use crate::output;
-use crate::progress::Progress;
-use crate::target::Target;
+use crate::progress::ProgressLine;
+use crate::target::ClientTarget;
 
 /// The flags of `holdfast config export`.
 #[derive(Debug, Args)]
@@ -22,7 +22,7 @@ pub(super) struct ExportArgs {
 }
 
 /// `holdfast config export`.
-pub(super) async fn export(args: ExportArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let ExportArgs { prefix, at } = args;
     let namespace = &target.namespace;
     // Count first: the header contains the number of items, and the progress bar needs it.
@@ -32,7 +32,7 @@ pub(super) async fn export(args: ExportArgs, target: &Target) -> Result<(), Fata
     let prefix = query.prefix.as_deref().unwrap_or_default();
     let header = ExportHeader::new(namespace, counted.revision, prefix, total);
     output::bytes(archive::line(&header).as_bytes())?;
-    let mut progress = Progress::on_terminal();
+    let mut progress = ProgressLine::on_terminal();
     query = ListQuery { values: true, at_revision: Some(counted.revision), ..query };
     let mut written = 0;
     while written < total {
@@ -43,7 +43,7 @@ pub(super) async fn export(args: ExportArgs, target: &Target) -> Result<(), Fata
         output::bytes(text.as_bytes())?;
         written += page.items.len() as u64;
         if let Some(progress) = &mut progress {
-            progress.tell(&format!("{written} of {total} keys"), Some(total.saturating_sub(written)));
+            progress.update(&format!("{written} of {total} keys"), Some(total.saturating_sub(written)));
         }
         let Some(cursor) = page.next_cursor else { break };
         query = ListQuery { cursor: Some(cursor), at_revision: None, ..query };

@@ -14,7 +14,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::config::item::{GuardArg, describe_key, owner};
 use crate::config::value;
-use crate::target::Target;
+use crate::target::ClientTarget;
 use crate::{names, output};
 
 /// The flags of `holdfast config history`.
@@ -62,7 +62,7 @@ pub(super) struct RollbackArgs {
 }
 
 /// `holdfast config history`.
-pub(super) async fn history(args: HistoryArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn history(args: HistoryArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let HistoryArgs { key, limit } = args;
     let wanted = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let page_limit = limit.map(|limit| limit.min(u32::try_from(limits::PAGE_ROWS_MAX).unwrap_or(u32::MAX)));
@@ -81,7 +81,7 @@ pub(super) async fn history(args: HistoryArgs, target: &Target) -> Result<(), Fa
             && (query.cursor.is_none() || wanted <= merged.versions.len())
         {
             merged.versions.truncate(wanted);
-            return output::answer(target.output, merged, show_history);
+            return output::result(target.output, merged, show_history);
         }
     }
 }
@@ -106,13 +106,13 @@ fn show_history(history: &ConfigHistory) -> Result<(), Fatal> {
 }
 
 /// `holdfast config diff`. The exit code is 1 when the two differ.
-pub(super) async fn diff(args: DiffArgs, target: &Target) -> Result<ExitCode, Fatal> {
+pub(super) async fn diff(args: DiffArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     let DiffArgs { key, from, to } = args;
     let query = DiffQuery { from, to, consistency: None, min_revision: None };
     let diff = target.client().diff_config(&target.namespace, &key, &query).await;
     let what = format!("compare versions of {}", describe_key(target, &key));
     let diff = diff.map_err(|error| target.failed(&what, &error))?.value;
-    output::answer(target.output, &diff, |diff: &ConfigDiff| output::bytes(diff_text(diff).as_bytes()))?;
+    output::result(target.output, &diff, |diff: &ConfigDiff| output::bytes(diff_text(diff).as_bytes()))?;
     Ok(if diff.equal { ExitCode::SUCCESS } else { ExitCode::from(ExitReason::Refused.code()) })
 }
 
@@ -158,7 +158,7 @@ fn for_terminal(unified: &str, colored: bool) -> String {
 }
 
 /// `holdfast config rollback`.
-pub(super) async fn rollback(args: RollbackArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn rollback(args: RollbackArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let RollbackArgs { key, to, if_match, guard, managed_by } = args;
     let condition =
         if_match.map_or(WriteCondition::None, |revision| WriteCondition::Revision(ETag(revision)));
@@ -168,7 +168,7 @@ pub(super) async fn rollback(args: RollbackArgs, target: &Target) -> Result<(), 
     let written = target.client().rollback_config(&target.namespace, &key, &request, &options).await;
     let what = format!("roll back {}", describe_key(target, &key));
     let written = written.map_err(|error| target.failed(&what, &error))?.value;
-    output::answer(target.output, &written, |written| {
+    output::result(target.output, &written, |written| {
         let key = printable(&written.key);
         output::line(&format!(
             "{key} rolled back to the value of revision {to}, at revision {}",

@@ -25,8 +25,8 @@ use serde::Serialize;
 use crate::config::archive::{Archive, ArchiveError};
 use crate::config::item::{cannot_read, describe_key, list_all};
 use crate::output;
-use crate::progress::Progress;
-use crate::target::Target;
+use crate::progress::ProgressLine;
+use crate::target::ClientTarget;
 
 /// The number of concurrent writes.
 const CONCURRENT_WRITES: usize = 16;
@@ -106,7 +106,7 @@ struct ImportReport {
 }
 
 /// `holdfast config import`.
-pub(super) async fn import(args: ImportArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn import(args: ImportArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let ImportArgs { file, dry_run, prune, ephemeral, max_bytes } = args;
     let Archive { header, items } = read(&file, max_bytes)?;
     let prefix = (!header.prefix.is_empty()).then(|| header.prefix.clone());
@@ -114,21 +114,21 @@ pub(super) async fn import(args: ImportArgs, target: &Target) -> Result<(), Fata
     let present = list_all(target, &query).await?;
     let plan = plan(items, present.items, prune, ephemeral);
     for key in &plan.skipped {
-        output::complaint(&format!("skipped: {} belonged to a session", printable(key)));
+        output::notice(&format!("skipped: {} belonged to a session", printable(key)));
     }
     for key in &plan.spared {
-        output::complaint(&format!("not deleted: {} belongs to an active session", printable(key)));
+        output::notice(&format!("not deleted: {} belongs to an active session", printable(key)));
     }
     let report = report(&plan, dry_run);
     if dry_run {
         let lines: Vec<String> = plan.steps.iter().map(describe).collect();
-        return output::answer(target.output, &report, |report| {
+        return output::result(target.output, &report, |report| {
             lines.iter().try_for_each(|line| output::line(line))?;
             output::line(&summary(report))
         });
     }
     apply(target, plan.steps).await?;
-    output::answer(target.output, &report, |report| output::line(&summary(report)))
+    output::result(target.output, &report, |report| output::line(&summary(report)))
 }
 
 fn read(file: &Path, max_bytes: u64) -> Result<Archive, Fatal> {
@@ -235,9 +235,9 @@ fn summary(report: &ImportReport) -> String {
 }
 
 /// Applies the steps, and stops at the first failure. Completed writes are not undone.
-async fn apply(target: &Target, steps: Vec<ImportStep>) -> Result<(), Fatal> {
+async fn apply(target: &ClientTarget, steps: Vec<ImportStep>) -> Result<(), Fatal> {
     let total = steps.len();
-    let mut progress = Progress::on_terminal();
+    let mut progress = ProgressLine::on_terminal();
     let mut done = 0_usize;
     let mut writes = futures_util::stream::iter(steps)
         .map(|step| async move {
@@ -257,14 +257,14 @@ async fn apply(target: &Target, steps: Vec<ImportStep>) -> Result<(), Fatal> {
         }
         done += 1;
         if let Some(progress) = &mut progress {
-            progress.tell(&format!("{done} of {total} keys"), Some((total - done) as u64));
+            progress.update(&format!("{done} of {total} keys"), Some((total - done) as u64));
         }
     }
     Ok(())
 }
 
 /// Applies one step. It has its own idempotency key, so that a lost response cannot apply it twice.
-async fn write(target: &Target, step: ImportStep) -> Result<(), ClientError> {
+async fn write(target: &ClientTarget, step: ImportStep) -> Result<(), ClientError> {
     let namespace = &target.namespace;
     let (item, revision) = match step {
         ImportStep::Create(item) => (item, 0),
@@ -290,7 +290,7 @@ async fn write(target: &Target, step: ImportStep) -> Result<(), ClientError> {
 }
 
 /// Writes an item whose manager or media type is not valid in an HTTP header.
-async fn write_by_txn(target: &Target, item: ConfigItem, revision: u64) -> Result<(), ClientError> {
+async fn write_by_txn(target: &ClientTarget, item: ConfigItem, revision: u64) -> Result<(), ClientError> {
     let ConfigItem { key, value, content_type, managed_by, .. } = item;
     let (target_of, op) = (RevisionTarget::ModRevision, CompareOp::Equal);
     let compare = TxnCompare::Revision { key: key.clone(), target: target_of, op, value: revision };

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use crate::config::value;
 use crate::output::{self, Format};
-use crate::target::Target;
+use crate::target::ClientTarget;
 use crate::{names, pages};
 
 /// The flags of `holdfast config get`.
@@ -118,7 +118,7 @@ pub(super) struct ListArgs {
 }
 
 /// `holdfast config get`.
-pub(super) async fn get(args: GetArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn get(args: GetArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let GetArgs { key, at } = args;
     let failed = |error: ClientError| target.failed(&format!("read {}", describe_key(target, &key)), &error);
     if target.output == Format::Table {
@@ -128,17 +128,17 @@ pub(super) async fn get(args: GetArgs, target: &Target) -> Result<(), Fatal> {
     }
     let item = find(target, &key, at).await.map_err(failed)?;
     let missing = || failed(Problem::new(ErrorCode::KeyNotFound, format!("key {key} does not exist")).into());
-    output::answer(target.output, &item.ok_or_else(missing)?, |_| Ok(()))
+    output::result(target.output, &item.ok_or_else(missing)?, |_| Ok(()))
 }
 
 /// Names a key and its namespace, for messages.
-pub(super) fn describe_key(target: &Target, key: &str) -> String {
+pub(super) fn describe_key(target: &ClientTarget, key: &str) -> String {
     format!("key {} in namespace {}", printable(key), target.namespace)
 }
 
 /// Reads an item with all its metadata, through a list. A plain read returns only part of the metadata.
 pub(super) async fn find(
-    target: &Target,
+    target: &ClientTarget,
     key: &str,
     at: Option<u64>,
 ) -> Result<Option<ConfigItem>, ClientError> {
@@ -164,20 +164,20 @@ struct WriteOutput<'a> {
 
 /// Prints the result of a write.
 pub(super) fn print_written(
-    target: &Target,
+    target: &ClientTarget,
     key: &str,
     mod_revision: u64,
     created: bool,
 ) -> Result<(), Fatal> {
     let written = WriteOutput { key, mod_revision, created };
-    output::answer(target.output, &written, |written| {
+    output::result(target.output, &written, |written| {
         let verb = if written.created { "created" } else { "written" };
         output::line(&format!("{} {verb} at revision {}", printable(key), written.mod_revision))
     })
 }
 
 /// `holdfast config put`.
-pub(super) async fn put(args: PutArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let PutArgs { key, value, content_type, if_match, create, guard, session, managed_by } = args;
     let bytes = read_value(&value)?;
     let condition = match (if_match, create) {
@@ -230,7 +230,7 @@ pub(super) fn cannot_read(name: &str, error: &std::io::Error) -> Fatal {
 }
 
 /// `holdfast config rm`.
-pub(super) async fn remove(args: RemoveArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn remove(args: RemoveArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let RemoveArgs { key, if_match, guard } = args;
     // An unconditional delete has the same response whether or not the key existed.
     let condition =
@@ -251,7 +251,7 @@ pub(super) async fn remove(args: RemoveArgs, target: &Target) -> Result<(), Fata
 }
 
 /// Returns advice for a missing key that looks like a directory, because other keys are below it.
-async fn prefix_advice(target: &Target, key: &str) -> Option<String> {
+async fn prefix_advice(target: &ClientTarget, key: &str) -> Option<String> {
     let prefix = format!("{key}/");
     let query = ListQuery { prefix: Some(prefix.clone()), limit: Some(1), ..ListQuery::default() };
     let list = target.client().list_config(&target.namespace, &query).await.ok()?.value;
@@ -264,7 +264,7 @@ async fn prefix_advice(target: &Target, key: &str) -> Option<String> {
 }
 
 /// Returns all items that match a query, at one revision.
-pub(super) async fn list_all(target: &Target, wanted: &ListQuery) -> Result<ConfigList, Fatal> {
+pub(super) async fn list_all(target: &ClientTarget, wanted: &ListQuery) -> Result<ConfigList, Fatal> {
     let namespace = &target.namespace;
     pages::all(wanted.prefix.clone(), async |query| {
         // A cursor already pins the revision of the first page.
@@ -278,11 +278,11 @@ pub(super) async fn list_all(target: &Target, wanted: &ListQuery) -> Result<Conf
 }
 
 /// `holdfast config list`.
-pub(super) async fn list(args: ListArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn list(args: ListArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let ListArgs { prefix, values, at } = args;
     let query = ListQuery { prefix, values, at_revision: at, ..ListQuery::default() };
     let list = list_all(target, &query).await?;
-    output::answer(target.output, &list, |list: &ConfigList| {
+    output::result(target.output, &list, |list: &ConfigList| {
         let headings = ["KEY", "REVISION", "VERSION", "TYPE", "OWNER", "VALUE"];
         let columns = if values { headings.len() } else { headings.len() - 1 };
         let rows: Vec<Vec<String>> = list.items.iter().map(|item| row(item, columns)).collect();

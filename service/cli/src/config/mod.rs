@@ -21,7 +21,7 @@ pub use archive::VERSION as EXPORT_VERSION;
 use clap::{Args, Subcommand};
 use holdfast_runtime::exit::Fatal;
 
-use crate::target::Target;
+use crate::target::ClientTarget;
 
 /// The flags of `holdfast config`.
 #[derive(Debug, Args)]
@@ -182,7 +182,7 @@ enum Command {
 ///
 /// # Errors
 /// [`Fatal`] with the operation, the endpoints and advice.
-pub async fn run(args: ConfigArgs, target: &Target) -> Result<ExitCode, Fatal> {
+pub async fn run(args: ConfigArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     match args.command {
         Command::Get(args) => item::get(args, target).await?,
         Command::Put(args) => item::put(args, target).await?,

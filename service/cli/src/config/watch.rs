@@ -17,7 +17,7 @@ use crate::config::value::preview;
 use crate::descendants::{Descendants, GRACE_DEFAULT};
 use crate::output;
 use crate::signal::StopSignal;
-use crate::target::Target;
+use crate::target::ClientTarget;
 
 /// The time without a connection after which a warning is printed.
 const DISCONNECT_WARNING_DELAY: Duration = Duration::from_secs(3);
@@ -54,7 +54,7 @@ pub(super) struct WatchArgs {
 }
 
 /// `holdfast config watch`.
-pub(super) async fn watch(args: WatchArgs, target: &Target) -> Result<(), Fatal> {
+pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let WatchArgs { prefix, from, initial, exec: _, exit_on_error, kill_after, keep_daemons, command } = args;
     prefix.iter().for_each(|prefix| crate::names::warn_about_prefix(prefix));
     let initial = initial.then_some(Initial::State);
@@ -95,7 +95,7 @@ pub(super) async fn watch(args: WatchArgs, target: &Target) -> Result<(), Fatal>
 async fn next(
     watch: &mut Watch<Change>,
     stop: &mut StopSignal,
-    target: &Target,
+    target: &ClientTarget,
 ) -> Result<Option<WatchItem<Change>>, Fatal> {
     let mut has_warned = false;
     loop {
@@ -104,13 +104,13 @@ async fn next(
             () = stop.received() => return Ok(None),
             item = Box::pin(watch.next()) => {
                 if has_warned && item.is_ok() {
-                    output::complaint("reconnected; no changes were missed");
+                    output::notice("reconnected; no changes were missed");
                 }
                 return item.map(Some).map_err(|error| failed(target, error));
             }
             () = tokio::time::sleep(DISCONNECT_WARNING_DELAY), if !has_warned => {
                 if let Some(trouble) = watch.trouble() {
-                    output::complaint(&format!("not connected, retrying: {trouble}"));
+                    output::notice(&format!("not connected, retrying: {trouble}"));
                     has_warned = true;
                 }
             }
@@ -118,7 +118,7 @@ async fn next(
     }
 }
 
-fn failed(target: &Target, error: WatchError) -> Fatal {
+fn failed(target: &ClientTarget, error: WatchError) -> Fatal {
     let what = format!("watch keys in namespace {}", target.namespace);
     match error {
         WatchError::Compacted(problem) => {
@@ -139,7 +139,7 @@ fn failed(target: &Target, error: WatchError) -> Fatal {
     }
 }
 
-fn print(target: &Target, item: WatchItem<Change>) -> Result<(), Fatal> {
+fn print(target: &ClientTarget, item: WatchItem<Change>) -> Result<(), Fatal> {
     match item {
         WatchItem::State(state) if state.items.is_empty() && target.output == output::Format::Table => Ok(()),
         WatchItem::State(state) => output::event(target.output, &state, |state: &StateEvent| {
@@ -266,7 +266,7 @@ impl ChangeHandler {
         if self.exit_on_error {
             return Err(Fatal::new(ExitReason::Refused, message));
         }
-        output::complaint(&message);
+        output::notice(&message);
         Ok(Flow::Continue)
     }
 }

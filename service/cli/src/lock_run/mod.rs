@@ -37,7 +37,7 @@ use crate::lock_run::hold::{LockHolder, RunOutcome};
 use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::timing::Timing;
 use crate::output;
-use crate::target::Target;
+use crate::target::ClientTarget;
 
 /// The timeout of the release. It is short because the caller is waiting for the exit code.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -206,7 +206,7 @@ impl RunError {
 /// The settings of one run.
 #[derive(Debug)]
 struct LockRun<'a> {
-    target: &'a Target,
+    target: &'a ClientTarget,
     kind: ContestKind,
     name: String,
     timing: Timing,
@@ -237,7 +237,7 @@ pub async fn run(
     args: RunArgs,
     share: ShareArgs,
     kind: ContestKind,
-    target: &Target,
+    target: &ClientTarget,
 ) -> Result<ExitCode, Fatal> {
     let RunArgs { name, ttl, wait, kill_after, keep_daemons, label, command } = args;
     let timing =
@@ -255,7 +255,7 @@ pub async fn run(
 
 /// Prints a message to standard error, with a prefix that sets it apart from the command's output.
 fn notify(text: &str) {
-    output::complaint(&format!("holdfast: {text}"));
+    output::notice(&format!("holdfast: {text}"));
 }
 
 async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {

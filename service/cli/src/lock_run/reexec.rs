@@ -35,7 +35,7 @@ pub fn run_hidden() -> Option<ExitCode> {
         _ => return None,
     };
     Some(exit.unwrap_or_else(|error| {
-        output::complaint(&format!("holdfast: {}: {error}", reexec.display()));
+        output::notice(&format!("holdfast: {}: {error}", reexec.display()));
         ExitCode::from(RunExit::Failed.code())
     }))
 }
@@ -69,7 +69,7 @@ fn become_command(mut args: impl Iterator<Item = OsString>) -> io::Result<ExitCo
     let stdin = receive_descriptor(io::stdin().as_fd())?;
     let Some(program) = args.next() else { return Err(ErrorKind::InvalidInput.into()) };
     let error = Command::new(&program).args(args).stdin(Stdio::from(stdin)).exec();
-    output::complaint(&format!("holdfast: cannot run {}: {error}", program.display()));
+    output::notice(&format!("holdfast: cannot run {}: {error}", program.display()));
     let exit = if error.kind() == ErrorKind::NotFound { RunExit::NotFound } else { RunExit::NotExecutable };
     Ok(ExitCode::from(exit.code()))
 }

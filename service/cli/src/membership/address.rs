@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use holdfast_api::cluster::{ClusterView, MemberView, MembershipView, NodeView, Phase, SetAddressRequest};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::membership::{Cluster, LEADER_DEADLINE};
+use crate::membership::{ClusterClient, LEADER_DEADLINE};
 use crate::output::{self, Format};
 
 /// How long the members have to elect a leader once they know each other's addresses.
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One member, and its view of the cluster.
 struct MemberNode {
-    at: Cluster,
+    at: ClusterClient,
     view: ClusterView,
 }
 
@@ -50,7 +50,7 @@ impl MemberNode {
     }
 }
 
-impl Cluster {
+impl ClusterClient {
     /// Changes the addresses of the members at `urls` to those that they advertise.
     ///
     /// # Errors
@@ -76,7 +76,7 @@ impl Cluster {
             membership = leader.set_address(node, &membership.membership_log_id, false).await?;
             lines.push(format!("{} ({}) {verb} {}", node.name, node.id, node.api));
         }
-        output::answer(output, &membership, |_| output::line(&lines.join("\n")))
+        output::result(output, &membership, |_| output::line(&lines.join("\n")))
     }
 
     /// Prints the remedy if the node that responded advertises other addresses than the membership has.
@@ -97,7 +97,7 @@ impl Cluster {
     async fn named_nodes(&self, urls: &[String]) -> Result<Vec<MemberNode>, Fatal> {
         let mut nodes: Vec<MemberNode> = Vec::new();
         for url in urls {
-            let at = Self::behind(self.endpoints.at_node(url)?);
+            let at = Self::new(self.endpoints.at_node(url)?);
             let view = at.view().await?;
             let what = format!("change the address of {} ({})", view.name, view.node_id);
             if view.phase == Phase::Removed || view.members.iter().all(|member| member.id != view.node_id) {
@@ -128,13 +128,13 @@ impl Cluster {
 
     /// Returns a member if it responds at the API address that the membership has.
     async fn member_node(&self, member: &MemberView) -> Option<MemberNode> {
-        let at = Self::behind(self.endpoints.at_node(&member.api).ok()?);
+        let at = Self::new(self.endpoints.at_node(&member.api).ok()?);
         let view = quick_view(&at).await.filter(|view| view.node_id == member.id)?;
         Some(MemberNode { at, view })
     }
 }
 
-async fn quick_view(at: &Cluster) -> Option<ClusterView> {
+async fn quick_view(at: &ClusterClient) -> Option<ClusterView> {
     Some(at.client().with_deadline(LEADER_DEADLINE).cluster().await.ok()?.value)
 }
 
