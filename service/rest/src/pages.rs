@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn every_file_belongs_to_a_code() {
         let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-        let files = std::fs::read_dir(std::path::Path::new(&package).join("../docs/errors")).unwrap();
+        let files = std::fs::read_dir(std::path::Path::new(&package).join("../../docs/errors")).unwrap();
         let names: BTreeSet<String> =
             files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
         assert_eq!(names, ErrorCode::ALL.map(|code| format!("{code}.md")).into());

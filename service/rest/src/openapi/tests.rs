@@ -34,7 +34,7 @@ fn found<'a>(value: &'a Value, name: &str) -> Vec<&'a Value> {
 #[test]
 fn the_document_in_the_repository_is_the_one_that_is_served() {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    let path = Path::new(&package).join("../docs/openapi.json");
+    let path = Path::new(&package).join("../../docs/openapi.json");
     if std::env::var_os("HOLDFAST_BLESS").is_some() {
         std::fs::write(&path, text()).unwrap();
     }
