@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-/// A node allocates for every request, entry and row, on all of its threads: the system's allocator took a quarter of its
-/// time.
+/// A node allocates for every request, entry and row, on all its threads. The system allocator would take a
+/// quarter of its CPU time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,4 +1,4 @@
-//! The log: one subscriber for the process, on standard error. A healthy node is quiet.
+//! Logging: one subscriber for the process, on standard error. A healthy node logs little.
 
 use holdfast_node::config::LogFormat;
 use holdfast_runtime::log_queue::Queue;
@@ -6,10 +6,10 @@ pub(crate) use holdfast_runtime::log_queue::flush;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
 
-/// What the libraries below say only matters when they fail: openraft reports every election step at info.
+/// Libraries log only their failures: openraft reports every election step at info level.
 const QUIET_BELOW: &str = "openraft=error,hyper=warn";
 
-/// Whether standard error is a terminal of somebody who has not asked for plain text (<https://no-color.org>).
+/// Returns whether standard error is a terminal and `NO_COLOR` is not set (<https://no-color.org>).
 fn shows_colours() -> bool {
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     !plain && std::io::IsTerminal::is_terminal(&std::io::stderr())

@@ -29,7 +29,7 @@ pub(super) struct ReleaseOnDrop(Option<PendingRelease>);
 
 struct PendingRelease {
     app: Arc<App>,
-    /// It keeps the request's permit, which bounds the number of releases.
+    /// Holds the request's permit, which bounds the number of pending releases.
     caller: Caller,
     relay: Arc<HttpRelay>,
     claim: ClaimRef,

@@ -1,4 +1,4 @@
-//! Claims: take a lock, wait for it, look, let go. Candidates of elections are claims of another kind of name.
+//! Claim routes: acquire, read and release. Election candidates use the same handlers.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub(crate) fn one(kind: ContestKind) -> MethodRouter<Arc<App>> {
         .delete(move |app, path, request| delete(kind, app, path, request))
 }
 
-/// `PUT …/claims/{claim}`: take the lock, or learn what became of that.
+/// `PUT …/claims/{claim}`: acquires the lock, or returns the state of an earlier attempt.
 async fn put_claim(
     kind: ContestKind,
     State(app): State<Arc<App>>,
@@ -50,7 +50,7 @@ async fn put_claim(
     acquire::acquire(&app, &context, acquisition(claim, &sent)?, &sent).await
 }
 
-/// `POST …/claims`: the same with an id that this node chooses before it sends the request on.
+/// `POST …/claims`: acquires the lock with an id that this node chooses before it forwards the request.
 async fn create(
     kind: ContestKind,
     State(app): State<Arc<App>>,
@@ -74,7 +74,7 @@ async fn create(
         let result = acquiring.await;
         release_on_drop.settle(context.relay.take_response().map_or(result, Ok)).await
     };
-    // The id comes from the key, so another body under the same id is another request under the same key.
+    // The id is derived from the idempotency key, so a claim conflict means that the key was reused.
     respond::created_at(&context, result, &location, keyed.then_some(ErrorCode::ClaimConflict)).await
 }
 
@@ -120,7 +120,7 @@ fn acquisition(claim: ClaimRef, sent: &ClaimRequest) -> Result<Acquisition, ApiE
     Ok(Acquisition::Claim(Acquire { claim, owner, mode, if_held, label }))
 }
 
-/// The mode of a claim, or of the part of a set that `at` points to.
+/// Validates the mode of a claim, or of the entry of a lock set at the JSON pointer `at`.
 pub(super) fn lock_mode(
     mode: ClaimMode,
     permits: Option<u32>,
@@ -142,7 +142,7 @@ pub(super) fn lock_mode(
             return Ok(LockMode::Permits { permits, of });
         }
     };
-    // One permit is what every claim takes unless it says otherwise.
+    // `permits: 1` is the default of every claim, so it is accepted in any mode.
     for (field, value) in [("permits", permits.filter(|permits| *permits != 1)), ("of", of)] {
         if value.is_some() {
             let why = format!("{field} is not valid with mode {mode}; use mode permits for a semaphore");
@@ -152,14 +152,14 @@ pub(super) fn lock_mode(
     Ok(plain)
 }
 
-/// What happens when a lock is not free.
+/// Returns whether a claim fails or queues if the lock is not free.
 pub(super) fn if_held(wait_ms: u64, keep_waiting: bool) -> Result<IfHeld, ApiError> {
     let wait_ms = in_range("/wait_ms", wait_ms, 0, limits::WAIT_MS_MAX)?;
     let tries = wait_ms == 0 && !keep_waiting;
     Ok(if tries { IfHeld::Refuse } else { IfHeld::Queue { wait_ms, keep_waiting } })
 }
 
-/// `GET …/claims/{claim}`: the truth after a lost answer.
+/// `GET …/claims/{claim}`: the claim's state, for example after a lost response.
 async fn get(
     kind: ContestKind,
     State(app): State<Arc<App>>,

@@ -1,13 +1,13 @@
-//! One connection, and how long its client may take over what.
+//! One HTTP connection and its timeouts.
 //!
 //! ```text
-//!   silence ──first byte──► head of a request ──all of it──► exchange ──answer is out──► silence
-//!   long: clients keep      short: who began               the handlers' own limits
-//!   connections for later   to ask goes on
+//!   idle ──first byte──► request head ──complete──► exchange ──response sent──► idle
+//!   long: clients        short: a client that       the handlers' own limits
+//!   pool connections     has started must finish
 //! ```
 //!
-//! hyper has one limit for the silence and the head together. So it gets the long one, and the short one is kept where
-//! bytes come in.
+//! hyper has one timeout for the idle period and the head together. It gets the long one, and the short one
+//! is enforced on the stream.
 //!
 //! Closing a socket with unread input resets it, and a client that is still sending then loses the response. So a connection that
 //! the server ends lingers first: it discards input until the client closes (RFC 9112 §9.6).
@@ -34,19 +34,20 @@ use crate::server::HttpService;
 
 /// The largest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// How long a closing connection discards input.
+/// The time for which a closing connection discards input.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(20);
-/// How much it discards.
+/// The most input that a closing connection discards.
 const LINGER_BYTES_MAX: u64 = 32 << 20;
-/// How long a client may take for each step while others need its connection slot: the headers, the body, and closing.
+/// The timeout of each step on an overflow connection, whose slot other clients need: the headers, the body,
+/// and closing.
 pub(super) const OVERFLOW_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a client may take.
+/// The timeouts of a connection.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ConnectionTimeouts {
-    /// Without a byte, between two requests and before the first.
+    /// The time without input before and between requests.
     pub(super) idle: Duration,
-    /// From the first byte of a request's head to its last.
+    /// The time from the first byte of a request head to the last.
     pub(super) head: Duration,
 }
 
@@ -55,8 +56,8 @@ impl ConnectionTimeouts {
     pub(super) const OVERFLOW: Self = Self { idle: OVERFLOW_TIMEOUT, head: OVERFLOW_TIMEOUT };
 }
 
-/// Serves a connection until its client goes, or is too slow, or `stop` fires and the request in flight has ended. `exchanges` tells
-/// others what it is doing.
+/// Serves a connection until the client closes it or times out, or until `stop` fires and the request in
+/// flight has ended. `exchanges` lets the server see whether it is idle.
 pub(super) async fn serve<S>(
     mut stream: S,
     handler: impl HttpService,
@@ -101,7 +102,7 @@ pub(super) async fn serve<S>(
         }
     };
     if let Err(error) = &ended {
-        // A client that goes away in the middle of a request is its own business.
+        // A client that disconnects during a request is not a fault of this node.
         tracing::debug!(%error, "connection closed with an error");
     }
     // hyper itself responds to headers that it cannot parse.
@@ -131,30 +132,30 @@ async fn linger(
     }
 }
 
-/// Counts the beginnings and the ends of exchanges: odd while a request is being answered.
+/// Counts the starts and ends of request-response exchanges. The count is odd during an exchange.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ExchangeCounter(Arc<AtomicU64>);
 
 impl ExchangeCounter {
-    /// A request begins to be answered.
+    /// Records the start of an exchange.
     pub(super) fn begin_exchange(&self) -> ExchangeGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
         ExchangeGuard { exchanges: self.clone() }
     }
 
-    /// The present turn, unless a request is being answered.
+    /// Returns the count, or `None` during an exchange.
     pub(super) fn idle_count(&self) -> Option<u64> {
         let count = self.0.load(Ordering::Relaxed);
         count.is_multiple_of(2).then_some(count)
     }
 
-    /// Whether nobody else has these: then the connection is closed.
+    /// Returns whether the connection is closed, which is when no other clone exists.
     pub(super) fn is_closed(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 }
 
-/// A request that is being answered, until this is dropped.
+/// Records the end of an exchange when it is dropped.
 #[derive(Debug)]
 pub(super) struct ExchangeGuard {
     exchanges: ExchangeCounter,
@@ -166,7 +167,7 @@ impl Drop for ExchangeGuard {
     }
 }
 
-/// The body of an answer. The exchange lasts as long as it does.
+/// A response body that keeps its exchange open until it is dropped.
 struct ResponseBody {
     body: Body,
     _exchange: ExchangeGuard,
@@ -192,14 +193,14 @@ impl hyper::body::Body for ResponseBody {
     }
 }
 
-/// A stream that fails when the head of a request comes too slowly.
+/// A stream that fails if a request head arrives too slowly.
 struct HeadTimeoutStream<S> {
     stream: S,
     exchanges: ExchangeCounter,
     head_timeout: Duration,
-    /// The turn in which the present head began, and when it must be there.
+    /// The exchange count at which the current head started, and its deadline.
     head: Option<(u64, Instant)>,
-    /// The alarm of that, set only when the head is not there at once.
+    /// The timer for that deadline, created only if the head does not arrive at once.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -212,7 +213,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeadTimeoutStream<S> {
         let this = &mut *self;
         let before = buffer.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(cx, buffer);
-        // What comes during an exchange is a body, or a request ahead of its time.
+        // Input during an exchange is a body or a pipelined request.
         let Some(count) = this.exchanges.idle_count() else { return read };
         let begun = this.head.filter(|(began, _)| *began == count);
         if read.is_ready() {
@@ -267,12 +268,13 @@ mod tests {
     use super::{ConnectionTimeouts, ExchangeCounter, LINGER_BYTES_MAX, linger, serve};
 
     const GET_REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
-    /// Shorter than what the tests let pass where it must not count.
+    /// Shorter than the pauses that the tests make where a timeout must not apply.
     const SHORT: Duration = Duration::from_millis(200);
     /// Longer than any test takes.
     const LONG: Duration = Duration::from_secs(600);
 
-    /// A client of a server that answers `ok`, also slowly, and repeats what it is sent.
+    /// Returns a connection to a server with three routes: one that responds `ok`, one that does so slowly,
+    /// and an echo.
     fn client(timeouts: ConnectionTimeouts) -> DuplexStream {
         let slowly = get(async || {
             tokio::time::sleep(SHORT * 3).await;

@@ -1,46 +1,47 @@
-//! How many connections a server keeps, so that files are left for the log, the state and the peers.
+//! The connection limit of a server, which leaves file descriptors for the log, the state and the peers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Connections of the REST API, where the process may open enough files.
+/// The limit of the REST API, if the process may open enough files.
 const CONNECTIONS_MAX: usize = 20_000;
-/// Connections of the ops port: probes and scrapes.
+/// The limit of the ops port, for probes and scrapes.
 const OPS_CONNECTIONS_MAX: usize = 256;
-/// Files that are left for everything else: the databases, the peers and the ops port.
+/// The file descriptors reserved for the databases, the peers and the ops port.
 const OTHER_FILES_MAX: u64 = 2_048;
-/// Connections beyond those, for one request each, so that locks can be kept and released when others hold all the rest.
+/// Overflow connections beyond the limit. Each serves one request, so that keepalives and releases work while
+/// other clients hold all regular connections.
 const OVERFLOW_MAX: usize = 256;
 
-/// Marks the requests of a connection that is there for one of them.
+/// The request extension that marks a request on an overflow connection.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OverflowConnection;
 
-/// The connections of one server.
+/// The connection limit and count of one server.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimit {
     max: usize,
     open: AtomicUsize,
 }
 
-/// The place of a connection, given back when it is dropped.
+/// The slot of a connection, freed when it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping a slot frees it"]
 pub(super) struct ConnectionSlot {
     connections: Arc<ConnectionLimit>,
-    /// Whether it is one of those for a single request.
+    /// Whether this is an overflow connection, which serves a single request.
     pub(super) is_overflow: bool,
 }
 
 impl ConnectionLimit {
-    /// Those of the REST API, in a process that may open so many files. Each may need a second one, to the leader. Where files
-    /// are few, half of them are for everything else.
+    /// Returns the limit of the REST API in a process that may open `files` files. Each connection may need a
+    /// second one, to the leader. With a low file limit, half of the files are reserved for other uses.
     pub(crate) fn for_api(files: u64) -> Arc<Self> {
         let max = (files - OTHER_FILES_MAX.min(files / 2)) / 2;
         Self::up_to(usize::try_from(max).unwrap_or(usize::MAX).min(CONNECTIONS_MAX))
     }
 
-    /// Those of the ops port.
+    /// Returns the limit of the ops port.
     pub(crate) fn for_ops() -> Arc<Self> {
         Self::up_to(OPS_CONNECTIONS_MAX)
     }
@@ -49,7 +50,7 @@ impl ConnectionLimit {
         Arc::new(Self { max, open: AtomicUsize::new(0) })
     }
 
-    /// How many are open.
+    /// Returns the number of open connections.
     pub(crate) fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
@@ -60,11 +61,11 @@ impl ConnectionLimit {
     }
 
     fn max_with_overflow(&self) -> usize {
-        // With few files the spare ones are few, too.
+        // A low limit also gets fewer overflow connections.
         self.max + OVERFLOW_MAX.min(self.max / 4)
     }
 
-    /// A place for one more; none when even the spare ones are taken.
+    /// Returns a slot for a new connection, or `None` if the overflow slots are taken too.
     pub(super) fn admit(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let added = |open: usize| (open < self.max_with_overflow()).then_some(open + 1);
         let before = self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added).ok()?;
@@ -78,7 +79,7 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// Lets this process open as many files as the system allows it, and says how many.
+/// Raises the limit of open files to the hard limit, and returns it.
 pub(crate) fn raise_open_files() -> u64 {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);

@@ -1,4 +1,4 @@
-//! Elections: who leads, and what the leader publishes. Candidates are claims.
+//! Election routes: the leader and its published value. Candidates are handled as claims.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ fn published(value: ElectionValueView) -> Published {
     Published { value: value.into(), content_type, revision: revision.as_u64() }
 }
 
-/// `PUT …/elections/{name}/value`: the leader publishes what others are to know of it.
+/// `PUT …/elections/{name}/value`: the leader publishes a value.
 pub(crate) async fn proclaim(
     State(app): State<Arc<App>>,
     Path((namespace, name)): Path<(String, String)>,

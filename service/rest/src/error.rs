@@ -1,4 +1,5 @@
-//! Refusals and failures as problem documents: the one place that maps them to codes, and with them to statuses.
+//! Maps errors to problem documents. This is the only place that chooses their codes, and thus their
+//! statuses.
 
 use axum::response::{IntoResponse, Response};
 use holdfast_api::claims::EndReason as ApiEndReason;
@@ -13,7 +14,7 @@ use http::{HeaderValue, StatusCode};
 
 use crate::lock_names::{api_mode, api_name, kind_and_name};
 
-/// A request that was refused or failed, with the document to answer.
+/// A rejected or failed request, with the problem document to send.
 #[derive(Debug)]
 pub(crate) struct ApiError(pub Box<Problem>);
 
@@ -28,7 +29,7 @@ impl ApiError {
         self.0.code()
     }
 
-    /// Lets the caller add members to the problem.
+    /// Lets the caller add fields to the problem.
     pub(crate) fn map(self, change: impl FnOnce(Problem) -> Problem) -> Self {
         Self(Box::new(change(*self.0)))
     }
@@ -63,10 +64,10 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// What a 401 asks for (RFC 6750).
+/// The `WWW-Authenticate` challenge of a 401 (RFC 6750).
 const CHALLENGE: &str = "Bearer realm=\"holdfast\"";
 
-/// How long a client should wait before it tries again, in milliseconds: about one election.
+/// The delay before a client should retry, in milliseconds: about one election.
 const RETRY_AFTER_MS: u64 = 500;
 
 impl From<ServiceError> for ApiError {
@@ -226,7 +227,7 @@ pub(crate) fn holder_view(holder: &Holder) -> HolderView {
     }
 }
 
-/// The problem of a refusal.
+/// Converts a rejection by the state machine.
 pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
     use ErrorCode as Code;
     match rejection {
@@ -350,7 +351,7 @@ pub(crate) fn from_rejection(rejection: Rejection) -> ApiError {
     }
 }
 
-/// The problem of a revision at which config is not complete any more.
+/// Returns the error for a config revision that has been compacted.
 fn revision_compacted(oldest: Revision) -> ApiError {
     let detail =
         format!("the requested revision has been compacted; the oldest readable revision is {oldest}");
@@ -367,7 +368,7 @@ fn bound(what: &str, max: u64) -> ApiError {
     overloaded(format!("limit of {max} {what} reached; nothing was changed"))
 }
 
-/// The problem of a wait that would never end, with the circle of those who wait.
+/// Returns the error for a wait that would deadlock, with the cycle of waits.
 fn would_deadlock(stuck: Vec<StuckWait>) -> ApiError {
     let wait = |StuckWait { session, session_name, lock, namespace }| StuckView {
         session: String::from(session),

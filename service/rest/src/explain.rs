@@ -19,7 +19,7 @@ use tower::Service;
 use crate::error::ApiError;
 use crate::request::target;
 
-/// It is outside the router and no layer of it, because the router writes `Allow` last.
+/// Wraps the router. It cannot be a layer of it, because the router adds `Allow` after its layers have run.
 #[derive(Clone)]
 pub(crate) struct Explaining(Router);
 
@@ -95,7 +95,7 @@ async fn complete(response: Response, prefix: Option<&str>) -> Response {
     Response::from_parts(parts, body)
 }
 
-/// The router's own refusal of a method as a problem document.
+/// Converts the router's own 405 to a problem document.
 fn explain(method: &Method, response: &Response) -> Response {
     let allow = response.headers().get(http::header::ALLOW).and_then(|value| value.to_str().ok());
     let detail = format!(

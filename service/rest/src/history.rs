@@ -1,4 +1,4 @@
-//! The past of a config key: its versions, what differs between two of them, and the way back to one.
+//! The history of a config key: its versions, diffs and rollbacks.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ fn version(version: ConfigVersionView) -> ConfigVersion {
     }
 }
 
-/// `GET …/diff/{key…}`: what differs between two revisions.
+/// `GET …/diff/{key…}`: the difference between two revisions.
 pub(crate) async fn diff(
     State(app): State<Arc<App>>,
     path: Path<(String, String)>,
@@ -65,7 +65,7 @@ pub(crate) async fn diff(
     let query = ConfigVersions { namespace, key: key.clone(), from, to };
     let Revised { value: [old, new], revision } = app.service.read(&context.caller, mode, query).await?;
     let (from, to) = (DiffSide { at: from, value: old }, DiffSide { at: to.unwrap_or(revision), value: new });
-    // Large texts take a while.
+    // A diff of large texts would block the runtime.
     let diff = tokio::task::spawn_blocking(move || text_diff::compare(key.into(), &from, &to))
         .await
         .map_err(|_| {
@@ -77,7 +77,7 @@ pub(crate) async fn diff(
     Ok(respond::json(StatusCode::OK, &diff, revision))
 }
 
-/// `POST …/rollback/{key…}`: writes again what the key had at a revision.
+/// `POST …/rollback/{key…}`: writes the key's value at an earlier revision as a new version.
 pub(crate) async fn rollback(
     State(app): State<Arc<App>>,
     path: Path<(String, String)>,

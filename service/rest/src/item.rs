@@ -1,4 +1,4 @@
-//! Config items as JSON shows them.
+//! Converts config items to their API form.
 
 use holdfast_api::config::{ConfigItem, ConfigWrite};
 use holdfast_core::domain;
@@ -28,7 +28,7 @@ pub(crate) fn of_item(item: domain::ConfigItem) -> ConfigItem {
     }
 }
 
-/// An entry of a list, which has a value when the list has them.
+/// Converts a list entry, which has a value only if the list was requested with values.
 pub(crate) fn of_entry(entry: domain::ConfigEntry) -> ConfigItem {
     let domain::ConfigEntry {
         key,
@@ -53,7 +53,7 @@ pub(crate) fn of_entry(entry: domain::ConfigEntry) -> ConfigItem {
     }
 }
 
-/// What a write made of a key.
+/// Returns the result of a write.
 pub(crate) fn of_write(
     key: &ConfigKey,
     create_revision: Revision,

@@ -1,5 +1,5 @@
-//! Locks and elections: one thing in two name spaces. The state machine knows them by names that never meet; paths, guards
-//! and answers know them by kind and plain name, and this is where the one becomes the other.
+//! Conversions between the internal and the API names of locks and elections. The state machine stores both
+//! as locks, under names that never collide. Paths, guards and responses use a kind and a plain name.
 
 use holdfast_api::claims::{ClaimMode, ContestKind, ContestName};
 use holdfast_core::domain::{ClaimRef, LockMode, LockRef};
@@ -8,7 +8,7 @@ use holdfast_core::{ClaimId, InvalidName, LockName};
 use crate::error::ApiError;
 use crate::request;
 
-/// The name within the state machine of a lock or an election.
+/// Returns the internal name of a lock or an election.
 ///
 /// # Errors
 /// [`InvalidName`] says which rule the text breaks.
@@ -19,7 +19,7 @@ pub(crate) fn lock_name(kind: ContestKind, text: String) -> Result<LockName, Inv
     }
 }
 
-/// What a name within the state machine is the name of.
+/// Splits an internal name into its kind and plain name.
 pub(crate) fn kind_and_name(lock: &LockName) -> (ContestKind, &str) {
     match lock.as_election() {
         Some(election) => (ContestKind::Election, election),
@@ -27,13 +27,13 @@ pub(crate) fn kind_and_name(lock: &LockName) -> (ContestKind, &str) {
     }
 }
 
-/// The name as answers show it.
+/// Returns the name as it appears in responses.
 pub(crate) fn api_name(lock: &LockName) -> ContestName {
     let (kind, name) = kind_and_name(lock);
     ContestName::new(kind, name)
 }
 
-/// How a claim shares its lock, in the words of the API, with its permits.
+/// Returns the API's mode of a claim, with its permits.
 pub(crate) fn api_mode(mode: LockMode) -> (ClaimMode, Option<u32>) {
     match mode {
         LockMode::Exclusive => (ClaimMode::Exclusive, None),

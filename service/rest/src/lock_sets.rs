@@ -22,7 +22,7 @@ fn parse_path((namespace, claim): (String, String)) -> Result<(NamespaceName, Cl
     Ok((request::namespace(namespace)?, ClaimId::new(claim)?))
 }
 
-/// The locks of a set, each once.
+/// Validates the locks of a set. Each may appear only once.
 fn locks(sent: Vec<SetLock>) -> Result<BTreeMap<LockName, LockMode>, ApiError> {
     in_range("/locks", sent.len() as u64, 1, limits::LOCK_SET_MAX)?;
     let mut locks = BTreeMap::new();
@@ -40,7 +40,7 @@ fn locks(sent: Vec<SetLock>) -> Result<BTreeMap<LockName, LockMode>, ApiError> {
     Ok(locks)
 }
 
-/// `PUT …/lock-sets/{claim}`: take all locks, or learn what became of that.
+/// `PUT …/lock-sets/{claim}`: acquires all locks, or returns the state of an earlier attempt.
 pub(crate) async fn put(
     State(app): State<Arc<App>>,
     Path(path): Path<(String, String)>,
@@ -64,7 +64,7 @@ pub(crate) async fn put(
     acquire::acquire(&app, &context, Acquisition::Set(acquire), &sent).await
 }
 
-/// `GET …/lock-sets/{claim}`: the truth after a lost answer.
+/// `GET …/lock-sets/{claim}`: the set's state, for example after a lost response.
 pub(crate) async fn get(
     State(app): State<Arc<App>>,
     Path(path): Path<(String, String)>,

@@ -1,4 +1,4 @@
-//! Locks and elections as seen from outside: who holds, who waits, and the administrator's way to end a claim.
+//! Lock routes: reading holders and waiters, listing, and forced releases.
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ pub(crate) async fn get(
     show(&app, request, lock, view).await
 }
 
-/// Answers a read of a lock, or of an election as one.
+/// Handles a read of a lock, or of an election as a lock.
 pub(super) async fn show<V: Serialize>(
     app: &App,
     request: Request,

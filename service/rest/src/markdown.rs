@@ -3,7 +3,7 @@
 use pulldown_cmark::html::push_html;
 use pulldown_cmark::{Event, Parser, Tag, TagEnd};
 
-/// Reads well on a small screen and in the dark; nothing is fetched from elsewhere.
+/// The style sheet. It suits small screens and dark mode, and loads nothing external.
 const STYLE: &str = "\
 :root{color-scheme:light dark;--text:#1c2128;--soft:#59636e;--ground:#fff;--box:#f3f5f7;--line:#d8dee4;--link:#0b61c4}\
 @media(prefers-color-scheme:dark){:root{--text:#e4e8ec;--soft:#9aa4af;--ground:#14181d;--box:#1f252c;--line:#343c45;--link:#6cb0ff}}\
@@ -17,7 +17,7 @@ pre{padding:.9rem 1.1rem;border:1px solid var(--line);border-radius:6px;backgrou
 pre code{padding:0;background:none;overflow-wrap:normal}\
 a{color:var(--link);text-underline-offset:.15em}";
 
-/// A whole HTML document of a page. Links to other pages lose their `.md`.
+/// Renders a page as a complete HTML document. Links to other pages lose their `.md`.
 pub(super) fn document(title: &str, markdown: &str) -> String {
     let mut html = String::from("<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n");
     html.push_str("<meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\n<title>");

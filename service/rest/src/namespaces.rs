@@ -14,7 +14,7 @@ use crate::read::{self, PageParams};
 use crate::request::{self, Context};
 use crate::{App, respond};
 
-/// `PUT /v1/namespaces/{ns}`: create, or find it there.
+/// `PUT /v1/namespaces/{ns}`: creates the namespace unless it exists.
 pub(crate) async fn put(
     State(app): State<Arc<App>>,
     Path(name): Path<String>,

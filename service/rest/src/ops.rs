@@ -1,7 +1,7 @@
 //! The ops port: health checks and metrics, plain HTTP.
 //!
-//! It has a thread of its own, and answers before anything else of the node is there. Whoever watches a node that opens a large
-//! log, or that has more to do than its processors can, must not take it for dead and kill it: it would begin anew.
+//! It has its own thread, and responds before the rest of the node has started. A liveness probe must not
+//! kill a node that is opening a large log or is short of CPU, because a restart would only repeat that work.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -23,22 +23,22 @@ use crate::browser;
 use crate::connections::ConnectionLimit;
 use crate::server::serve;
 
-/// How long the threads of the node may carry out nothing at all, not even this question. A busy node answers it in milliseconds.
+/// The time in which the node's runtime must run an empty task. A busy node does so within milliseconds.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The port of a node that starts. It is served from its making on.
+/// The ops port of a starting node. It is served as soon as it is opened.
 #[must_use = "it reports a starting node until the node is attached"]
 pub struct OpsPort {
     app: Arc<OnceLock<Arc<App>>>,
     ended: oneshot::Receiver<()>,
 }
 
-/// What the port knows.
+/// The state that the handlers share.
 #[derive(Clone)]
 struct OpsState {
     /// The node, once it runs.
     app: Arc<OnceLock<Arc<App>>>,
-    /// The threads that the node runs on.
+    /// The node's runtime.
     node_runtime: Handle,
     /// The `Host` headers that the port accepts.
     hosts: Hosts,
@@ -48,7 +48,7 @@ impl OpsPort {
     /// Serves the port until `stop` fires. Needs the tokio runtime of the node.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// If the thread cannot be spawned.
     pub fn open(listener: TcpListener, hosts: Hosts, stop: CancellationToken) -> io::Result<Self> {
         let listener = listener.into_std()?;
         let app = Arc::<OnceLock<Arc<App>>>::default();
@@ -58,13 +58,14 @@ impl OpsPort {
             if let Err(error) = serve_on_this_thread(listener, state, stop) {
                 tracing::error!(%error, "failed to serve the ops port");
             }
-            // The thread has nothing of the node any more, whose databases can be closed.
+            // The thread holds no reference to the node any more, so its databases can be closed.
             drop(serving);
         })?;
         Ok(Self { app, ended })
     }
 
-    /// The node runs: from now on the port tells of it. Returns what completes when the port is closed.
+    /// Attaches the running node, whose status the port then reports. The future resolves when the port is
+    /// closed.
     pub fn attach(self, app: &Arc<App>) -> impl Future<Output = ()> + Send + use<> {
         let Self { app: state, ended } = self;
         state.get_or_init(|| Arc::clone(app));
@@ -79,7 +80,7 @@ fn serve_on_this_thread(
     state: OpsState,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    // One thread for what reads the disk: more of them would wait for the same one.
+    // One blocking thread suffices, because more would wait for the same disk.
     let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(1).build()?;
     let listener = {
         let _context = runtime.enter();
@@ -98,7 +99,7 @@ fn router(state: OpsState) -> Router {
         .with_state(state)
 }
 
-/// Whether the process works. Never about the quorum: killing nodes in an outage makes it worse.
+/// The liveness probe. It never depends on the quorum, because killing nodes makes an outage worse.
 async fn livez(State(state): State<OpsState>) -> Response {
     let Some(app) = state.app.get() else { return (StatusCode::OK, "ok\n").into_response() };
     if let Some(fatal) = app.service.fatal_error() {
@@ -113,7 +114,7 @@ async fn livez(State(state): State<OpsState>) -> Response {
     }
 }
 
-/// Whether this node should get requests.
+/// The readiness probe: whether this node should get requests.
 async fn readyz(State(state): State<OpsState>) -> Response {
     let Some(app) = state.app.get() else { return starting() };
     let unready = app.service.unready_reasons();
@@ -126,7 +127,7 @@ async fn readyz(State(state): State<OpsState>) -> Response {
 
 async fn metrics(State(state): State<OpsState>) -> Response {
     let Some(app) = state.app.get().cloned() else { return starting() };
-    // Some of it is read from the state. Whoever asks meanwhile whether the node lives must not wait for its disk.
+    // Some metrics are read from the state. A concurrent liveness probe must not wait for the disk.
     let observed = tokio::task::spawn_blocking(move || app.service.encode_metrics(app.connections.open()));
     match observed.await {
         Ok(text) => {
@@ -150,7 +151,7 @@ mod tests {
 
     use super::{Hosts, OpsPort};
 
-    /// Asks without the runtime of the test, which stands still meanwhile.
+    /// Sends a blocking request, during which the test's runtime cannot run.
     fn http_get(address: SocketAddr, path: &str) -> String {
         let mut stream = TcpStream::connect(address).unwrap();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
@@ -170,7 +171,7 @@ mod tests {
             assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {response}");
         }
         stop.cancel();
-        assert!(port.ended.await.is_err(), "nobody says anything in the end");
+        assert!(port.ended.await.is_err(), "the sender is only dropped");
         assert!(TcpStream::connect(address).is_err());
     }
 }

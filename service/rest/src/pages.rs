@@ -1,7 +1,7 @@
 //! `/errors/{code}`: the pages that explain error codes, which a problem's `type` leads to.
 //!
-//! They are the files of `docs/errors`, built into the binary: whoever reads one at night has no network but the cluster's.
-//! Markdown for whoever asks with `curl`, HTML for browsers.
+//! They are the files of `docs/errors`, embedded in the binary so that they are available without internet
+//! access. Browsers get HTML, and other clients get Markdown.
 
 use axum::extract::Path;
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -137,7 +137,7 @@ fn page_response(content_type: &'static str, text: String) -> Response {
     ([(header::CONTENT_TYPE, content_type), (header::VARY, "Accept")], text).into_response()
 }
 
-/// Whether the client would rather have HTML than Markdown (RFC 9110 §12.5.1).
+/// Returns whether the client prefers HTML to Markdown (RFC 9110 §12.5.1).
 fn prefers_html(headers: &HeaderMap) -> bool {
     let accept: Vec<&str> =
         headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
@@ -145,7 +145,8 @@ fn prefers_html(headers: &HeaderMap) -> bool {
     quality(&accept, "text/markdown") < quality(&accept, "text/html")
 }
 
-/// What `Accept` gives a media type of `text`: the weight of the most specific range that covers it.
+/// Returns the weight that `Accept` gives a `text` media type: that of the most specific range that covers
+/// it.
 fn quality(accept: &str, media_type: &str) -> f32 {
     let ranges = accept.split(',').filter_map(|range| {
         let mut parts = range.split(';').map(str::trim);
@@ -201,7 +202,7 @@ mod tests {
             let headings: Vec<&str> = page(code).lines().filter(|line| line.starts_with("## ")).collect();
             let expected = ["Was anything applied?", "Causes", "What to do", "Example"];
             assert_eq!(headings, expected.map(|heading| format!("## {heading}")), "{code}");
-            assert!(page(code).lines().count() <= 45, "{code}: too long for three in the morning");
+            assert!(page(code).lines().count() <= 45, "{code}: the page is too long");
         }
     }
 
@@ -211,7 +212,7 @@ mod tests {
             let json = super::example(code);
             let problem: Problem =
                 serde_json::from_value(json.clone()).unwrap_or_else(|e| panic!("{code}: {e}"));
-            assert_eq!(serde_json::to_value(&problem).unwrap(), json, "{code}: a member that no problem has");
+            assert_eq!(serde_json::to_value(&problem).unwrap(), json, "{code}: the example has an unknown field");
             let expected = Problem::new(code, problem.detail.clone());
             assert_eq!((problem.code(), problem.status()), (code, code.status()));
             assert_eq!((problem.type_uri(), problem.title()), (expected.type_uri(), expected.title()));
@@ -220,7 +221,7 @@ mod tests {
             assert_eq!(
                 problem.retry_after_ms.is_some(),
                 matches!(code.status(), 429 | 503) || code == ErrorCode::IdempotencyInFlight,
-                "{code}: who may wait is told how long"
+                "{code}: a retryable error must have retry_after_ms"
             );
         }
     }

@@ -37,30 +37,30 @@ pub(crate) fn mode_of(
     })
 }
 
-/// The query of a request, unknown parameters refused.
+/// Parses the query of a request, and rejects unknown parameters.
 pub(crate) fn query<T: DeserializeOwned>(context: &Context) -> Result<T, ApiError> {
     axum::extract::Query::<T>::try_from_uri(&context.uri).map(|query| query.0).map_err(|rejection| {
         ApiError::new(ErrorCode::InvalidField, format!("query: {}", rejection.body_text()))
     })
 }
 
-/// A page of a list.
+/// The parameters of a request for one page of a list.
 pub(crate) struct PageParams {
-    /// What the names begin with.
+    /// The prefix of the names.
     pub prefix: String,
-    /// Rows at most.
+    /// The maximum number of rows.
     limit: usize,
-    /// Where the page before ended.
+    /// The end of the previous page.
     after: Option<Cursor>,
     /// Whether values are wanted.
     pub(crate) values: bool,
     /// The revision that the cursor or the request pins.
     pub at: Option<Revision>,
-    /// How the read is made.
+    /// The consistency of the read.
     pub mode: ReadMode,
 }
 
-/// Where a list goes on: the revision that pins it, and the last name.
+/// The position of the next page: the revision that pins the list, and the last name returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Cursor {
     /// The revision of the first page.
@@ -105,7 +105,7 @@ impl PageParams {
         Self::from_parameters(query)
     }
 
-    /// The page of a list that also has a past. A cursor pins its own revision.
+    /// Parses the parameters of a list that supports `at_revision`. A cursor pins its own revision.
     pub(crate) fn at_any_revision(context: &Context) -> Result<Self, ApiError> {
         Self::from_parameters(query(context)?)
     }
@@ -132,7 +132,7 @@ pub(crate) fn next_cursor(last: Option<impl Into<String>>, revision: Revision) -
     last.map(|last| Cursor { revision, after: last.into() }.to_text())
 }
 
-/// The rows that one page has at most.
+/// Validates the `limit` of a page, or returns its default.
 pub(crate) fn row_limit(given: Option<u32>) -> Result<usize, ApiError> {
     let rows_max = holdfast_core::limits::PAGE_ROWS_MAX;
     match given.map(usize::try_from) {
@@ -144,7 +144,7 @@ pub(crate) fn row_limit(given: Option<u32>) -> Result<usize, ApiError> {
     }
 }
 
-/// A cursor that is nothing but a revision.
+/// Parses a cursor that consists only of a revision.
 pub(crate) fn revision_cursor(text: &str) -> Result<Revision, ApiError> {
     let number = text.parse::<u64>().ok().filter(|number| *number <= Revision::MAX.as_u64());
     number.map(Revision::new).ok_or_else(foreign_cursor)

@@ -27,20 +27,21 @@ use crate::error::{self, ApiError};
 use crate::lock_names;
 use crate::relay::HttpRelay;
 
-/// What a value without a media type is, and what `curl -d` calls everything.
+/// The media type of a value that was sent without one, or with the form type that `curl -d` sends by
+/// default.
 pub(crate) const OCTETS: &str = "application/octet-stream";
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// The largest JSON body, but for that of a transaction: no request comes near it.
+/// The largest JSON body, except for a transaction. No valid request comes near it.
 const JSON_BYTES_MAX: usize = 64 << 10;
 /// The largest body of a transaction: an entry of the largest size in base64, with the names around it.
 pub(crate) const TXN_BODY_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 3 * 4 + (256 << 10);
 const _: () = assert!(limits::VALUE_BYTES_MAX.div_ceil(3) * 4 < TXN_BODY_BYTES_MAX);
 /// The largest body of a request that takes none: some clients always send one.
 const PLACEHOLDER_BYTES_MAX: usize = 256;
-/// How long a client may take to send a body.
+/// The timeout for receiving a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
-/// A body that takes longer than this is waited for without a place among the requests that are carried out.
+/// A request whose body takes longer than this gives up its admission permit while it waits.
 const BODY_SLOW_AFTER: Duration = Duration::from_millis(250);
 /// The largest idempotency key: a UUID with a prefix is far shorter.
 pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
@@ -85,7 +86,8 @@ impl Context {
 
     /// The context of a request that takes no query parameters, and its body.
     ///
-    /// A parameter that is ignored is a misunderstanding: somebody who writes `?ttl_ms=1000` means it.
+    /// A parameter is rejected rather than ignored: a client that sends `?ttl_ms=1000` expects it to take
+    /// effect.
     pub(crate) fn without_query(request: Request) -> Result<(Self, Body), ApiError> {
         let (context, body) = Self::split(request);
         match context.uri.query() {
@@ -138,7 +140,8 @@ impl Context {
 
     /// The replay key of this request, if it carries an `Idempotency-Key`.
     ///
-    /// The scope names the request's place, the fingerprint everything that decides what it does.
+    /// The scope identifies the caller, the resource and the key. The fingerprint covers everything that
+    /// determines the request's effect.
     pub(crate) fn replay_key(&self, namespace: &str, body: &[u8]) -> Result<Option<ReplayKey>, ApiError> {
         let Some(key) = self.idempotency_key()? else { return Ok(None) };
         let scope = digest(&[
@@ -155,7 +158,7 @@ impl Context {
         Ok(Some(ReplayKey { scope, fingerprint: digest(&parts) }))
     }
 
-    /// Who manages the key that is written, by `Holdfast-Managed-By`; empty for nobody.
+    /// Returns the `Holdfast-Managed-By` header, or an empty string if it is absent.
     pub(crate) fn managed_by(&self) -> Result<String, ApiError> {
         let Some(text) = self.text_header(header::MANAGED_BY)? else { return Ok(String::new()) };
         let text = text.trim();
@@ -176,7 +179,8 @@ impl Context {
         Ok(Some(Guard { lock: lock_names::lock_name(kind, name)?, token }))
     }
 
-    /// An id that the server chooses: random, or derived from the idempotency key, so that a replay names the same thing.
+    /// Returns a server-chosen id. It is derived from the idempotency key if there is one, so that a retry
+    /// gets the same id, and is random otherwise.
     pub(crate) fn chosen_id(&self) -> Result<String, ApiError> {
         let bytes: [u8; 32] = match self.idempotency_key()? {
             Some(key) => digest(&[
@@ -191,13 +195,14 @@ impl Context {
     }
 }
 
-/// Who asks, by the `Authorization` header. What is not one bearer token (RFC 6750) is none: a proxy may have left its own.
+/// Returns the caller's identity from `Authorization`. Anything other than a single bearer token (RFC 6750)
+/// counts as anonymous, because a proxy may have added its own credentials.
 fn identity(headers: &mut HeaderMap) -> Identity {
     if !headers.contains_key(AUTHORIZATION) {
         return Identity::Anonymous;
     }
     for (_, value) in headers.iter_mut().filter(|(name, _)| *name == AUTHORIZATION) {
-        // It goes on to the leader, and never into a log.
+        // The header is forwarded to the leader, but must never be logged.
         value.set_sensitive(true);
     }
     let mut values = headers.get_all(AUTHORIZATION).iter();
@@ -210,7 +215,7 @@ fn identity(headers: &mut HeaderMap) -> Identity {
     }
 }
 
-/// SHA-256 over the parts, each with its length, so that no two lists of parts look alike.
+/// Hashes the parts with SHA-256, each prefixed with its length so that the encoding is unambiguous.
 fn digest(parts: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();
     for part in parts {
@@ -250,7 +255,7 @@ pub(crate) async fn has_parameters(context: &Context, body: Body) -> Result<bool
     }
 }
 
-/// The body, refused before more than `bytes_max` is buffered.
+/// Receives the body, and fails before more than `bytes_max` is buffered.
 async fn receive(context: &Context, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let too_large = || {
         ApiError::new(ErrorCode::TooLarge, format!("the request body exceeds the limit of {bytes_max} bytes"))
@@ -319,7 +324,7 @@ pub(crate) fn in_range(pointer: &str, number: u64, min: u64, max: u64) -> Result
     .into())
 }
 
-/// A text for people, within its bound.
+/// Validates a display text: its length, and that it has no control characters.
 pub(crate) fn short_text(pointer: &str, text: String, bytes_max: usize) -> Result<String, ApiError> {
     if text.len() <= bytes_max && !text.chars().any(char::is_control) {
         return Ok(text);

@@ -1,4 +1,4 @@
-//! Answers: bodies with the headers that every answer has.
+//! Builds responses with their common headers.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::error::{self, ApiError};
 use crate::request::Context;
 
-/// A JSON answer that reflects a revision.
+/// Returns a JSON response that reflects a revision.
 pub(crate) fn json(status: StatusCode, value: &impl Serialize, revision: Revision) -> Response {
     let body = serde_json::to_vec(value).expect("views hold only plain data");
     let mut response = (status, body).into_response();
@@ -20,12 +20,12 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize, revision: Revisio
     with_revision(response, revision)
 }
 
-/// An answer without a body.
+/// Returns a 204.
 pub(crate) fn no_content(revision: Revision) -> Response {
     empty(StatusCode::NO_CONTENT, revision)
 }
 
-/// An answer of any status without a body.
+/// Returns a response without a body.
 pub(crate) fn empty(status: StatusCode, revision: Revision) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
@@ -67,7 +67,7 @@ pub(crate) fn non_empty(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Says which revision the answer reflects.
+/// Sets the revision that the response reflects.
 pub(crate) fn with_revision(mut response: Response, revision: Revision) -> Response {
     response.headers_mut().insert(header::REVISION, HeaderValue::from(revision.as_u64()));
     response

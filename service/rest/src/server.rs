@@ -14,21 +14,23 @@ use tower::{Service, ServiceExt as _};
 use crate::connection::{self, ConnectionTimeouts, ExchangeCounter};
 use crate::connections::{ConnectionLimit, OverflowConnection};
 
-/// How long a connection may be silent between two requests. Common clients keep an unused one for at most 90 s: who keeps
-/// it longer than the server meets a reset now and then, when it asks just as the server lets go.
+/// The idle timeout between requests. Common clients keep an idle connection for at most 90 s. A client that
+/// keeps it longer than the server occasionally gets a reset, when it sends a request just as the server
+/// closes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The same while new clients find no place: whoever says nothing for this long, and up to twice as long, makes room.
+/// The idle timeout at the connection limit. A connection is closed after one to two times this period.
 const IDLE_TIMEOUT_AT_LIMIT: Duration = Duration::from_secs(1);
-/// How long a client may take to send the head of a request once it has begun.
+/// The timeout for a request head, from its first byte.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a client may take no byte of its answer. A client that is gone while it waits for a lock is noticed as soon.
+/// The time for which a client may read none of its response. A dead client that waits for a lock is detected
+/// within the same time.
 const CLIENT_STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the server pauses when it cannot accept, for example without file descriptors.
+/// The pause after a failed accept, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long requests in flight may take after the server was told to stop.
+/// The time that requests in flight get to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What answers the requests of a port.
+/// The service that handles the requests of a port.
 pub(crate) trait HttpService:
     Service<http::Request<Incoming>, Response = Response, Error = Infallible, Future: Send>
     + Clone
@@ -103,20 +105,20 @@ pub(crate) async fn serve(
     }
 }
 
-/// The clients that have a place, to find those that do not use it.
+/// Tracks the open connections, to find the idle ones.
 #[derive(Default)]
 struct IdleTracker {
     all: Vec<TrackedConnection>,
-    /// Those that have left are forgotten when there are so many.
+    /// The length at which closed connections are pruned.
     prune_at: usize,
     last_scan: Option<Instant>,
 }
 
 struct TrackedConnection {
     exchanges: ExchangeCounter,
-    /// Its turn at the last look, if it was silent then.
+    /// The exchange count at the last scan, if the connection was idle then.
     idle_count: Option<u64>,
-    /// Closes its connection, after the answer that is under way.
+    /// Closes the connection after the current response.
     close: CancellationToken,
 }
 
@@ -129,7 +131,7 @@ impl IdleTracker {
         self.all.push(TrackedConnection { exchanges, idle_count: None, close });
     }
 
-    /// Closes the connections of those who have said nothing since the last look.
+    /// Closes the connections that have been idle since the last scan.
     fn close_idle(&mut self, now: Instant) {
         if self.last_scan.is_some_and(|last_scan| now < last_scan + IDLE_TIMEOUT_AT_LIMIT) {
             return;

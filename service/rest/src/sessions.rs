@@ -1,4 +1,4 @@
-//! Sessions: what holds claims, and must be kept alive.
+//! Session routes: create, renew, read and end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn checked_labels(labels: BTreeMap<String, String>) -> Result<BTreeMap<String, S
         .collect()
 }
 
-/// `PUT /v1/sessions/{id}`: create, or learn that it is there.
+/// `PUT /v1/sessions/{id}`: creates the session unless it exists.
 pub(crate) async fn put(
     State(app): State<Arc<App>>,
     Path(id): Path<String>,
@@ -68,7 +68,7 @@ pub(crate) async fn put(
     create(&app, &context, id, body).await
 }
 
-/// `POST /v1/sessions`: the same with an id that this node chooses.
+/// `POST /v1/sessions`: creates a session with an id that this node chooses.
 pub(crate) async fn post(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
     let id = SessionId::new(context.chosen_id()?)?;
@@ -118,7 +118,8 @@ fn claim_ref(claim: &ClaimView) -> ClaimRefView {
     }
 }
 
-/// `POST /v1/sessions/{id}/keepalive`: renew. No entry is written; the leader confirms itself and remembers.
+/// `POST /v1/sessions/{id}/keepalive`: renews the session. No log entry is written: the leader confirms its
+/// leadership and records the renewal in memory.
 pub(crate) async fn keepalive(
     State(app): State<Arc<App>>,
     Path(id): Path<String>,

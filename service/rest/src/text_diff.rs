@@ -1,5 +1,5 @@
-//! What differs between two values of a key, for people. It never takes long: what is too large or too different is not
-//! compared line by line.
+//! A unified diff of two values of a key, in bounded time. Values that are too large or too different get no
+//! line diff.
 
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,9 @@ use sha2::{Digest, Sha256};
 
 /// The largest text that is compared line by line: config that people read is far smaller.
 const TEXT_BYTES_MAX: usize = 256 << 10;
-/// How long a comparison may take: a request must not keep a processor.
+/// The timeout of a comparison, so that one request cannot occupy a CPU.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(200);
-/// Equal lines shown around what differs.
+/// The number of context lines around a change.
 const CONTEXT_LINES: usize = 3;
 
 /// One side of a comparison.
@@ -20,7 +20,7 @@ const CONTEXT_LINES: usize = 3;
 pub(crate) struct DiffSide {
     /// The revision that was asked for.
     pub at: Revision,
-    /// What the key had then; none when it did not exist.
+    /// The value at that revision, or `None` if the key did not exist.
     pub value: Option<Bytes>,
 }
 
@@ -55,7 +55,7 @@ fn unified(key: &str, from: &DiffSide, to: &DiffSide) -> Option<String> {
     let began = Instant::now();
     let diff = similar::TextDiff::configure().deadline(began + DIFF_TIMEOUT).diff_lines(old, new);
     if DIFF_TIMEOUT <= began.elapsed() {
-        // From there on it is only an approximation.
+        // After the deadline, the result is only an approximation.
         return None;
     }
     let header = |side: &DiffSide| format!("{key}@{}", side.at);
@@ -123,7 +123,7 @@ mod tests {
             |from: u32| (0..40_000).map(|n| format!("{:x}\n", from + n * 7_919 % 65_521)).collect::<String>();
         let began = std::time::Instant::now();
         let diff = compared(Some(lines(0).as_bytes()), Some(lines(1_000_000).as_bytes()));
-        // Whether it was given up depends on the machine; that it ends does not.
+        // Whether the diff is abandoned depends on the machine, but it must always finish.
         assert!(!diff.equal);
         assert!(began.elapsed() < std::time::Duration::from_secs(10));
     }

@@ -1,4 +1,4 @@
-//! Transactions: compare, and then one of two lists of operations as a whole.
+//! Transactions: evaluate conditions, then run one of two lists of operations atomically.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ fn check_length(pointer: &str, length: usize) -> Result<(), ApiError> {
     Err(Problem::new(ErrorCode::OutOfRange, why).with_pointer(pointer).into())
 }
 
-/// Says where a name of the body stands that breaks its rules.
+/// Adds the JSON pointer to the error of an invalid name.
 fn named<N>(pointer: &str, name: Result<N, InvalidName>) -> Result<N, ApiError> {
     name.map_err(|invalid| {
         Problem::new(ErrorCode::InvalidName, invalid.to_string()).with_pointer(pointer).into()
@@ -107,8 +107,8 @@ const fn comparison(op: CompareOp) -> Comparison {
     }
 }
 
-/// A list of operations, which names a key at most once: otherwise their order would matter, and one revision could not tell
-/// two writes of a key apart.
+/// Validates a list of operations. A key may appear only once: otherwise the order would matter, and two
+/// writes of the key would share one revision.
 fn ops(pointer: &str, sent: Vec<TxnOp>) -> Result<Vec<domain::TxnOp>, ApiError> {
     check_length(pointer, sent.len())?;
     let mut keys = BTreeSet::new();
@@ -155,7 +155,7 @@ fn put(pointer: &str, sent: TxnPut) -> Result<domain::TxnOp, ApiError> {
     })
 }
 
-/// A media type, which a read answers as its header.
+/// Validates a media type, which a read must be able to return as a header.
 fn media_type(pointer: &str, text: String) -> Result<String, ApiError> {
     let is_header = HeaderValue::from_str(&text).is_ok_and(|value| value.to_str().is_ok());
     if text.trim().is_empty() || limits::CONTENT_TYPE_BYTES_MAX < text.len() || !is_header {

@@ -28,7 +28,8 @@ use crate::lock_names::lock_ref;
 use crate::request::{self, Context, invalid_header};
 use crate::{App, locks, read, respond, sessions};
 
-/// Prefixes of one watch: enough for a program's own keys and those that it shares; each costs a comparison a change.
+/// The most prefixes of one watch: enough for a program's own and shared keys. Each costs one comparison per
+/// change.
 pub(super) const PREFIXES_MAX: usize = 128;
 
 /// `GET …/watch`: changes of config keys.
@@ -53,7 +54,8 @@ pub(crate) async fn config(
     open(&app, &context, subject, &query).await
 }
 
-/// `GET …/locks/{name}/events` and `GET …/elections/{name}/events`: who waits, who is granted, who ends.
+/// `GET …/locks/{name}/events` and `GET …/elections/{name}/events`: claims that are queued, granted and
+/// ended.
 pub(crate) fn contest(kind: ContestKind) -> MethodRouter<Arc<App>> {
     get(
         move |State(app): State<Arc<App>>, Path((namespace, name)): Path<(String, String)>, request| async move {
@@ -131,7 +133,7 @@ async fn open(
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // Proxies that collect answers would hold the events back.
+    // A buffering proxy would delay the events.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(respond::with_revision(response, after))
 }

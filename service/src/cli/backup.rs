@@ -1,4 +1,4 @@
-//! `holdfast backup`: takes a backup of a cluster, and says what is in one.
+//! `holdfast backup`: downloads a backup of a cluster, or verifies one.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Read};
@@ -20,7 +20,7 @@ use serde::Serialize;
 
 use crate::cli::restore;
 
-/// What failures say that could not be done.
+/// The operation that error messages name.
 const OPERATION: &str = "back up the cluster";
 
 /// The flags of `holdfast backup`.
@@ -41,7 +41,7 @@ pub(super) struct BackupArgs {
     pub(super) command: Option<BackupCommand>,
 }
 
-/// What else there is to do with backups.
+/// The subcommands of `holdfast backup`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
     /// Verify a whole backup and print a summary, or the first error
@@ -59,7 +59,7 @@ pub(super) struct VerifyArgs {
     file: PathBuf,
 }
 
-/// A backup that was taken, for programs.
+/// The JSON and YAML output of a backup.
 #[derive(Serialize)]
 struct BackupOutput<'a> {
     #[serde(flatten)]
@@ -68,7 +68,7 @@ struct BackupOutput<'a> {
     sha256: String,
 }
 
-/// Where a backup goes.
+/// The destination of a backup.
 enum BackupSink {
     Output,
     File(Draft),
@@ -81,7 +81,7 @@ fn is_standard(file: &Path) -> bool {
 /// Takes a backup.
 ///
 /// # Errors
-/// [`Fatal`] says why there is none. A file with its name is always a whole one.
+/// [`Fatal`] if the backup fails. The file appears under its name only when it is complete.
 pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), Fatal> {
     let BackupArgs { file, force, stale, command: _ } = args;
     let file = file.expect("it is required where no command is given");
@@ -145,7 +145,7 @@ impl BackupSink {
                 if fatal.exit != ExitReason::ReaderGone {
                     return fatal;
                 }
-                // Of anything else a reader may have had enough, but a part of a backup is of no use.
+                // A closed pipe is normal for other output, but a partial backup is useless.
                 Fatal::new(ExitReason::Refused, "standard output was closed; the backup is incomplete")
             }),
             Self::File(draft) => draft.write(bytes).map_err(|error| not_written(file, &error)),
@@ -153,7 +153,7 @@ impl BackupSink {
     }
 }
 
-/// Gives a backup its name when the disk has what came in.
+/// Reads the file back from disk, and renames it to its target if it matches the download.
 fn keep(mut draft: Draft, summary: &BackupSummary) -> io::Result<()> {
     let written = read::<RestoreError>(draft.read_back()?, |_| (), |_| Ok(()));
     match written {
@@ -172,7 +172,7 @@ fn not_written(file: &Path, error: &io::Error) -> Fatal {
 /// Checks a backup.
 ///
 /// # Errors
-/// [`Fatal`] says what is wrong with it.
+/// [`Fatal`] with the first defect.
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
     let VerifyArgs { file } = args;
     let unusable = |error: RestoreError| restore::unusable("verify", file, &error);
@@ -191,7 +191,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
     summary.manifest.check_readable().map_err(|fault| unusable(fault.into()))
 }
 
-/// What a backup is of and what it holds, for people.
+/// Describes the origin and contents of a backup.
 fn describe(summary: &BackupSummary) -> String {
     let Manifest { version, made_at, node_id, cluster_id, revision, applied_index, term, stale, .. } =
         &summary.manifest;

@@ -1,19 +1,21 @@
-//! What `dev` prints once its cluster serves: where it is, where its data is, and requests to paste into a shell.
+//! The banner that `dev` prints once its cluster is serving: the addresses, the data directory, and example
+//! requests.
 //!
-//! Every request is one line that begins with `curl`, stands for itself in any shell, and works again when the whole list
-//! is sent again. So no line may rest on an id that an earlier run has used up or on a variable of another line.
+//! Every request is one self-contained `curl` line that works in any shell, and works again when the whole
+//! list is repeated. So no line may depend on an id that an earlier run has used, or on a variable from
+//! another line.
 
 use std::fmt::Write;
 use std::path::Path;
 
 use holdfast_api::path;
 
-/// How long the tour's lock is held without a release: long enough to read on, short enough to begin again.
+/// The TTL of the example lock: long enough to try the next requests, and short enough to start over.
 const TTL_SECONDS: u64 = 30;
 const NAMESPACE: &str = "default";
 const LOCK: &str = "nightly";
 const KEY: &str = "app/greeting";
-/// Every request prints its answer's body and status.
+/// Every request prints its response body and status.
 const CURL: &str = r"curl -sSw ' %{http_code}\n'";
 
 /// One node as the banner shows it.
@@ -25,20 +27,20 @@ pub(super) struct BannerNode {
     pub(super) api: String,
     /// The base URL of its health checks and metrics.
     pub(super) ops: String,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub(super) is_leader: bool,
 }
 
-/// Where the data is.
+/// The location of the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DataLocation<'a> {
-    /// In a directory that stays.
+    /// A directory that is kept.
     Persistent(&'a Path),
-    /// In one that goes when the command ends.
+    /// A directory that is removed when the command ends.
     Temporary(&'a Path),
 }
 
-/// The whole text. There is at least one node.
+/// Returns the banner. There must be at least one node.
 pub(super) fn banner(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<'_>) -> String {
     let leader = nodes.iter().find(|node| node.is_leader).map_or("no node", |node| node.name.as_str());
     let version = env!("CARGO_PKG_VERSION");
@@ -76,7 +78,7 @@ struct ExampleRequest {
     line: String,
 }
 
-/// The tour, spread over the nodes.
+/// Returns the example requests, spread over the nodes.
 fn requests(nodes: &[BannerNode]) -> Vec<ExampleRequest> {
     let at = |index: usize| nodes[index % nodes.len()].api.as_str();
     let elsewhere = if nodes.len() == 1 { "" } else { " through another node" };

@@ -1,6 +1,7 @@
 //! `holdfast dev`: a whole cluster in one process, to try things out.
 //!
-//! The nodes are those of `serve`, on fixed ports, and the cluster is formed over their own API, as anybody would form one.
+//! The nodes are the same as those of `serve`, on fixed ports, and the cluster is formed through the REST API
+//! like any other.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -20,15 +21,16 @@ use crate::cli::banner::{self, BannerNode, DataLocation};
 use crate::server::{self, Listeners};
 use crate::telemetry;
 
-/// From the ports of one node to those of the next.
+/// The distance between the ports of consecutive nodes.
 const PORTS_PER_NODE: u16 = 10;
-/// The most nodes that there can be, for the directories to look at.
+/// The largest cluster, which bounds the directories to check.
 const NODES_MAX: u16 = 5;
-/// What each node keeps back of the disk that they share: it is not the place to find out what happens when that is full.
+/// The disk reserve of each node. It is small because the nodes share one disk, and `dev` is not meant for
+/// testing a full one.
 const DISK_RESERVE_BYTES: u64 = 4 << 20;
-/// How long the nodes may take until all of them serve; elections on a loaded machine.
+/// The time for all nodes to start serving. It allows for elections on a loaded machine.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two looks at the nodes.
+/// The interval at which the nodes' status is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The flags of `holdfast dev`.
@@ -59,10 +61,10 @@ fn node_count(text: &str) -> Result<u16, &'static str> {
     }
 }
 
-/// Runs the cluster until it is told to stop.
+/// Runs the cluster until a stop signal arrives.
 ///
 /// # Errors
-/// [`Fatal`] when a node cannot start or cannot go on; all nodes are stopped then.
+/// [`Fatal`] if a node cannot start or fails. All nodes are then stopped.
 pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
     let mut stop = StopSignal::catch()?;
     let data_dir = DevDataDir::choose(args.data_dir.as_deref())?;
@@ -82,7 +84,7 @@ pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
     outcome
 }
 
-/// Where the data is.
+/// The directory that contains the nodes' data directories.
 enum DevDataDir {
     Persistent(PathBuf),
     Temporary(tempfile::TempDir),
@@ -166,11 +168,11 @@ fn node_config(args: &DevArgs, data_dir: &Path, index: u16) -> Result<NodeConfig
     Ok(NodeConfig { hosts: Hosts::Loopback, ..config })
 }
 
-/// A cluster of which some nodes are left out may have no majority, and would seem to hang.
+/// Rejects a node count below that of the existing cluster, which might then have no quorum and seem to hang.
 fn check_node_count(data_dir: &Path, nodes: u16) -> Result<(), Fatal> {
     let left_out = (nodes..NODES_MAX).rev().find(|index| data_dir.join(node_name(*index)).exists());
     let Some(last) = left_out else { return Ok(()) };
-    // The counts are odd, and the first node of a pair is made with the second.
+    // Node counts are odd, so nodes are added in pairs.
     let count = (last + 1) | 1;
     Err(Fatal::new(
         ExitReason::Usage,
@@ -223,7 +225,7 @@ async fn any_failed(nodes: &[Node]) -> Fatal {
     select_all(nodes.iter().map(|node| Box::pin(node.failed()))).await.0
 }
 
-/// Forms the cluster, says so, and stays until the process is told to stop.
+/// Forms the cluster, prints the banner, and never returns unless that fails.
 async fn serve(configs: &[NodeConfig], data_dir: &DevDataDir) -> Result<std::convert::Infallible, Fatal> {
     form(configs, data_dir.path()).await?;
     let view = wait_serving(configs).await?;
@@ -237,8 +239,8 @@ async fn serve(configs: &[NodeConfig], data_dir: &DevDataDir) -> Result<std::con
         })
         .collect();
     let banner = banner::banner(view.cluster_id.as_deref().unwrap_or("none"), &banner_nodes, data_dir.data());
-    // The cluster serves whether or not somebody reads where.
-    // A blocked standard output must not keep this task from handling a signal or a failed node.
+    // The cluster serves whether or not the banner is read. A blocked standard output must not keep this task
+    // from handling a signal or a failed node.
     drop(std::thread::Builder::new().spawn(move || output::line(&banner)));
     std::future::pending().await
 }
@@ -251,7 +253,7 @@ async fn views(configs: &[NodeConfig]) -> Result<Vec<ClusterView>, Fatal> {
     Ok(views)
 }
 
-/// Makes all nodes voters of one cluster. On data of an earlier run this only looks, and finishes what was cut off.
+/// Makes all nodes voters of one cluster. On existing data, this only completes steps that were interrupted.
 async fn form(configs: &[NodeConfig], data_dir: &Path) -> Result<(), Fatal> {
     let views = views(configs).await?;
     check_data_matches(&views, data_dir)?;
@@ -273,7 +275,7 @@ async fn form(configs: &[NodeConfig], data_dir: &Path) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Refuses directories that were not made together, or for other ports: their nodes would never find one another.
+/// Rejects directories from different clusters or for other ports, whose nodes would never find each other.
 fn check_data_matches(views: &[ClusterView], data_dir: &Path) -> Result<(), Fatal> {
     let data_dir = data_dir.display();
     let foreign = |why: String| Err(Fatal::new(ExitReason::DataForeign, why));

@@ -12,7 +12,7 @@ use holdfast_storage::snapshot_store::MANIFEST_RECORD;
 
 /// The version, and a line for each format.
 pub(super) fn version_and_formats() -> &'static str {
-    // The command line borrows it for as long as the process lives.
+    // clap needs a `'static` string.
     static TEXT: LazyLock<String> = LazyLock::new(text);
     &TEXT
 }

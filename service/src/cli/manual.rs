@@ -1,4 +1,4 @@
-//! `holdfast man` and `holdfast completions`: what packagers and shells want to know about the command line.
+//! `holdfast man` and `holdfast completions`: generate man pages and shell completions.
 
 use std::path::{Path, PathBuf};
 
@@ -89,7 +89,7 @@ fn render(man: &Man, command: &clap::Command, out: &mut Vec<u8>) -> std::io::Res
     Ok(())
 }
 
-/// What the help says after the flags, line by line: its first line is the heading.
+/// Formats the text that follows the flags in the help. Its first line is the heading.
 fn notes(text: &str) -> Roff {
     let (heading, lines) = text.split_once('\n').unwrap_or((text, ""));
     let mut roff = Roff::new();
@@ -119,14 +119,15 @@ fn write_pages(root: &clap::Command, dir: &Path) -> Result<(), Fatal> {
 /// Prints the completions of a shell.
 ///
 /// # Errors
-/// [`Fatal`] when standard output does not take them.
+/// [`Fatal`] if the output cannot be written.
 pub(super) fn completions(args: &CompletionsArgs, root: clap::Command) -> Result<(), Fatal> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut with_read_globals(root), "holdfast", &mut script);
     output::bytes(&script)
 }
 
-/// The command line with each global flag only at commands that read it: completions also offer what help hides.
+/// Returns the command with each global flag only on the subcommands that use it, because completions also
+/// offer hidden flags.
 fn with_read_globals(root: clap::Command) -> clap::Command {
     let globals: Vec<Arg> =
         root.get_arguments().filter(|arg| arg.is_global_set()).map(|arg| arg.clone().global(false)).collect();

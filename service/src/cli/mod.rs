@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!   dev, serve           run nodes in this process
-//!   lock, config,        ask a cluster over the client, by the global flags:  target
-//!   session, namespace,  what they print: output, progress; how they fail: names, retries, failure
+//!   lock, config,        clients of a cluster, configured by the global flags;
+//!   session, namespace,  all but `backup` are in `holdfast-cli`
 //!   cluster, backup
 //!   restore, repair      work on a data directory, offline
-//!   man, completions     tell about the command line itself:  manual, formats
+//!   man, completions     describe the command line itself:  manual, formats
 //!   gossip-sim           measures gossip on simulated clusters
-//!   openapi              tells about the REST API
+//!   openapi              prints the OpenAPI document
 //! ```
 
 mod dev;
@@ -168,14 +168,14 @@ enum Command {
     Openapi,
 }
 
-/// Commands that ask no cluster: a global flag after or before one of them is a mistake.
+/// The commands that contact no cluster. Giving one of them a global flag is an error.
 const LOCAL_COMMANDS: [&str; 9] =
     ["dev", "serve", "backup verify", "restore", "repair", "completions", "man", "gossip-sim", "openapi"];
-/// Commands that work on the whole cluster: they take a namespace like all others, so that an alias may name one, and
-/// their help leaves it out.
+/// The commands that work on the whole cluster. They accept a namespace, so that a shell alias can set one,
+/// but their help omits it.
 const CLUSTER_WIDE_COMMANDS: [&str; 4] = ["session", "namespace", "cluster", "backup"];
 
-/// How long blocking work may take after everything else has ended.
+/// The time that blocking tasks get to finish at shutdown.
 const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the command that the arguments name.
@@ -217,7 +217,8 @@ fn serve_until_end(
 ) -> ExitCode {
     let outcome = runtime().and_then(|runtime| {
         let outcome = runtime.block_on(holdfast_runtime::exit::supervise(Box::pin(command)));
-        // Work on the databases that is under way ends before the process does: RocksDB does not survive its own end.
+        // Database work must finish before the process exits, because RocksDB crashes if it is used during
+        // its own teardown.
         runtime.shutdown_timeout(BLOCKING_SHUTDOWN_TIMEOUT);
         outcome
     });
@@ -232,7 +233,8 @@ fn serve_until_end(
 fn command() -> clap::Command {
     let command = Cli::command();
     let globals: Vec<Arg> = command.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
-    // A flag that a command has itself is not taken from above: so this one is hidden there, and still read.
+    // A subcommand's own flag overrides the inherited one, so a hidden copy removes it from the help and
+    // still parses it.
     let hide = |command: clap::Command, name: &str, hidden: &dyn Fn(&Arg) -> bool| {
         let hidden: Vec<Arg> =
             globals.iter().filter(|arg| hidden(arg)).map(|arg| arg.clone().hide(true)).collect();
@@ -244,7 +246,7 @@ fn command() -> clap::Command {
         .fold(command, |command, name| hide(command, name, &|arg| arg.get_id() == "namespace"))
 }
 
-/// Changes the command of this name, which may be one below another.
+/// Changes the subcommand with this name, which may be nested, as in `backup verify`.
 fn change(
     command: clap::Command,
     name: &str,
@@ -267,7 +269,7 @@ fn invoked(matches: &ArgMatches) -> Option<(String, &ArgMatches)> {
     Some((name, given))
 }
 
-/// Ends the process if a global flag is given to a command that asks no cluster.
+/// Exits with a usage error if a global flag is given to a command that contacts no cluster.
 fn reject_unused_globals(mut command: clap::Command, matches: &ArgMatches) {
     let Some((name, given)) = invoked(matches).filter(|(name, _)| LOCAL_COMMANDS.contains(&&**name)) else {
         return;

@@ -51,7 +51,7 @@ pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fat
     if repair.tails().iter().any(|tail| tail.loss.is_some() && tail.damage.is_some()) {
         report.push(LOG_RISK.to_owned());
     }
-    // A reader that has gone away must not turn a repair that was not made into a success.
+    // A closed standard output must not make a repair that was not done look successful.
     output::line(&report.join("\n")).map_err(|fatal| Fatal::new(ExitReason::Refused, fatal.reason))?;
     if !force {
         return Err(Fatal::new(

@@ -54,7 +54,7 @@ fn min_revision(text: &str) -> Result<u64, String> {
 /// Restores a backup.
 ///
 /// # Errors
-/// [`Fatal`] says what was refused; nothing was changed then.
+/// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let RestoreArgs { file, data_dir, force, min_revision, name } = args;
     if let Some(name) = &name {
@@ -87,7 +87,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     output::bytes(describe(&restored, &data_dir).as_bytes())
 }
 
-/// Why a backup is of no use.
+/// Returns the error for a backup that cannot be used.
 pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
     let exit_reason = match error {
         _ if error.is_newer() => ExitReason::DataNewer,
@@ -104,7 +104,7 @@ pub(super) fn unusable(verb: &str, file: &Path, error: &RestoreError) -> Fatal {
     Fatal::new(exit_reason, format!("cannot {verb} {}: {error}", file.display()))
 }
 
-/// Why nothing is restored over data.
+/// Returns the error for a directory that already contains data.
 fn directory_in_use(data_dir: &Path, occupant: &Occupant) -> Fatal {
     let whose = match occupant {
         Occupant::Restored(node, _) => {
@@ -132,7 +132,7 @@ fn directory_in_use(data_dir: &Path, occupant: &Occupant) -> Fatal {
     )
 }
 
-/// What was made, and what to do with it.
+/// Describes the restored cluster and the next steps.
 fn describe(restored: &Restoration, data_dir: &Path) -> String {
     let Restoration { backup, node_id, cluster_id, revision, kept, earlier } = restored;
     let (of, dir) = (&backup.manifest, data_dir.display());
@@ -141,7 +141,7 @@ fn describe(restored: &Restoration, data_dir: &Path) -> String {
     } else {
         format!("restored revision {} of cluster {}, taken at {}\n", of.revision, of.cluster_id, of.made_at)
     };
-    // What another restored cluster gave out since then may be above it.
+    // Another restored cluster may have issued higher revisions since then.
     let since =
         if *earlier { " that restore; if another cluster was restored since then, use --force" } else { "" };
     text.push_str(&format!(

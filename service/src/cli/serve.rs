@@ -1,4 +1,4 @@
-//! `holdfast serve`: one node until it is told to stop.
+//! `holdfast serve`: runs one node until a stop signal arrives.
 
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::{NodeConfig, ServeArgs};
@@ -36,7 +36,7 @@ pub(super) fn notes() -> String {
 /// Runs a node.
 ///
 /// # Errors
-/// [`Fatal`] when it cannot start or cannot go on.
+/// [`Fatal`] if the node cannot start, or fails.
 pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     let config =
         NodeConfig::resolve(args).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;
@@ -72,7 +72,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     }
 }
 
-/// What this node leaves open, and to whom.
+/// Describes the access that this node's configuration leaves unprotected.
 fn exposure(config: &NodeConfig) -> String {
     let api = match config.admin_token_file {
         None => "any client that can reach the API has full access",

@@ -1,9 +1,10 @@
-//! What the types do not say of the bodies: the bounds of the store, and which members go together.
+//! Adds to the body schemas what the types do not express: the store's limits, and dependencies between
+//! fields.
 
 use holdfast_core::{Revision, limits};
 use serde_json::{Map, Value, json};
 
-/// Members of request bodies that the store bounds: the schema, its member, and what is true of it besides its type.
+/// Returns the limited fields of request bodies: the schema, the field and its constraints.
 fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
     let number = |min: u64, max: u64| json!({ "minimum": min, "maximum": max });
     let text =
@@ -80,7 +81,7 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
 /// From 1 to 65535, without a leading zero.
 const PORT: &str = "([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])";
 const ID: &str = "^[A-Za-z0-9][A-Za-z0-9._:-]*$";
-/// Base64 with its padding, and no bits that mean nothing.
+/// Canonical base64: padded, with the unused bits zero.
 const BASE64: &str = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 
 fn lock_name() -> Value {
@@ -93,7 +94,7 @@ fn config_key() -> Value {
     json!({ "maxLength": limits::KEY_BYTES_MAX, "pattern": format!("^{segment}(/{segment})*$") })
 }
 
-/// Members of the conditions of a transaction.
+/// Returns the constraints on the fields of transaction conditions.
 fn condition_fields() -> [(&'static str, Value); 5] {
     [
         ("key", config_key()),
@@ -104,9 +105,9 @@ fn condition_fields() -> [(&'static str, Value); 5] {
     ]
 }
 
-/// What is true of whole bodies: which members go together.
+/// Returns the constraints between the fields of a body.
 fn bodies() -> Vec<(&'static str, Value)> {
-    // Only a semaphore has permits; one permit is what every claim takes.
+    // Only a semaphore has permits, but `permits: 1` is the default of every claim.
     let permits = json!({
         "if": { "required": ["mode"], "properties": { "mode": { "const": "permits" } } },
         "then": { "required": ["of"], "properties": { "of": { "type": "integer" } } },
@@ -120,14 +121,14 @@ fn narrowed(mut schema: Value, more: &Value) -> Value {
     schema
 }
 
-/// Adds to a schema what is also true.
+/// Adds constraints to a schema.
 pub(super) fn narrow(schema: &mut Value, more: &Value) {
     let schema = schema.as_object_mut().expect("a schema is an object");
     let more = more.as_object().expect("a schema is an object");
     schema.extend(more.iter().map(|(name, value)| (name.clone(), value.clone())));
 }
 
-/// Puts the bounds into the schemas, and says of answers that what they do not have is left out, not null.
+/// Adds the limits to the schemas, and makes the optional fields of responses non-nullable.
 pub(super) fn add_limits(schemas: &mut Map<String, Value>) {
     for (schema, member, bounds) in field_limits() {
         let properties = schemas.get_mut(schema).and_then(|schema| schema.get_mut("properties"));
@@ -155,8 +156,8 @@ pub(super) fn add_limits(schemas: &mut Map<String, Value>) {
     schemas.values_mut().for_each(remove_optional_nulls);
 }
 
-/// In an answer a member that does not have to be there is never null. Request bodies, which know all their members, may
-/// say null.
+/// Makes optional fields non-nullable, because a response omits them instead. Request bodies, recognized by
+/// `additionalProperties: false`, may still send null.
 fn remove_optional_nulls(schema: &mut Value) {
     let Some(members) = schema.as_object_mut() else {
         schema.as_array_mut().into_iter().flatten().for_each(remove_optional_nulls);
@@ -176,7 +177,7 @@ fn remove_optional_nulls(schema: &mut Value) {
     members.values_mut().for_each(remove_optional_nulls);
 }
 
-/// Takes null from what a schema allows.
+/// Removes null from the values that a schema allows.
 pub(super) fn remove_null(schema: &mut Value) {
     let Some(members) = schema.as_object_mut() else { return };
     if let Some(Value::Array(types)) = members.get_mut("type") {

@@ -1,17 +1,18 @@
-//! The description of the REST API (OpenAPI 3.1), made from the code: schemas from the types of `holdfast-api`, bounds from
-//! `holdfast-core`, errors from the closed list of codes and from their pages. `docs/openapi.json` is its golden copy.
+//! The OpenAPI 3.1 document of the REST API, generated from the code: schemas from the types of
+//! `holdfast-api`, limits from `holdfast-core`, and errors from the list of codes and their pages.
+//! `docs/openapi.json` is its golden copy.
 //!
 //! ```text
-//!   routes/*     every route in words: what it takes, answers and refuses
-//!   route        what follows from what a route is; the operation that it becomes
-//!   parameters   what stands in paths, queries and headers
-//!   bounds       what the types do not say of the bodies
+//!   routes/*     every route, with its parameters, responses and errors
+//!   route        the builder of an operation, and the errors that routes share
+//!   parameters   path, query and header parameters
+//!   bounds       limits that the body types do not express
 //!   unions       the shapes of unions that client generators understand
-//!   page         /openapi.json, and /docs, where it is read and tried
+//!   page         /openapi.json, and /docs, the Swagger UI
 //! ```
 //!
-//! It tells only what can happen. The black-box tests hold every answer that they get against it, and want to have seen
-//! everything that is in it.
+//! It describes only what can happen. The black-box tests validate every response against it, and require
+//! that every described response occurs.
 
 mod bounds;
 mod page;
@@ -32,12 +33,12 @@ use crate::openapi::route::{
 };
 use crate::pages;
 
-/// What a reader is told before the routes.
+/// The introduction of the document.
 const INTRODUCTION: &str = include_str!("introduction.md");
-/// A membership as examples name it.
+/// The membership log id in examples.
 const MEMBERSHIP_EXAMPLE: &str = "3-0011223344556677-7";
 
-/// Routes that belong together.
+/// The routes of one tag.
 struct RouteGroup {
     name: &'static str,
     about: &'static str,
@@ -103,7 +104,7 @@ fn document(groups: Vec<RouteGroup>) -> Value {
     })
 }
 
-/// The schemas by name, within the bounds of the store.
+/// Returns the schemas by name, with the store's limits.
 fn described(schemas: Schemas) -> Map<String, Value> {
     let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
     let mut schemas: Map<String, Value> =
@@ -113,7 +114,7 @@ fn described(schemas: Schemas) -> Map<String, Value> {
     schemas
 }
 
-/// The refusal by one of these codes, which share a status.
+/// Returns the error response for these codes, which share a status.
 fn error_response(codes: &[ErrorCode], problem: &Value) -> Value {
     let about: Vec<String> =
         codes.iter().map(|code| format!("[`{code}`](../errors/{code}): {}.", code.title())).collect();
@@ -131,7 +132,7 @@ fn error_response(codes: &[ErrorCode], problem: &Value) -> Value {
         "headers": headers,
         "content": {
             header::PROBLEM_JSON: {
-                // Generators ignore what stands beside a reference, and so make one class for all errors.
+                // Generators ignore the siblings of a reference, and so generate one class for all errors.
                 "schema": { "$ref": problem["$ref"], "properties": { "code": { "enum": names } } },
                 "examples": examples,
             },
@@ -144,7 +145,7 @@ fn example(code: ErrorCode) -> Value {
     json!({ "summary": code.title(), "value": pages::example(code) })
 }
 
-/// Headers of answers.
+/// Returns the response headers.
 fn headers() -> Value {
     let header = |about: &str, schema: Value, example: Value| json!({ "description": about, "schema": schema, "example": example });
     let number = || json!({ "type": "integer", "minimum": 0 });

@@ -1,5 +1,5 @@
-//! `/openapi.json`, and `/docs/`, the page on which the description is read and tried. The page is a part of the binary, so
-//! it works without any network but the cluster's.
+//! Serves `/openapi.json`, and Swagger UI at `/docs/`. The UI is embedded in the binary, so it needs no
+//! internet access.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use utoipa_swagger_ui::Config;
 
 use crate::error::ApiError;
 
-/// Nothing that the page shows or runs comes from elsewhere. Its styles are partly set by its scripts.
+/// The page loads nothing from other origins. Its scripts set some styles inline.
 const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:";
 
 /// The script that configures Swagger UI. It replaces the bundled one, which cannot add a header to requests.
@@ -22,7 +22,8 @@ pub(crate) async fn show() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], super::text()).into_response()
 }
 
-/// `GET /docs`: what the page loads is found from the slash on. The target is relative, because a proxy may add a sub-path.
+/// `GET /docs`: the page's relative links need the trailing slash. The target is relative, because a proxy
+/// may add a sub-path.
 pub(crate) async fn to_page() -> Redirect {
     Redirect::permanent("docs/")
 }

@@ -1,4 +1,4 @@
-//! What stands in paths, queries and headers of requests, with the rules that the store has for it.
+//! Path, query and header parameters, with the store's rules for them.
 
 use holdfast_api::{ErrorCode, header};
 use holdfast_core::{Revision, limits};
@@ -10,10 +10,10 @@ use crate::request::IDEMPOTENCY_KEY_BYTES_MAX;
 /// One segment of an id or of a name.
 const SEGMENT: &str = "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}";
 
-/// A parameter of a path. It is what the router calls it.
+/// Describes a path parameter, by the name that the router uses.
 pub(super) fn in_path(name: &str, method: &str) -> Value {
     let segments = format!("{SEGMENT}(/{SEGMENT})*");
-    // Only the server makes ids that begin like this; everybody may look at them.
+    // Only the server creates ids with this prefix, but any client may use them.
     let own = if method == "put" { "(?!c-)" } else { "" };
     let (about, pattern, length_max, example) = match name {
         "namespace" => (
@@ -60,7 +60,7 @@ fn path_parameter(name: &str, about: &str, schema: &Value, example: &str) -> Val
     })
 }
 
-/// A parameter of a query, as its type describes it and within the bounds of the store.
+/// Describes a query parameter from its type, with the store's limits.
 pub(super) fn in_query(parameter: Parameter) -> Value {
     let mut parameter = serde_json::to_value(parameter).expect("a parameter is plain data");
     let name = parameter["name"].as_str().expect("a parameter has a name").to_owned();
@@ -88,7 +88,7 @@ pub(super) fn in_query(parameter: Parameter) -> Value {
     parameter
 }
 
-/// A header of a request that means something to a route.
+/// A request header that a route evaluates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RequestHeader {
     /// `Idempotency-Key`.
@@ -101,7 +101,7 @@ pub(super) enum RequestHeader {
     IfChanged,
     /// `Holdfast-Guard`.
     Guard,
-    /// `Holdfast-Guard` of the leader of an election, who cannot do without.
+    /// `Holdfast-Guard` of an election's leader, where it is required.
     LeaderGuard,
     /// `Holdfast-Managed-By`.
     ManagedBy,
@@ -113,14 +113,14 @@ pub(super) enum RequestHeader {
 pub(super) fn in_header(kind: RequestHeader) -> Value {
     let number = "(0|[1-9][0-9]{0,15})";
     let lock_name = format!("{SEGMENT}(/{SEGMENT})*");
-    // Segments that fit one by one may be too long together. An election that the path names as well fits there.
+    // Valid segments may be too long together. An election name that is also in the path is limited there.
     let bounded = format!("(?=[^;]{{1,{}}};){lock_name}", limits::LOCK_NAME_BYTES_MAX);
     let (name, about, pattern, example) = match kind {
         RequestHeader::IdempotencyKey => (
             header::IDEMPOTENCY_KEY,
             "Identifies one logical write. A retry with the same key returns the original response and is \
              not applied again.",
-            // Something besides blanks and quotes.
+            // At least one character other than blanks and quotes.
             "[\\t -~\\xa0-\\xff]*[!#-~\\xa1-\\xff][\\t -~\\xa0-\\xff]*".to_owned(),
             "5f0c6a52-0001",
         ),
@@ -176,7 +176,7 @@ pub(super) fn in_header(kind: RequestHeader) -> Value {
         | RequestHeader::LeaderGuard
         | RequestHeader::LastEventId => None,
     };
-    // In words: blanks around a header do not count, which a schema cannot say.
+    // Stated as text, because a schema cannot express that surrounding blanks do not count.
     let bound = bytes_max.map_or_else(String::new, |bytes| format!(" At most {bytes} bytes."));
     let required = kind == RequestHeader::LeaderGuard;
     let mut parameter = json!({
@@ -184,7 +184,7 @@ pub(super) fn in_header(kind: RequestHeader) -> Value {
         "description": format!("{about}{bound} Example: `{example}`."),
         "schema": { "type": "string", "pattern": format!("^{pattern}$") },
     });
-    // Whoever tries a route on the page sends the examples: what must not be there is not shown as one.
+    // Swagger UI sends the examples, so an optional header has none.
     if required {
         parameter["example"] = example.into();
     }

@@ -1,7 +1,7 @@
-//! One route in words, and the operation that it becomes.
+//! A builder for the OpenAPI operation of one route.
 //!
-//! Most errors follow from what a route is: a route in a namespace can miss it, a body can be no JSON, a write can meet a
-//! cluster without a leader. They are said here once; what is left for a route is what only it can answer.
+//! Most errors follow from the kind of route: a namespace may not exist, a body may not be JSON, and a write
+//! may find no leader. They are added here, so that a route lists only its specific errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +17,13 @@ use crate::openapi::bounds::narrow;
 use crate::openapi::parameters::{self, RequestHeader};
 use crate::request::OCTETS;
 
-/// The name of the one way to show who asks.
+/// The name of the only security scheme.
 pub(super) const ADMIN_TOKEN: &str = "adminToken";
 
-/// Schemas by name, as many times as they are named.
+/// Schemas by name, with one entry per reference.
 pub(super) type Schemas = Vec<(String, RefOr<Schema>)>;
 
-/// A route with everything that it takes and answers.
+/// A route with its parameters, body and responses.
 pub(super) struct Route {
     pub(super) method: &'static str,
     pub(super) path: &'static str,
@@ -33,15 +33,15 @@ pub(super) struct Route {
     parameters: Vec<Value>,
     body: Option<Value>,
     successes: BTreeMap<u16, SuccessResponse>,
-    /// Whether it takes an admin token where nodes have some.
+    /// Whether the route requires an admin token if the nodes have one.
     administers: bool,
-    /// What it can be refused with, besides its answers.
+    /// The error codes that the route can return.
     pub(super) errors: BTreeSet<ErrorCode>,
-    /// The schemas that it names.
+    /// The schemas that the route references.
     pub(super) schemas: Schemas,
 }
 
-/// An answer that is no refusal.
+/// A response that is not an error.
 struct SuccessResponse {
     about: &'static str,
     headers: Vec<&'static str>,
@@ -49,7 +49,7 @@ struct SuccessResponse {
     content: Option<Value>,
 }
 
-/// The reference to the schema of a type, which is noted to be there.
+/// Registers the schema of a type, and returns a reference to it.
 pub(super) fn reference<T: ToSchema>(schemas: &mut Schemas) -> Value {
     schemas.push((T::name().into_owned(), T::schema()));
     T::schemas(schemas);
@@ -65,7 +65,7 @@ impl Route {
         // Every route rejects the conditions that it cannot evaluate.
         errors.insert(ErrorCode::InvalidHeader);
         if path.starts_with("/v1/") {
-            // An unknown query parameter is a misunderstanding, so it is refused everywhere.
+            // Every route rejects unknown query parameters.
             errors.insert(ErrorCode::InvalidField);
         }
         if !path.starts_with("/v1/cluster") {
@@ -94,65 +94,65 @@ impl Route {
         }
     }
 
-    /// A route that looks.
+    /// Starts a `GET` route.
     pub(super) fn get(path: &'static str, id: &'static str, summary: &'static str) -> Self {
         Self::new("get", path, id, summary)
     }
 
-    /// A route that makes what its path names.
+    /// Starts a `PUT` route.
     pub(super) fn put(path: &'static str, id: &'static str, summary: &'static str) -> Self {
         Self::new("put", path, id, summary)
     }
 
-    /// A route that does something.
+    /// Starts a `POST` route.
     pub(super) fn post(path: &'static str, id: &'static str, summary: &'static str) -> Self {
         Self::new("post", path, id, summary)
     }
 
-    /// A route that ends what its path names.
+    /// Starts a `DELETE` route.
     pub(super) fn delete(path: &'static str, id: &'static str, summary: &'static str) -> Self {
         Self::new("delete", path, id, summary)
     }
 
-    /// What is to be known beyond the summary, in Markdown.
+    /// Sets the description, in Markdown.
     pub(super) fn about(mut self, about: &'static str) -> Self {
         self.about = about;
         self
     }
 
-    /// What else it is refused with.
+    /// Adds error codes.
     pub(super) fn refuses(mut self, codes: &[ErrorCode]) -> Self {
         self.errors.extend(codes);
         self
     }
 
-    /// It overrides others, changes the cluster, or copies all of it.
+    /// Marks an admin route: one that overrides other clients, changes the cluster, or copies all its data.
     pub(super) fn administers(mut self) -> Self {
         self.administers = true;
         self.refuses(&[ErrorCode::Unauthenticated])
     }
 
-    /// It is carried out by the leader.
+    /// Adds the errors of a route that needs the leader.
     pub(super) fn asks_the_leader(self) -> Self {
         self.refuses(&[ErrorCode::NoLeader, ErrorCode::NotBootstrapped, ErrorCode::OutcomeUnknown])
     }
 
-    /// It is carried out by the leader, while there is room on the disk for what it adds.
+    /// Adds the errors of a write that needs the leader and free disk space.
     pub(super) fn adds_data(self) -> Self {
         self.asks_the_leader().refuses(&[ErrorCode::DiskReserve])
     }
 
-    /// It reads one thing, with the freshness that the caller asks for.
+    /// Adds the parameters and errors of a read of one resource.
     pub(super) fn reads(self) -> Self {
         self.queries::<ReadQuery>(&["at_revision"]).consistency_errors()
     }
 
-    /// The errors of a read whose parameters say how fresh it must be.
+    /// Adds the errors of a read with consistency parameters.
     pub(super) fn consistency_errors(self) -> Self {
         self.asks_the_leader().refuses(&[ErrorCode::RevisionNotReached])
     }
 
-    /// Query parameters, but for some.
+    /// Adds the query parameters of `Q`, except those in `without`.
     pub(super) fn queries<Q: IntoParams>(mut self, without: &[&str]) -> Self {
         let found = Q::into_params(|| Some(ParameterIn::Query));
         let found = found.into_iter().filter(|parameter| !without.contains(&parameter.name.as_str()));
@@ -160,13 +160,13 @@ impl Route {
         self
     }
 
-    /// Headers of the request that mean something to it.
+    /// Adds request headers.
     pub(super) fn request_headers(mut self, headers: &[RequestHeader]) -> Self {
         self.parameters.extend(headers.iter().copied().map(parameters::in_header));
         self.refuses(&[ErrorCode::InvalidHeader])
     }
 
-    /// Repeating it with the same `Idempotency-Key` has no second effect.
+    /// Marks a route that supports `Idempotency-Key`.
     pub(super) fn replays(self) -> Self {
         self.request_headers(&[RequestHeader::IdempotencyKey]).refuses(&[ErrorCode::IdempotencyKeyReused])
     }
@@ -193,7 +193,7 @@ impl Route {
         ])
     }
 
-    /// What is also true of its JSON body.
+    /// Adds constraints to the JSON body.
     pub(super) fn narrows_body(mut self, rule: &Value) -> Self {
         let schema =
             self.body.as_mut().and_then(|body| body.pointer_mut("/content/application~1json/schema"));
@@ -219,12 +219,12 @@ impl Route {
         self
     }
 
-    /// An answer without a body.
+    /// Adds a response without a body.
     pub(super) fn gives_nothing(self, status: u16, about: &'static str) -> Self {
         self.success(status, about, None)
     }
 
-    /// An answer of this type, with examples by name.
+    /// Adds a JSON response of this type, with named examples.
     pub(super) fn gives<T: ToSchema>(
         mut self,
         status: u16,
@@ -246,7 +246,7 @@ impl Route {
         )
     }
 
-    /// An answer of another media type.
+    /// Adds a text response of this media type.
     pub(super) fn gives_text(
         self,
         status: u16,
@@ -265,14 +265,14 @@ impl Route {
         self
     }
 
-    /// An answer of a JSON document that no type describes.
+    /// Adds a JSON response that has no schema type.
     pub(super) fn gives_json(self, status: u16, about: &'static str, example: Value) -> Self {
         let schema = json!({ "type": "object", "additionalProperties": true });
         let content = json!({ "schema": schema, "example": example });
         self.success(status, about, Some(("application/json", content)))
     }
 
-    /// An endless answer of events: the schema of the data of each kind, and how they look.
+    /// Adds an event stream response, with the data schema of each event type and an example.
     pub(super) fn streams(self, data: Value, example: &str) -> Self {
         let content = json!({ "x-event-data": data, "example": example });
         let about = "A stream of server-sent events. It ends after an `error` event or when the node becomes \
@@ -280,14 +280,14 @@ impl Route {
         self.success(200, about, Some((header::EVENT_STREAM, content)))
     }
 
-    /// Headers that answers of a status have, besides those that all have.
+    /// Adds headers to the response with this status, besides the common ones.
     pub(super) fn with_headers(mut self, status: u16, headers: &[&'static str]) -> Self {
         let response = self.successes.get_mut(&status).expect("a response is described before its headers");
         response.headers.extend(headers);
         self
     }
 
-    /// The operation, of a group of routes.
+    /// Returns the operation, under this tag.
     pub(super) fn operation(&self, tag: &str) -> Value {
         let mut operation = json!({
             "tags": [tag],
@@ -306,7 +306,7 @@ impl Route {
             members.insert("requestBody".to_owned(), body.clone());
         }
         if self.administers {
-            // The empty one: nodes without tokens ask for none.
+            // The empty requirement is for nodes without tokens.
             members.insert("security".to_owned(), json!([{ ADMIN_TOKEN: [] }, {}]));
         }
         operation
@@ -333,14 +333,14 @@ fn binary() -> Value {
     json!({ "schema": { "type": "string", "format": "binary" } })
 }
 
-/// The headers of an answer, those that every answer has among them.
+/// Returns references to these response headers and to the common ones.
 pub(super) fn header_references(own: &[&str]) -> Value {
     let common = [header::REVISION, header::CLUSTER_ID, header::SERVED_BY, header::REQUEST_ID];
     let reference = |name: &str| (name.to_owned(), json!({ "$ref": format!("#/components/headers/{name}") }));
     common.iter().chain(own).map(|name| reference(name)).collect::<Map<_, _>>().into()
 }
 
-/// Codes by their status, one list each.
+/// Groups the codes by status.
 pub(super) fn by_status(codes: &BTreeSet<ErrorCode>) -> Vec<Vec<ErrorCode>> {
     let mut lists: BTreeMap<u16, Vec<ErrorCode>> = BTreeMap::new();
     for code in codes {
@@ -349,7 +349,7 @@ pub(super) fn by_status(codes: &BTreeSet<ErrorCode>) -> Vec<Vec<ErrorCode>> {
     lists.into_values().collect()
 }
 
-/// The name under which routes share a refusal by these codes.
+/// Returns the component name of the error response for these codes.
 pub(super) fn error_response_name(codes: &[ErrorCode]) -> String {
     codes.iter().map(|code| code.as_str()).collect::<Vec<_>>().join(".")
 }

@@ -1,4 +1,4 @@
-//! The description is what is in the repository, and holds together.
+//! Checks that the OpenAPI document matches its golden copy and is consistent.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +11,7 @@ fn document() -> Value {
     serde_json::from_str(text()).unwrap()
 }
 
-/// Every value of a member of this name, wherever it is.
+/// Collects the values of all fields with this name, at any depth.
 fn members<'a>(value: &'a Value, name: &str, found: &mut Vec<&'a Value>) {
     match value {
         Value::Object(members_of) => {
@@ -29,8 +29,8 @@ fn found<'a>(value: &'a Value, name: &str) -> Vec<&'a Value> {
     found
 }
 
-/// `docs/openapi.json` is what people read and compare: a difference is a change of the API. Run with `HOLDFAST_BLESS=1` to
-/// accept it, and say so in the commit.
+/// `docs/openapi.json` is the published contract, so a difference is an API change. Run with
+/// `HOLDFAST_BLESS=1` to accept it, and say so in the commit message.
 #[test]
 fn the_document_in_the_repository_is_the_one_that_is_served() {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
@@ -58,13 +58,13 @@ fn every_reference_resolves_and_every_component_is_used() {
     for (kind, parts) in document["components"].as_object().unwrap() {
         for name in parts.as_object().unwrap().keys() {
             let reference = format!("#/components/{kind}/{name}");
-            // Codes that no route answers yet are on the closed list, and so are their examples.
+            // Every code has an example, even if no route returns it.
             let is_named = match kind.as_str() {
                 "examples" => true,
                 "securitySchemes" => found(&document["paths"], name).iter().any(|scopes| scopes.is_array()),
                 _ => references.contains(reference.as_str()),
             };
-            assert!(is_named, "nobody names {reference}");
+            assert!(is_named, "{reference} is never referenced");
         }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) async fn json_up_to<T: DeserializeOwned>(
         invalid_json(error.inner(), pointer)
     })?;
     deserializer.end().map_err(|error| invalid_json(&error, String::new()))?;
-    // A list would be taken for the fields in their order.
+    // serde would accept an array as the fields in order.
     if text.iter().find(|byte| !byte.is_ascii_whitespace()) != Some(&b'{') {
         return Err(invalid_field("", "the body must be a JSON object"));
     }
@@ -134,8 +134,8 @@ fn require_json(context: &Context, body: &[u8]) -> Result<(), ApiError> {
     .into())
 }
 
-/// The command line that sends the same request as JSON, if a shell can carry it. Everything in it was written by a
-/// stranger, so all of it is quoted.
+/// Returns a `curl` command that sends the same request as JSON, if a shell can express it. All of it is
+/// untrusted input, so all of it is quoted.
 fn corrected_command(context: &Context, body: &[u8]) -> Option<String> {
     let body = std::str::from_utf8(body).ok().filter(|body| !body.contains('\0'))?;
     let host = context.header("host").ok().flatten().unwrap_or_default();
@@ -158,7 +158,7 @@ fn corrected_command(context: &Context, body: &[u8]) -> Option<String> {
     ))
 }
 
-/// A text as one word of a POSIX shell.
+/// Quotes a text as one word for a POSIX shell.
 fn quoted(text: &str) -> String {
     let bare = |c: char| c.is_ascii_alphanumeric();
     if !text.is_empty() && text.chars().all(bare) {

@@ -22,7 +22,7 @@ use crate::error::{self, ApiError};
 use crate::item;
 use crate::lock_names::{api_mode, api_name};
 
-/// The first line of a stream: how long a reader waits, in milliseconds, before it connects again.
+/// The first line of a stream: the reconnect delay for clients, in milliseconds.
 pub(super) const RETRY: &[u8] = b"retry: 1000\n\n";
 
 /// The text of a frame.
@@ -77,7 +77,7 @@ fn head(text: &mut Vec<u8>, id: Option<EventId>, kind: EventKind) {
     text.extend_from_slice(head.as_bytes());
 }
 
-/// One revision. The texts of its changes are made once for all readers.
+/// Encodes one revision. The JSON of each change is built once and shared by all watches.
 fn change(delivery: &Delivery, history_id: u64, form: Form) -> Bytes {
     let revision = delivery.revision();
     let changes: Vec<&Bytes> = delivery
@@ -98,7 +98,7 @@ fn change(delivery: &Delivery, history_id: u64, form: Form) -> Bytes {
     text.into()
 }
 
-/// A change in the words of the API. What no stream is about has none.
+/// Encodes a change as JSON. The result is empty for a change that no stream reports.
 fn json(change: &Change, form: Form, revision: Revision) -> Bytes {
     let text = match form {
         Form::OfSession => session_change(change).map(|change| serde_json::to_vec(&change)),

@@ -1,4 +1,4 @@
-//! Configuration in words.
+//! The config routes.
 
 use holdfast_api::ErrorCode;
 use holdfast_api::config::{

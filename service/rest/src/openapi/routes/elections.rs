@@ -1,4 +1,4 @@
-//! Elections in words.
+//! The election routes.
 
 use holdfast_api::ErrorCode;
 use holdfast_api::elections::ElectionView;
@@ -15,7 +15,7 @@ const ONE: &str = "/v1/namespaces/{namespace}/elections/{election}";
 const CANDIDATES: &str = "/v1/namespaces/{namespace}/elections/{election}/candidates";
 const CANDIDATE: &str = "/v1/namespaces/{namespace}/elections/{election}/candidates/{claim}";
 
-/// One leads an election, so its candidates are exclusive.
+/// An election has one leader, so its candidates are exclusive.
 fn exclusive() -> Value {
     json!({ "properties": { "mode": { "enum": ["exclusive", null] } } })
 }

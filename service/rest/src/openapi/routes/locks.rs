@@ -1,4 +1,4 @@
-//! Locks, claims and lock sets in words.
+//! The routes of locks, claims and lock sets.
 
 use holdfast_api::ErrorCode;
 use holdfast_api::claims::{ClaimRequest, ClaimView};
@@ -14,16 +14,16 @@ const CLAIMS: &str = "/v1/namespaces/{namespace}/locks/{lock}/claims";
 const CLAIM: &str = "/v1/namespaces/{namespace}/locks/{lock}/claims/{claim}";
 const SET: &str = "/v1/namespaces/{namespace}/lock-sets/{claim}";
 
-/// How events of a lock look.
+/// An example of a lock's event stream.
 pub(super) const EVENTS: &str = "id: 1f03a9-812\nevent: change\ndata: {\"revision\":812,\"changes\":[{\"op\":\"granted\",\
     \"claim\":\"worker-1\",\"session\":\"c-812\",\"mode\":\"exclusive\",\"fencing_token\":812}]}\n\n";
 
-/// A claim that brings its own session.
+/// An example of a claim that creates its own session.
 pub(super) fn request() -> ClaimRequest {
     ClaimRequest { ttl_ms: Some(30_000), label: Some("host-a".to_owned()), ..ClaimRequest::default() }
 }
 
-/// What claims of every kind are refused with.
+/// Adds the errors that all acquire routes share.
 pub(super) fn errors(route: Route) -> Route {
     route.adds_data().refuses(&[
         ErrorCode::SessionNotFound,
@@ -37,7 +37,7 @@ pub(super) fn errors(route: Route) -> Route {
     ])
 }
 
-/// How a claim of one lock, or a candidate, is answered.
+/// Adds the responses of acquiring a lock or campaigning.
 pub(super) fn claims(route: Route) -> Route {
     errors(route)
         .takes::<ClaimRequest>(sent(&request()))
@@ -58,13 +58,13 @@ pub(super) fn claims(route: Route) -> Route {
         )
 }
 
-/// Where a claim is whose id the server chose.
+/// Adds the `Location` of a claim whose id the server chose.
 pub(super) fn located(route: Route) -> Route {
     let location = ["Location"];
     route.with_headers(201, &location).with_headers(200, &location).with_headers(202, &location)
 }
 
-/// How a claim is looked at.
+/// Adds the responses of reading a claim.
 pub(super) fn claim(route: Route) -> Route {
     route.reads().refuses(&[ErrorCode::ClaimNotFound]).gives::<ClaimView>(
         200,

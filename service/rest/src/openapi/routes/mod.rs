@@ -1,4 +1,4 @@
-//! Every route in words, in the order in which a newcomer meets them.
+//! The descriptions of all routes, in the order in which a new user needs them.
 
 mod cluster;
 mod config;
@@ -17,7 +17,7 @@ use crate::openapi::RouteGroup;
 use crate::openapi::parameters::RequestHeader;
 use crate::openapi::route::{Route, Schemas, reference};
 
-/// A golden file of a body: an example that is certainly one.
+/// Embeds the golden file of a body, as an example that is known to be valid.
 // `api-examples` is a link to `api/tests/golden`, whose own folder belongs to another package.
 macro_rules! golden {
     ($name:literal) => {
@@ -48,7 +48,8 @@ pub(super) fn all() -> Vec<RouteGroup> {
     ]
 }
 
-/// What all streams of events have in common: their first event has a `state`, and each later one all changes of a revision.
+/// Adds what all event streams share: an initial `state` event, then one event with all changes of each
+/// revision.
 fn stream<S: ToSchema, C: ToSchema>(route: Route, example: &str) -> Route {
     let mut schemas = Schemas::new();
     let change = reference::<C>(&mut schemas);

@@ -1,4 +1,4 @@
-//! Namespaces in words.
+//! The namespace routes.
 
 use holdfast_api::ErrorCode;
 use holdfast_api::namespaces::{NamespaceList, NamespaceView};

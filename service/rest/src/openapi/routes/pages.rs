@@ -1,4 +1,4 @@
-//! The pages that explain the others.
+//! The documentation routes.
 
 use holdfast_api::ErrorCode;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Sessions in words.
+//! The session routes.
 
 use std::collections::BTreeMap;
 
