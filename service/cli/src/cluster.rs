@@ -14,7 +14,7 @@ use crate::health;
 use crate::membership::{ClusterClient, JoinGoal, JoinProgress};
 use crate::output::{self, Format};
 use crate::progress::ProgressLine;
-use crate::target::{Endpoints, ClientTarget};
+use crate::target::{ClientTarget, Endpoints};
 
 /// The flags of `holdfast cluster`.
 #[derive(Debug, Args)]
@@ -189,7 +189,8 @@ pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
                 (true, false) => JoinGoal::Voter,
                 (false, false) => JoinGoal::Learner,
             };
-            let joining = ClusterClient::new(Endpoints::with_options(std::slice::from_ref(&node), None, retries)?);
+            let joining =
+                ClusterClient::new(Endpoints::with_options(std::slice::from_ref(&node), None, retries)?);
             add(&cluster, &node, &joining, goal, output).await
         }
         Command::Promote { member } => promote(&cluster, &member, output).await,

@@ -6,7 +6,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::runtime::Runtime;
 
 use crate::output;
-use crate::target::{GlobalArgs, ClientTarget};
+use crate::target::{ClientTarget, GlobalArgs};
 
 pub fn runtime() -> Result<Runtime, Fatal> {
     let built = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -27,7 +27,8 @@ pub fn run_client_command<T: Termination>(
     command: impl AsyncFnOnce(ClientTarget) -> Result<T, Fatal>,
 ) -> ExitCode {
     finish(runtime().and_then(|runtime| {
-        let outcome = ClientTarget::of(globals).and_then(|target| runtime.block_on(Box::pin(command(target))));
+        let outcome =
+            ClientTarget::of(globals).and_then(|target| runtime.block_on(Box::pin(command(target))));
         // No remaining task is worth waiting for, and a read from the terminal would block forever.
         runtime.shutdown_background();
         outcome

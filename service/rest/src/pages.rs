@@ -212,7 +212,11 @@ mod tests {
             let json = super::example(code);
             let problem: Problem =
                 serde_json::from_value(json.clone()).unwrap_or_else(|e| panic!("{code}: {e}"));
-            assert_eq!(serde_json::to_value(&problem).unwrap(), json, "{code}: the example has an unknown field");
+            assert_eq!(
+                serde_json::to_value(&problem).unwrap(),
+                json,
+                "{code}: the example has an unknown field"
+            );
             let expected = Problem::new(code, problem.detail.clone());
             assert_eq!((problem.code(), problem.status()), (code, code.status()));
             assert_eq!((problem.type_uri(), problem.title()), (expected.type_uri(), expected.title()));

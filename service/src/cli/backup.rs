@@ -108,7 +108,7 @@ pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), F
         checked.map_err(|fault| broken(&fault.to_string()))?;
         sink.write(&file, &chunk)?;
         bytes += chunk.len() as u64;
-        progress.on_progress("received", bytes, rows_left);
+        progress.update("received", bytes, rows_left);
     }
     let summary = unpacker.finish().map_err(|fault| broken(&fault.to_string()))?;
     drop(progress);
@@ -120,8 +120,11 @@ pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), F
         }
         BackupSink::File(draft) => {
             keep(draft, &summary).map_err(|error| not_written(&file, &error))?;
-            let result =
-                BackupOutput { manifest: &summary.manifest, size: summary.size, sha256: hex(&summary.sha256) };
+            let result = BackupOutput {
+                manifest: &summary.manifest,
+                size: summary.size,
+                sha256: hex(&summary.sha256),
+            };
             output::result(target.output, &result, |_| output::bytes(text.as_bytes()))
         }
     }
@@ -184,7 +187,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
         (Box::new(opened), size)
     };
     let mut progress = ByteProgress::start();
-    let on_progress = |bytes| progress.on_progress("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
+    let on_progress = |bytes| progress.update("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
     let summary = read::<RestoreError>(from, on_progress, |_| Ok(())).map_err(unusable)?;
     drop(progress);
     output::bytes(describe(&summary).as_bytes())?;

@@ -35,7 +35,7 @@ use holdfast_cli::elect::ElectArgs;
 use holdfast_cli::gossip_sim::GossipSimArgs;
 use holdfast_cli::lock::LockArgs;
 use holdfast_cli::namespace::NamespaceArgs;
-use holdfast_cli::run::{run_client_command, finish, runtime};
+use holdfast_cli::run::{finish, run_client_command, runtime};
 use holdfast_cli::session::SessionArgs;
 use holdfast_cli::target::GlobalArgs;
 use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, namespace, output, session};
@@ -196,9 +196,15 @@ pub fn run() -> ExitCode {
         Command::Lock(args) => run_client_command(globals, async |target| lock::run(args, &target).await),
         Command::Config(args) => run_client_command(globals, async |target| config::run(args, &target).await),
         Command::Elect(args) => run_client_command(globals, async |target| elect::run(args, &target).await),
-        Command::Session(args) => run_client_command(globals, async |target| session::run(args, &target).await),
-        Command::Namespace(args) => run_client_command(globals, async |target| namespace::run(args, &target).await),
-        Command::Cluster(args) => run_client_command(globals, async |target| cluster::run(args, target).await),
+        Command::Session(args) => {
+            run_client_command(globals, async |target| session::run(args, &target).await)
+        }
+        Command::Namespace(args) => {
+            run_client_command(globals, async |target| namespace::run(args, &target).await)
+        }
+        Command::Cluster(args) => {
+            run_client_command(globals, async |target| cluster::run(args, target).await)
+        }
         Command::Backup(BackupArgs { command: Some(BackupCommand::Verify(args)), .. }) => {
             finish(backup::verify(&args))
         }
