@@ -91,7 +91,7 @@ pub(super) enum PluginCommand {
     #[command(after_help = "Examples:
   kubectl holdfast why
   kubectl holdfast why prod -o json | jq -r '.blockedBy[].guard'")]
-    PlanReport {
+    Why {
         /// Name of the HoldfastCluster [default: the only one in the namespace]
         #[arg(value_name = "CLUSTER")]
         cluster: Option<String>,

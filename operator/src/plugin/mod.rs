@@ -75,7 +75,7 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Plugin
     let target = Box::pin(KubeTarget::of(&globals));
     match command {
         PluginCommand::Status { cluster } => status::run(&target.await?, cluster.as_deref(), format).await,
-        PluginCommand::PlanReport { cluster } => why::run(&target.await?, cluster.as_deref(), format).await,
+        PluginCommand::Why { cluster } => why::run(&target.await?, cluster.as_deref(), format).await,
         PluginCommand::Locks { cluster, holdfast_namespace, prefix } => {
             locks::run(&target.await?, cluster.as_deref(), &holdfast_namespace, prefix, format).await
         }
