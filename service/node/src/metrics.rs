@@ -27,12 +27,13 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::auth::Denial;
+use crate::gossip::GossipCounters;
 use crate::metrics::access::AccessCounters;
 use crate::metrics::admission::AdmissionGauges;
 use crate::metrics::agreement::AgreementGauges;
 use crate::metrics::arrival::ArrivalGauges;
 use crate::metrics::disk::DiskGauges;
-use crate::metrics::gossip::GossipCounters;
+use crate::metrics::gossip::GossipMetrics;
 use crate::metrics::level::LevelGauges;
 use crate::metrics::streams::StreamGauges;
 use crate::service::Service;
@@ -72,7 +73,7 @@ pub struct Metrics {
     disk: DiskGauges,
     agreement: AgreementGauges,
     level: LevelGauges,
-    gossip: GossipCounters,
+    gossip: GossipMetrics,
     counters: Arc<RaftCounters>,
     peers: Arc<PeerMetrics>,
 }
@@ -165,7 +166,7 @@ fn request_buckets() -> Histogram {
 
 impl Metrics {
     /// The metrics of a node.
-    pub fn new(node: &str, counters: Arc<RaftCounters>, peers: Arc<PeerMetrics>) -> Self {
+    pub(crate) fn new(node: &str, counters: Arc<RaftCounters>, peers: Arc<PeerMetrics>, gossip: Arc<GossipCounters>) -> Self {
         let mut registry = Registry::with_prefix("holdfast");
         let requests =
             Family::<RequestLabels, Histogram, fn() -> Histogram>::new_with_constructor(request_buckets);
@@ -212,7 +213,7 @@ impl Metrics {
         agreement.register(&mut registry);
         let level = LevelGauges::default();
         level.register(&mut registry);
-        let gossip = GossipCounters::default();
+        let gossip = GossipMetrics::new(gossip);
         gossip.register(&mut registry);
         Self {
             registry,

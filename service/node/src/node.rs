@@ -108,15 +108,16 @@ impl Node {
         let feed = Feed::new(handle.applied().revision);
         let stop_peers = CancellationToken::new();
         let kept = Arc::clone(&snapshots);
+        let gossip_counters = Arc::<gossip::GossipCounters>::default();
         let metrics =
-            Arc::new(Metrics::new(&identity.node_id.to_string(), counters, Arc::clone(&peer_metrics)));
+            Arc::new(Metrics::new(&identity.node_id.to_string(), counters, Arc::clone(&peer_metrics), Arc::clone(&gossip_counters)));
         let parts = gossip::Parts {
             sockets: gossip,
             keys: gossip_keys,
             raft: handle.clone(),
             data: Arc::clone(&data),
             drain: drain.clone(),
-            metrics: Arc::clone(&metrics),
+            counters: gossip_counters,
             address_book,
         };
         let (gossiper, gossip_snapshot) = Gossiper::new(&config, parts);

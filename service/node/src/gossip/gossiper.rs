@@ -16,11 +16,11 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::NodeConfig;
+use crate::gossip::counters::GossipCounters;
 use crate::gossip::gossip_snapshot::{self, GossipSnapshot};
 use crate::gossip::own_record::OwnRecord;
 use crate::gossip::sockets::Sockets;
 use crate::gossip::transport::{GossipTransport, ReceivedMessage};
-use crate::metrics::Metrics;
 
 /// The dependencies of the gossip task.
 pub(crate) struct Parts {
@@ -35,7 +35,7 @@ pub(crate) struct Parts {
     /// The shutdown stage, which the node's record reports.
     pub drain: Drain,
     /// The message counters.
-    pub metrics: Arc<Metrics>,
+    pub counters: Arc<GossipCounters>,
     /// The addresses at which the other nodes were last seen; gossip reads them and adds its own.
     pub address_book: watch::Sender<AddressBook>,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Gossiper {
 impl Gossiper {
     /// Creates the task and a receiver of its view. Without sockets the view has only this node.
     pub(crate) fn new(config: &NodeConfig, parts: Parts) -> (Self, watch::Receiver<Arc<GossipSnapshot>>) {
-        let Parts { sockets, keys, raft, data, drain, metrics, address_book } = parts;
+        let Parts { sockets, keys, raft, data, drain, counters, address_book } = parts;
         let node = data.identity().node_id;
         // The generation must exceed that of every earlier process of this node. If the clock went
         // back, the protocol raises it once other nodes report the earlier one.
@@ -68,7 +68,8 @@ impl Gossiper {
                  --gossip-key-file on all nodes to enable health monitoring by gossip"
             );
         }
-        let transport = sockets.map(|sockets| GossipTransport::new(node, generation, sockets, keys, metrics));
+        let transport =
+            sockets.map(|sockets| GossipTransport::new(node, generation, sockets, keys, counters));
         let mut own = OwnRecord::new(config, raft.clone(), Arc::clone(&data), drain);
         let random = Random::new(rand::random());
         let gossip = Gossip::new(node, generation, own.now(), Settings::default(), random, 0);

@@ -14,6 +14,7 @@
 //! node that has no contact with the leader, and the address of a node whose DNS record is stale.
 //! It never ends a session, releases a lock or changes the membership.
 
+mod counters;
 mod dns_cache;
 mod drop_reason;
 mod fsync_latency;
@@ -27,6 +28,7 @@ mod transport;
 #[cfg(test)]
 mod transport_test;
 
+pub(crate) use counters::GossipCounters;
 pub(crate) use drop_reason::DropReason;
 pub(crate) use gossip_snapshot::GossipSnapshot;
 pub(crate) use gossiper::{Gossiper, Parts};

@@ -15,11 +15,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::gossip::DropReason;
+use crate::gossip::counters::GossipCounters;
 use crate::gossip::dns_cache::DnsCache;
 use crate::gossip::replay_filter::ReplayFilter;
 use crate::gossip::seal::{self, SequenceNumber};
 use crate::gossip::sockets::{self, Sockets};
-use crate::metrics::Metrics;
 
 /// Maximum number of TCP messages sent concurrently. Further ones are dropped.
 const OUTGOING_STREAMS_MAX: usize = 8;
@@ -52,7 +52,7 @@ pub(super) struct GossipTransport {
     /// The task that feeds `streams`. It is aborted when the transport is dropped.
     _receiving: JoinSet<()>,
     sending: JoinSet<()>,
-    metrics: Arc<Metrics>,
+    counters: Arc<GossipCounters>,
 }
 
 struct ClusterIdentity {
@@ -68,7 +68,7 @@ impl GossipTransport {
         generation: u64,
         sockets: Sockets,
         keys: Option<Secret<Keys>>,
-        metrics: Arc<Metrics>,
+        counters: Arc<GossipCounters>,
     ) -> Self {
         let Sockets { datagrams, streams, has_ipv6 } = sockets;
         // Backpressure: a TCP message holds its connection slot until it is consumed.
@@ -90,7 +90,7 @@ impl GossipTransport {
             streams: arriving,
             _receiving: receiving,
             sending: JoinSet::new(),
-            metrics,
+            counters,
         }
     }
 
@@ -116,7 +116,7 @@ impl GossipTransport {
     pub(super) fn send_datagram(&mut self, to: &Address, message: &Message) {
         let Some((to, bytes)) = self.prepare(to, message) else { return };
         match self.datagrams.try_send_to(&bytes, to) {
-            Ok(_) => self.metrics.gossip_sent(message.body.kind()),
+            Ok(_) => self.counters.count_sent(message.body.kind()),
             Err(error) => tracing::trace!(%to, %error, "failed to send gossip datagram"),
         }
     }
@@ -129,7 +129,7 @@ impl GossipTransport {
         }
         let Some((to, bytes)) = self.prepare(to, message) else { return };
         self.sending.spawn(sockets::send_stream(to, bytes));
-        self.metrics.gossip_sent(message.body.kind());
+        self.counters.count_sent(message.body.kind());
     }
 
     /// Waits until the UDP socket is writable.
@@ -187,10 +187,10 @@ impl GossipTransport {
                     if from.is_some_and(|from| self.queried_seeds.contains(&from)) {
                         message.to = Some(self.node);
                     }
-                    self.metrics.gossip_received(message.body.kind());
+                    self.counters.count_received(message.body.kind());
                     return (message, from);
                 }
-                Err(dropped) => self.metrics.gossip_dropped(dropped),
+                Err(reason) => self.counters.count_dropped(reason),
             }
         }
     }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::NodeId;
-use holdfast_core::gossip::{Address, Body, Digest, Message, Stamp};
+use holdfast_core::gossip::{Address, Body, Digest, Kind, Message, Stamp};
 use holdfast_runtime::keys::Secret;
 use tokio::net::UdpSocket;
 
+use crate::gossip::counters::GossipCounters;
+use crate::gossip::drop_reason::DropReason;
 use crate::gossip::sockets::Sockets;
 use crate::gossip::transport::{GossipTransport, ReceivedMessage};
-use crate::metrics::Metrics;
 
 const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
@@ -23,20 +24,20 @@ struct GossipEndpoint {
     node: NodeId,
     transport: GossipTransport,
     address: SocketAddr,
-    metrics: Arc<Metrics>,
+    counters: Arc<GossipCounters>,
 }
 
 impl GossipEndpoint {
     fn new(id: u64, generation: u64, keys: Option<&str>) -> Self {
         let node = NodeId::new(id).unwrap();
-        let metrics = Arc::new(Metrics::new("n", Arc::default(), Arc::default()));
+        let counters = Arc::new(GossipCounters::default());
         let sockets = Sockets::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = sockets.datagrams.local_addr().unwrap();
         let keys = keys.map(|keys| Secret::fixed(keys.parse().unwrap()));
-        let mut transport = GossipTransport::new(node, generation, sockets, keys, Arc::clone(&metrics));
+        let mut transport = GossipTransport::new(node, generation, sockets, keys, Arc::clone(&counters));
         assert!(transport.has_no_cluster());
         transport.set_cluster("c".to_owned());
-        Self { node, transport, address, metrics }
+        Self { node, transport, address, counters }
     }
 
     /// Returns an unaddressed probe of the node `subject`.
@@ -54,13 +55,6 @@ impl GossipEndpoint {
     async fn receive(&mut self) -> ReceivedMessage {
         tokio::time::timeout(TIMEOUT, self.transport.receive()).await.unwrap()
     }
-
-    /// Returns the number of messages dropped for `reason`.
-    fn dropped(&self, reason: &str) -> u64 {
-        let series = format!("holdfast_gossip_dropped_total{{reason=\"{reason}\"}} ");
-        let text = self.metrics.encode();
-        text.lines().find_map(|counted| counted.strip_prefix(&series)).unwrap().parse().unwrap()
-    }
 }
 
 #[tokio::test]
@@ -74,7 +68,7 @@ async fn messages_without_a_shared_key_are_dropped_and_counted() {
         outsider.send(receiver.address, &rejected).await;
         sender.send(receiver.address, &accepted).await;
         assert_eq!(receiver.receive().await, (accepted, Some(sender.address)));
-        assert_eq!(receiver.dropped("wrong-key"), dropped);
+        assert_eq!(receiver.counters.dropped(DropReason::WrongKey), dropped);
     }
     // A node without keys drops encrypted messages.
     let mut open = GossipEndpoint::new(4, 10, None);
@@ -83,7 +77,7 @@ async fn messages_without_a_shared_key_are_dropped_and_counted() {
     sender.send(open.address, &rejected).await;
     other.send(open.address, &accepted).await;
     assert_eq!(open.receive().await, (accepted, Some(other.address)));
-    assert_eq!(open.dropped("wrong-key"), 1);
+    assert_eq!(open.counters.dropped(DropReason::WrongKey), 1);
 }
 
 #[tokio::test]
@@ -102,7 +96,7 @@ async fn replayed_messages_are_dropped() {
     // The receiver cannot distinguish the first copy from the original.
     assert_eq!(receiver.receive().await.0, first);
     assert_eq!(receiver.receive().await, (second, Some(sender.address)));
-    assert_eq!(receiver.dropped("replay"), 2);
+    assert_eq!(receiver.counters.dropped(DropReason::Replay), 2);
 }
 
 #[tokio::test]
@@ -114,6 +108,14 @@ async fn a_large_message_is_delivered_over_tcp() {
     let message = Message { from: sender.node, to: None, body: Body::Push(Digest::new(known).unwrap()) };
     sender.transport.send_stream(&Address::Socket(receiver.address), &message);
     assert_eq!(receiver.receive().await, (message, None));
+    for kind in Kind::ALL {
+        let count = u64::from(kind == Kind::Push);
+        assert_eq!(
+            (sender.counters.sent(kind), receiver.counters.received(kind)),
+            (count, count),
+            "{kind:?}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -127,7 +129,7 @@ async fn messages_for_another_node_are_dropped() {
         sender.send(receiver.address, &other).await;
         sender.send(receiver.address, &own).await;
         assert_eq!(receiver.receive().await, (own, Some(sender.address)));
-        assert_eq!(receiver.dropped("other-node"), 1);
+        assert_eq!(receiver.counters.dropped(DropReason::OtherNode), 1);
     }
 }
 
@@ -163,5 +165,5 @@ async fn a_node_whose_clock_went_back_is_accepted_after_it_advances_its_generati
         after.send(receiver.address, &message).await;
         assert_eq!(receiver.receive().await, (message.clone(), Some(after.address)));
     }
-    assert_eq!(receiver.dropped("too-old"), 1);
+    assert_eq!(receiver.counters.dropped(DropReason::TooOld), 1);
 }

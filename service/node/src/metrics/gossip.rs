@@ -1,4 +1,7 @@
-//! What a node counts of gossip.
+//! Gossip metrics: message counters and the health of the known nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use holdfast_api::gossip::NodeStatus;
 use holdfast_core::gossip::Kind;
@@ -8,47 +11,38 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::gossip::DropReason;
-use crate::metrics::Metrics;
+use crate::gossip::{DropReason, GossipCounters};
 use crate::service::Service;
 
-#[derive(Default)]
-pub(super) struct GossipCounters {
+pub(super) struct GossipMetrics {
+    counters: Arc<GossipCounters>,
     messages: Family<MessageLabels, Counter>,
     dropped: Family<DroppedLabels, Counter>,
     nodes: Family<StatusLabels, Gauge>,
 }
 
-/// What a message says, and the direction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct MessageLabels {
     kind: &'static str,
     direction: &'static str,
 }
 
-/// Why a message was not listened to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct DroppedLabels {
     reason: &'static str,
 }
 
-/// What nodes are held for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct StatusLabels {
     status: &'static str,
 }
 
-impl GossipCounters {
+impl GossipMetrics {
+    pub(super) fn new(counters: Arc<GossipCounters>) -> Self {
+        Self { counters, messages: Family::default(), dropped: Family::default(), nodes: Family::default() }
+    }
+
     pub(super) fn register(&self, registry: &mut Registry) {
-        // All are there from the start, so that the first one shows as a change.
-        for kind in Kind::ALL.map(Kind::name) {
-            for direction in ["in", "out"] {
-                drop(self.messages.get_or_create(&MessageLabels { kind, direction }));
-            }
-        }
-        for reason in DropReason::ALL.map(DropReason::name) {
-            drop(self.dropped.get_or_create(&DroppedLabels { reason }));
-        }
         let registry = registry.sub_registry_with_prefix("gossip");
         registry.register(
             "messages",
@@ -75,6 +69,17 @@ impl GossipCounters {
     }
 
     pub(super) fn observe(&self, service: &Service) {
+        for kind in Kind::ALL {
+            for (direction, count) in
+                [("in", self.counters.received(kind)), ("out", self.counters.sent(kind))]
+            {
+                advance(&self.messages.get_or_create(&MessageLabels { kind: kind.name(), direction }), count);
+            }
+        }
+        for reason in DropReason::ALL {
+            let labels = DroppedLabels { reason: reason.name() };
+            advance(&self.dropped.get_or_create(&labels), self.counters.dropped(reason));
+        }
         let gossip_snapshot = service.gossip_snapshot();
         for status in NodeStatus::ALL {
             let count = gossip_snapshot.view.nodes.iter().filter(|node| node.status == status).count();
@@ -84,21 +89,7 @@ impl GossipCounters {
     }
 }
 
-impl Metrics {
-    /// Counts a gossip message to another node.
-    pub(crate) fn gossip_sent(&self, kind: Kind) {
-        let labels = MessageLabels { kind: kind.name(), direction: "out" };
-        self.gossip.messages.get_or_create(&labels).inc();
-    }
-
-    /// Counts a gossip message from another node.
-    pub(crate) fn gossip_received(&self, kind: Kind) {
-        let labels = MessageLabels { kind: kind.name(), direction: "in" };
-        self.gossip.messages.get_or_create(&labels).inc();
-    }
-
-    /// Counts a message that was not listened to.
-    pub(crate) fn gossip_dropped(&self, dropped: DropReason) {
-        self.gossip.dropped.get_or_create(&DroppedLabels { reason: dropped.name() }).inc();
-    }
+/// Raises a counter to `count`. It never decreases, even if two scrapes overlap.
+fn advance(counter: &Counter, count: u64) {
+    counter.inner().fetch_max(count, Ordering::Relaxed);
 }
