@@ -3,7 +3,7 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 
 use clap::ValueEnum;
-use holdfast_runtime::log_queue::{Queue, dropped_lines};
+use holdfast_runtime::log_queue::{LogQueue, dropped_lines};
 pub(crate) use holdfast_runtime::log_queue::{flush, write_last_line};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -27,10 +27,10 @@ pub(crate) enum LogFormat {
 
 /// Starts logging. A second call in one process changes nothing.
 pub(crate) fn start(level: &str, format: LogFormat) {
-    Queue::start();
+    LogQueue::start();
     let builder = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(format!("{LIBRARY_FILTER},{level}")))
-        .with_writer(|| Queue)
+        .with_writer(|| LogQueue)
         .with_target(false);
     let outcome = match format {
         LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),

@@ -1,7 +1,7 @@
 //! Logging: one subscriber for the process, on standard error. A healthy node logs little.
 
 use holdfast_node::config::LogFormat;
-use holdfast_runtime::log_queue::Queue;
+use holdfast_runtime::log_queue::LogQueue;
 pub(crate) use holdfast_runtime::log_queue::flush;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
@@ -17,11 +17,11 @@ fn shows_colours() -> bool {
 
 /// Starts logging. A second call in one process changes nothing.
 pub(crate) fn start(level: &str, format: LogFormat) {
-    Queue::start();
+    LogQueue::start();
     let filter = EnvFilter::new(format!("{QUIET_BELOW},{level}"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(|| Queue)
+        .with_writer(|| LogQueue)
         .with_span_events(FmtSpan::NONE)
         .with_target(false);
     let outcome = match format {

@@ -94,7 +94,7 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Plugin
 
 /// Prints an error and returns its exit code.
 fn report_error(error: &PluginError) -> ExitCode {
-    if error.exit != ExitReason::ReaderGone {
+    if error.exit != ExitReason::OutputClosed {
         output::note(&format!("error: {error}"));
     }
     ExitCode::from(error.exit.code())

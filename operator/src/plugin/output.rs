@@ -46,7 +46,7 @@ fn print(text: &str) -> Result<(), PluginError> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            PluginError::new(ExitReason::ReaderGone, "standard output was closed")
+            PluginError::new(ExitReason::OutputClosed, "standard output was closed")
         } else {
             PluginError::new(ExitReason::Refused, format!("cannot write the output: {error}"))
         }

@@ -33,7 +33,7 @@ const fn meaning(exit_reason: ExitReason) -> &'static str {
         ExitReason::Unavailable => "cluster unavailable, timeout, or outcome unknown",
         ExitReason::Denied => "permission denied",
         ExitReason::Held => "the lock is held by another client",
-        ExitReason::ReaderGone
+        ExitReason::OutputClosed
         | ExitReason::DataInUse
         | ExitReason::DataUnwritable
         | ExitReason::DataForeign

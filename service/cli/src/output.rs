@@ -29,7 +29,7 @@ pub fn bytes(bytes: &[u8]) -> Result<(), Fatal> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            Fatal::new(ExitReason::ReaderGone, "standard output was closed")
+            Fatal::new(ExitReason::OutputClosed, "standard output was closed")
         } else {
             Fatal::new(ExitReason::Refused, format!("cannot write the output: {error}"))
         }

@@ -37,7 +37,7 @@ pub fn run_client_command<T: Termination>(
 
 /// Prints the error and returns its exit code.
 fn explain(fatal: &Fatal) -> ExitCode {
-    if fatal.exit != ExitReason::ReaderGone {
+    if fatal.exit != ExitReason::OutputClosed {
         output::notice(&format!("error: {fatal}"));
     }
     ExitCode::from(fatal.exit.code())

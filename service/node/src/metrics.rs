@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use holdfast_peer::{Channel, PeerMetrics, RefusalReason};
+use holdfast_peer::{Channel, PeerMetrics, RejectionReason};
 use holdfast_raft::{RaftCounters, Role};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, NoLabelSet};
@@ -166,7 +166,12 @@ fn request_buckets() -> Histogram {
 
 impl Metrics {
     /// The metrics of a node.
-    pub(crate) fn new(node: &str, counters: Arc<RaftCounters>, peers: Arc<PeerMetrics>, gossip: Arc<GossipCounters>) -> Self {
+    pub(crate) fn new(
+        node: &str,
+        counters: Arc<RaftCounters>,
+        peers: Arc<PeerMetrics>,
+        gossip: Arc<GossipCounters>,
+    ) -> Self {
         let mut registry = Registry::with_prefix("holdfast");
         let requests =
             Family::<RequestLabels, Histogram, fn() -> Histogram>::new_with_constructor(request_buckets);
@@ -475,14 +480,14 @@ impl PeerGauges {
             self.connects.get_or_create(&ChannelLabels { channel }).set(counted.connects());
             self.dial_failures.get_or_create(&ChannelLabels { channel }).set(counted.dial_failures());
         }
-        for refusal in RefusalReason::ALL {
+        for refusal in RejectionReason::ALL {
             let reason = refusal.name();
             self.refusals
                 .get_or_create(&RefusalLabels { by: "here", reason })
-                .set(peers.refused_here(refusal));
+                .set(peers.rejections_sent(refusal));
             self.refusals
                 .get_or_create(&RefusalLabels { by: "there", reason })
-                .set(peers.refused_there(refusal));
+                .set(peers.rejections_received(refusal));
         }
         let (count, micros) = peers.control_rtt_micros();
         self.round_trips.set(count);

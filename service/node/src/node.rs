@@ -109,9 +109,13 @@ impl Node {
         let stop_peers = CancellationToken::new();
         let kept = Arc::clone(&snapshots);
         let gossip_counters = Arc::<gossip::GossipCounters>::default();
-        let metrics =
-            Arc::new(Metrics::new(&identity.node_id.to_string(), counters, Arc::clone(&peer_metrics), Arc::clone(&gossip_counters)));
-        let parts = gossip::Parts {
+        let metrics = Arc::new(Metrics::new(
+            &identity.node_id.to_string(),
+            counters,
+            Arc::clone(&peer_metrics),
+            Arc::clone(&gossip_counters),
+        ));
+        let parts = gossip::GossiperParts {
             sockets: gossip,
             keys: gossip_keys,
             raft: handle.clone(),
@@ -213,7 +217,7 @@ impl Node {
 
     /// Stops gracefully: becomes unready, transfers the leadership, rejects new requests, and lets those in flight finish.
     pub async fn stop(mut self) {
-        self.control.advance(DrainStage::HandingOver);
+        self.control.advance(DrainStage::TransferringLeadership);
         if 1 < self.service.raft.status().membership.members.len() {
             self.transfer_leadership().await;
             tokio::time::sleep(UNREADY_PERIOD).await;
@@ -302,7 +306,7 @@ pub fn listen(field: &'static str, address: SocketAddr) -> Result<TcpListener, L
 }
 
 fn listen_for_gossip(config: &NodeConfig) -> Result<Option<gossip::Sockets>, ListenError> {
-    let Some(address) = gossip::listens_at(config) else { return Ok(None) };
+    let Some(address) = gossip::listen_address(config) else { return Ok(None) };
     let sockets = gossip::Sockets::bind(address);
     sockets.map(Some).map_err(|source| ListenError { field: "gossip-addr", address, source })
 }
@@ -445,7 +449,7 @@ async fn initialize_store(handle: Handle, service: Arc<Service>) {
         let Some(cluster_id) = service.data.cluster_id() else { return };
         // 53 bits, so that a client that reads it as a number reads it exactly.
         let history_id = rand::random::<u64>() >> 11;
-        let command = Command::Found { cluster_id, history_id, settings: service.config.founding.clone() };
+        let command = Command::Found { cluster_id, history_id, settings: service.config.bootstrap.clone() };
         if let Err(error) = handle.propose(command, None).await {
             tracing::debug!(%error, "failed to initialize the store; retrying");
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -13,7 +13,7 @@ const NODES_MAX: usize = 1_024;
 
 /// The origin of an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum AddressSource {
     /// This node completed a handshake with the peer there.
     Dialed,
     /// An administrator gave the address, and the peer responded there.
@@ -28,15 +28,15 @@ pub enum Source {
 
 /// The last address of each peer from each source, the most recent first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AddressBook(BTreeMap<NodeId, Vec<(Source, SocketAddr)>>);
+pub struct AddressBook(BTreeMap<NodeId, Vec<(AddressSource, SocketAddr)>>);
 
 impl AddressBook {
     /// Records an address, and returns whether anything changed. A repeated hint does not count as more recent; a repeated
     /// handshake does.
-    pub fn note(&mut self, node: NodeId, source: Source, at: SocketAddr) -> bool {
+    pub fn note(&mut self, node: NodeId, source: AddressSource, at: SocketAddr) -> bool {
         let port = match source {
-            Source::Dialed | Source::Admin | Source::Reported => at.port(),
-            Source::Gossip | Source::Inbound => 0,
+            AddressSource::Dialed | AddressSource::Admin | AddressSource::Reported => at.port(),
+            AddressSource::Gossip | AddressSource::Inbound => 0,
         };
         // A socket for IPv6 shows IPv4 addresses as mapped ones (RFC 4291, 2.5.5.2).
         let sighting = (source, SocketAddr::new(at.ip().to_canonical(), port));
@@ -44,7 +44,7 @@ impl AddressBook {
             self.0.pop_first();
         }
         let known = self.0.entry(node).or_default();
-        let is_handshake = matches!(source, Source::Dialed | Source::Admin);
+        let is_handshake = matches!(source, AddressSource::Dialed | AddressSource::Admin);
         if known.first() == Some(&sighting) || (!is_handshake && known.contains(&sighting)) {
             return false;
         }
@@ -65,13 +65,15 @@ impl AddressBook {
 
     /// Returns the peer address at which this node last connected to a node.
     pub fn dialed(&self, node: NodeId) -> Option<SocketAddr> {
-        self.of(node).find(|(source, _)| *source == Source::Dialed).map(|(_, at)| at)
+        self.of(node).find(|(source, _)| *source == AddressSource::Dialed).map(|(_, at)| at)
     }
 
     /// Resolves any `host:port` of a node, such as its API address, to the host on which the node was last found to listen.
     /// Returns nothing for an IP address, which is never out of date.
     pub fn find(&self, node: NodeId, address: &str) -> Option<SocketAddr> {
-        let (_, at) = self.of(node).find(|(source, _)| matches!(source, Source::Dialed | Source::Gossip))?;
+        let (_, at) = self
+            .of(node)
+            .find(|(source, _)| matches!(source, AddressSource::Dialed | AddressSource::Gossip))?;
         Some(SocketAddr::new(at.ip(), port_of_name(address)?))
     }
 
@@ -89,20 +91,27 @@ impl AddressBook {
     /// Returns the first of [`Self::candidates`] at which the node is known to have listened.
     pub fn confirmed(&self, node: NodeId, address: &str) -> Option<SocketAddr> {
         let mut all = self.peer_addresses(node, address);
-        all.find(|(source, _)| !matches!(source, Source::Inbound | Source::Reported)).map(|(_, at)| at)
+        all.find(|(source, _)| !matches!(source, AddressSource::Inbound | AddressSource::Reported))
+            .map(|(_, at)| at)
     }
 
     /// Only an administrator can override an IP address: a copy of a node's disk must not take the node's place.
-    fn peer_addresses(&self, node: NodeId, address: &str) -> impl Iterator<Item = (Source, SocketAddr)> {
+    fn peer_addresses(
+        &self,
+        node: NodeId,
+        address: &str,
+    ) -> impl Iterator<Item = (AddressSource, SocketAddr)> {
         let port = port_of_name(address);
         self.of(node).filter_map(move |(source, at)| match source {
-            Source::Admin => Some((source, at)),
-            Source::Dialed | Source::Reported => port.map(|_| (source, at)),
-            Source::Gossip | Source::Inbound => port.map(|port| (source, SocketAddr::new(at.ip(), port))),
+            AddressSource::Admin => Some((source, at)),
+            AddressSource::Dialed | AddressSource::Reported => port.map(|_| (source, at)),
+            AddressSource::Gossip | AddressSource::Inbound => {
+                port.map(|port| (source, SocketAddr::new(at.ip(), port)))
+            }
         })
     }
 
-    fn of(&self, node: NodeId) -> impl Iterator<Item = (Source, SocketAddr)> {
+    fn of(&self, node: NodeId) -> impl Iterator<Item = (AddressSource, SocketAddr)> {
         self.0.get(&node).into_iter().flatten().copied()
     }
 }
@@ -121,7 +130,7 @@ mod tests {
 
     use holdfast_core::NodeId;
 
-    use super::{AddressBook, Source};
+    use super::{AddressBook, AddressSource};
 
     const NAME: &str = "db-2.db.svc:7701";
 
@@ -133,8 +142,8 @@ mod tests {
     fn the_last_seen_host_replaces_a_dns_name_but_not_an_ip_address() {
         let [two, three] = [2, 3].map(|id| NodeId::new(id).unwrap());
         let mut address_book = AddressBook::default();
-        address_book.note(two, Source::Gossip, at("[::ffff:10.0.0.7]:7702"));
-        address_book.note(three, Source::Gossip, at("[fd00::3]:7702"));
+        address_book.note(two, AddressSource::Gossip, at("[::ffff:10.0.0.7]:7702"));
+        address_book.note(three, AddressSource::Gossip, at("[fd00::3]:7702"));
         for (node, address, found) in [
             (two, NAME, Some("10.0.0.7:7701")),
             (three, "db-3.db.svc:7700", Some("[fd00::3]:7700")),
@@ -151,17 +160,17 @@ mod tests {
     fn a_hint_is_dialed_first_and_gets_requests_only_after_a_handshake() {
         let (node, mut address_book) = (NodeId::new(2).unwrap(), AddressBook::default());
         let (old, new) = (at("10.0.0.1:7701"), at("10.0.0.2:7701"));
-        address_book.note(node, Source::Dialed, old);
-        address_book.note(node, Source::Reported, old);
-        assert!(address_book.note(node, Source::Inbound, at("10.0.0.2:40001")));
-        assert!(!address_book.note(node, Source::Inbound, at("10.0.0.2:40002")));
-        assert!(!address_book.note(node, Source::Reported, old));
+        address_book.note(node, AddressSource::Dialed, old);
+        address_book.note(node, AddressSource::Reported, old);
+        assert!(address_book.note(node, AddressSource::Inbound, at("10.0.0.2:40001")));
+        assert!(!address_book.note(node, AddressSource::Inbound, at("10.0.0.2:40002")));
+        assert!(!address_book.note(node, AddressSource::Reported, old));
         assert_eq!(address_book.candidates(node, NAME), [new, old]);
         assert_eq!(
             (address_book.find(node, NAME), address_book.confirmed(node, NAME)),
             (Some(old), Some(old))
         );
-        address_book.note(node, Source::Dialed, new);
+        address_book.note(node, AddressSource::Dialed, new);
         assert_eq!(
             (address_book.find(node, NAME), address_book.confirmed(node, NAME)),
             (Some(new), Some(new))
@@ -171,11 +180,13 @@ mod tests {
     #[test]
     fn only_an_administrator_overrides_an_ip_address() {
         let (node, mut address_book) = (NodeId::new(2).unwrap(), AddressBook::default());
-        for source in [Source::Dialed, Source::Gossip, Source::Inbound, Source::Reported] {
+        for source in
+            [AddressSource::Dialed, AddressSource::Gossip, AddressSource::Inbound, AddressSource::Reported]
+        {
             address_book.note(node, source, at("10.0.0.2:7701"));
         }
         assert_eq!(address_book.candidates(node, "10.0.0.1:7701"), []);
-        address_book.note(node, Source::Admin, at("10.0.0.3:8801"));
+        address_book.note(node, AddressSource::Admin, at("10.0.0.3:8801"));
         assert_eq!(address_book.candidates(node, "10.0.0.1:7701"), [at("10.0.0.3:8801")]);
     }
 }

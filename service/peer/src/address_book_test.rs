@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::net::TcpListener;
 
 use crate::CallChannel;
-use crate::address_book::Source;
+use crate::address_book::AddressSource;
 use crate::test_support::{ECHO, TIMEOUT, TestNode, id, pool};
 
 fn at(host: &str, port: u16) -> SocketAddr {
@@ -16,7 +16,7 @@ fn at(host: &str, port: u16) -> SocketAddr {
 /// Asserts that node 2 is reached by its name while gossip reports it at `host`.
 async fn assert_found(port: u16, host: &str) {
     let (pool, _) = pool(id(1));
-    pool.note_address(id(2), Source::Gossip, at(host, 7702));
+    pool.note_address(id(2), AddressSource::Gossip, at(host, 7702));
     let peer = pool.peer(id(2), &format!("localhost:{port}"));
     let answer = peer.call(CallChannel::Control, ECHO, Bytes::from_static(b"found"), TIMEOUT).await;
     assert_eq!(answer.unwrap(), "found", "heard at {host}");
@@ -48,13 +48,13 @@ async fn a_peer_that_moves_while_it_is_dialed_is_dialed_again_at_once() {
     let port = left.local_addr().unwrap().port();
     let node = TestNode::start_at(id(2), at("127.0.0.5", port)).await;
     let (pool, _) = pool(id(1));
-    pool.note_address(id(2), Source::Gossip, at("127.0.0.4", 7702));
+    pool.note_address(id(2), AddressSource::Gossip, at("127.0.0.4", 7702));
     let peer = pool.peer(id(2), &format!("localhost:{port}"));
     let call = peer.start(CallChannel::Control, ECHO, Bytes::from_static(b"found"), TIMEOUT).unwrap();
     let dialed = left.accept().await.unwrap();
-    pool.note_address(id(2), Source::Inbound, at("127.0.0.5", 40_001));
+    pool.note_address(id(2), AddressSource::Inbound, at("127.0.0.5", 40_001));
     // A dialer that kept waiting for the first handshake would time out and fail the call.
-    assert_eq!(call.answer().await.unwrap(), "found");
+    assert_eq!(call.response().await.unwrap(), "found");
     drop(dialed);
     pool.close().await;
     node.stop().await;

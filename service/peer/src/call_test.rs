@@ -11,8 +11,8 @@ use crate::frame::FrameType;
 use crate::test_support::{ECHO, NEVER, PANIC, TIMEOUT, TestNode, WAIT, accept, id, pool, receive};
 use crate::{
     CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX, CallChannel, CallError, Channel, ChannelMetrics, DialError,
-    FrameError, IN_FLIGHT_BYTES_MAX, Lost, NotSent, Peer, PeerIdentity, PeerMetrics, PeerPool, PendingCall,
-    Refusal, RefusalReason, SOFTWARE,
+    FrameError, HandshakeRejection, IN_FLIGHT_BYTES_MAX, NoResponse, NotSent, Peer, PeerIdentity,
+    PeerMetrics, PeerPool, PendingCall, RejectionReason, SOFTWARE,
 };
 
 async fn echo(peer: &Peer, channel: CallChannel) -> Result<Bytes, CallError> {
@@ -32,10 +32,10 @@ async fn pipelined_calls_get_their_own_responses_in_any_order() {
         let slow = start(&peer, channel, WAIT, "slow");
         let quick: Vec<_> = (0..50).map(|n| start(&peer, channel, ECHO, format!("call {n}"))).collect();
         for (n, call) in quick.into_iter().enumerate() {
-            assert_eq!(call.answer().await.unwrap(), format!("call {n}"));
+            assert_eq!(call.response().await.unwrap(), format!("call {n}"));
         }
         node.service.gate.add_permits(1);
-        assert_eq!(slow.answer().await.unwrap(), "slow");
+        assert_eq!(slow.response().await.unwrap(), "slow");
         let numbers: &ChannelMetrics = metrics.channel(channel.into());
         assert_eq!((numbers.connects(), numbers.frames_out(), numbers.frames_in()), (1, 51, 51));
         assert!(numbers.bytes_out() > 51 * 18 && numbers.bytes_in() > 51 * 18);
@@ -56,7 +56,7 @@ async fn appends_are_started_in_the_order_of_the_calls() {
     let calls: Vec<_> = sent.iter().map(|n| start(&peer, CallChannel::Append, WAIT, n.clone())).collect();
     node.service.gate.add_permits(sent.len());
     for (call, payload) in calls.into_iter().zip(&sent) {
-        assert_eq!(call.answer().await.unwrap(), payload);
+        assert_eq!(call.response().await.unwrap(), payload);
     }
     assert_eq!(*node.service.noted.lock().unwrap(), sent);
     pool.close().await;
@@ -70,7 +70,7 @@ async fn a_call_that_times_out_says_that_it_was_sent() {
     let peer = pool.peer(id(2), &node.address.to_string());
     echo(&peer, CallChannel::Append).await.unwrap();
     let call = peer.call(CallChannel::Append, NEVER, Bytes::new(), Duration::from_millis(200)).await;
-    assert!(matches!(call, Err(CallError::Lost(Lost::TimedOut))), "{call:?}");
+    assert!(matches!(call, Err(CallError::NoResponse(NoResponse::TimedOut))), "{call:?}");
     assert_eq!(echo(&peer, CallChannel::Append).await.unwrap(), "hello");
     assert_eq!(node.service.admitted.lock().unwrap().len(), 1, "the connection was kept");
     pool.close().await;
@@ -106,8 +106,8 @@ async fn a_peer_that_is_silent_with_a_call_in_flight_is_dialed_again() {
     let (pool, metrics) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());
     echo(&peer, CallChannel::Control).await.unwrap();
-    let call = start(&peer, CallChannel::Control, NEVER, "").answer().await;
-    let Err(CallError::Lost(Lost::Broken(cause))) = call else { panic!("{call:?}") };
+    let call = start(&peer, CallChannel::Control, NEVER, "").response().await;
+    let Err(CallError::NoResponse(NoResponse::Broken(cause))) = call else { panic!("{call:?}") };
     assert!(matches!(*cause, FrameError::Silent { .. }), "{cause}");
     assert_eq!(echo(&peer, CallChannel::Control).await.unwrap(), "hello");
     assert_eq!(metrics.channel(Channel::Control).connects(), 2);
@@ -127,7 +127,7 @@ async fn calls_beyond_the_window_are_refused_at_once() {
     echo(&peer, CallChannel::Control).await.unwrap();
     node.service.gate.add_permits(calls.len());
     for call in calls {
-        call.answer().await.unwrap();
+        call.response().await.unwrap();
     }
     echo(&peer, CallChannel::Append).await.unwrap();
     pool.close().await;
@@ -147,7 +147,7 @@ async fn the_window_is_bounded_in_bytes_too() {
     assert!(matches!(refused, Err(CallError::NotSent(NotSent::WindowFull))), "{refused:?}");
     node.service.gate.add_permits(calls.len());
     for call in calls {
-        assert_eq!(call.answer().await.unwrap(), large);
+        assert_eq!(call.response().await.unwrap(), large);
     }
     let too_large = peer.call(CallChannel::Append, ECHO, vec![0; CALL_BYTES_MAX + 1].into(), TIMEOUT).await;
     assert!(matches!(too_large, Err(CallError::NotSent(NotSent::TooLarge { .. }))), "{too_large:?}");
@@ -180,7 +180,7 @@ async fn a_peer_that_stops_reading_appends_still_answers_control_calls() {
         assert_eq!(beat.unwrap(), "beat");
     }
     for call in stuck.into_iter().chain([queued]) {
-        let answer = tokio::time::timeout(Duration::ZERO, call.answer()).await;
+        let answer = tokio::time::timeout(Duration::ZERO, call.response()).await;
         assert!(answer.is_err(), "an append was answered by a peer that reads none: {answer:?}");
     }
     drop((append, answering.await.unwrap()));
@@ -214,8 +214,8 @@ async fn a_broken_connection_fails_its_calls_at_once_and_the_next_call_reconnect
     echo(&peer, CallChannel::Append).await.unwrap();
     node.stop().await;
     for call in waiting {
-        let lost = call.answer().await;
-        assert!(matches!(lost, Err(CallError::Lost(Lost::Broken(_)))), "{lost:?}");
+        let lost = call.response().await;
+        assert!(matches!(lost, Err(CallError::NoResponse(NoResponse::Broken(_)))), "{lost:?}");
     }
     let refused = echo(&peer, CallChannel::Append).await;
     assert!(matches!(refused, Err(CallError::NotSent(NotSent::Unreachable(_)))), "{refused:?}");
@@ -253,27 +253,27 @@ async fn calls_fail_fast_during_backoff() {
 #[tokio::test]
 async fn every_refusal_reaches_the_dialer_with_its_reason() {
     let node = TestNode::start(id(2)).await;
-    let refusals = [
-        Refusal::WrongNode { actual: id(9) },
-        Refusal::WrongCluster { actual: "cluster-b".to_owned() },
-        Refusal::UnsupportedVersion { min: 3, max: 4 },
-        Refusal::Removed,
-        Refusal::NotAccepting,
-        Refusal::Busy,
-        Refusal::KeyRequired,
-        Refusal::NoKey,
-        Refusal::WrongKey,
+    let rejections = [
+        HandshakeRejection::WrongNode { actual: id(9) },
+        HandshakeRejection::WrongCluster { actual: "cluster-b".to_owned() },
+        HandshakeRejection::UnsupportedVersion { min: 3, max: 4 },
+        HandshakeRejection::Removed,
+        HandshakeRejection::NotAccepting,
+        HandshakeRejection::Busy,
+        HandshakeRejection::KeyRequired,
+        HandshakeRejection::NoKey,
+        HandshakeRejection::WrongKey,
     ];
-    for refusal in refusals {
-        *node.service.refuse.lock().unwrap() = Some(refusal.clone());
+    for rejection in rejections {
+        *node.service.refuse.lock().unwrap() = Some(rejection.clone());
         let (pool, metrics) = pool(id(1));
         let refused = echo(&pool.peer(id(2), &node.address.to_string()), CallChannel::Control).await;
-        assert_eq!(refusal_of(refused), refusal);
-        assert_eq!(metrics.refused_there(refusal.reason()), 1, "{}", refusal.reason().name());
-        assert_eq!(node.metrics.refused_here(refusal.reason()), 1);
+        assert_eq!(rejection_of(refused), rejection);
+        assert_eq!(metrics.rejections_received(rejection.reason()), 1, "{}", rejection.reason().name());
+        assert_eq!(node.metrics.rejections_sent(rejection.reason()), 1);
         pool.close().await;
     }
-    let all: u64 = RefusalReason::ALL.into_iter().map(|reason| node.metrics.refused_here(reason)).sum();
+    let all: u64 = RejectionReason::ALL.into_iter().map(|reason| node.metrics.rejections_sent(reason)).sum();
     assert_eq!(all, 9);
     node.stop().await;
 }
@@ -286,7 +286,7 @@ async fn a_probe_learns_the_version_of_the_peer_and_a_removal() {
     pool.probe(id(2), &address).await;
     assert_eq!(pool.software_of(id(2)).as_deref(), Some(SOFTWARE));
     assert!(pool.removed().now_or_never().is_none(), "it was taken for a member");
-    *node.service.refuse.lock().unwrap() = Some(Refusal::Removed);
+    *node.service.refuse.lock().unwrap() = Some(HandshakeRejection::Removed);
     pool.probe(id(2), &address).await;
     assert!(pool.removed().now_or_never().is_some());
     pool.retain(|_| false);
@@ -300,25 +300,28 @@ async fn a_dialer_of_the_wrong_node_or_cluster_learns_the_actual_one() {
     let node = TestNode::start(id(2)).await;
     let (pool, _) = pool(id(1));
     let wrong_node = echo(&pool.peer(id(7), &node.address.to_string()), CallChannel::Control).await;
-    assert_eq!(refusal_of(wrong_node), Refusal::WrongNode { actual: id(2) });
+    assert_eq!(rejection_of(wrong_node), HandshakeRejection::WrongNode { actual: id(2) });
     pool.close().await;
 
     let identity = PeerIdentity { node: id(1), software: "0.1.0".to_owned(), keys: None };
     let pool = PeerPool::new(identity, Arc::<PeerMetrics>::default());
     let outsider = pool.peer(id(2), &node.address.to_string());
     let no_cluster = echo(&outsider, CallChannel::Append).await;
-    assert_eq!(refusal_of(no_cluster), Refusal::WrongCluster { actual: "cluster-a".to_owned() });
+    assert_eq!(rejection_of(no_cluster), HandshakeRejection::WrongCluster { actual: "cluster-a".to_owned() });
     pool.join_cluster("cluster-b").unwrap();
     assert_eq!(pool.join_cluster("cluster-a"), Err("cluster-b".to_owned()));
     let wrong_cluster = echo(&outsider, CallChannel::Control).await;
-    assert_eq!(refusal_of(wrong_cluster), Refusal::WrongCluster { actual: "cluster-a".to_owned() });
+    assert_eq!(
+        rejection_of(wrong_cluster),
+        HandshakeRejection::WrongCluster { actual: "cluster-a".to_owned() }
+    );
     pool.close().await;
     node.stop().await;
 }
 
-pub(super) fn refusal_of(refused: Result<Bytes, CallError>) -> Refusal {
+pub(super) fn rejection_of(refused: Result<Bytes, CallError>) -> HandshakeRejection {
     match refused {
-        Err(CallError::NotSent(NotSent::Unreachable(DialError::Refused { refusal, .. }))) => refusal,
+        Err(CallError::NotSent(NotSent::Unreachable(DialError::Refused { rejection, .. }))) => rejection,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -329,8 +332,8 @@ async fn a_handler_that_panics_costs_its_connection_only() {
     let (pool, _) = pool(id(1));
     let peer = pool.peer(id(2), &node.address.to_string());
     echo(&peer, CallChannel::Append).await.unwrap();
-    let lost = start(&peer, CallChannel::Append, PANIC, "").answer().await;
-    assert!(matches!(lost, Err(CallError::Lost(Lost::Broken(_)))), "{lost:?}");
+    let lost = start(&peer, CallChannel::Append, PANIC, "").response().await;
+    assert!(matches!(lost, Err(CallError::NoResponse(NoResponse::Broken(_)))), "{lost:?}");
     assert_eq!(echo(&peer, CallChannel::Append).await.unwrap(), "hello");
     pool.close().await;
     node.stop().await;
@@ -363,8 +366,8 @@ async fn a_closed_pool_fails_running_and_new_calls() {
     let running = start(&peer, CallChannel::Append, NEVER, "");
     echo(&peer, CallChannel::Append).await.unwrap();
     pool.close().await;
-    let lost = running.answer().await;
-    assert!(matches!(lost, Err(CallError::Lost(Lost::Closed))), "{lost:?}");
+    let lost = running.response().await;
+    assert!(matches!(lost, Err(CallError::NoResponse(NoResponse::Closed))), "{lost:?}");
     let refused = echo(&peer, CallChannel::Append).await;
     assert!(matches!(refused, Err(CallError::NotSent(NotSent::Closed))), "{refused:?}");
     node.stop().await;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::frame::{Frame, FrameError, FrameReader, FrameType, FrameWriter, FramedStream};
 use crate::metrics::PeerMetrics;
-use crate::rpc_channel::{CallError, Lost, NotSent, QueuedRequest};
+use crate::rpc_channel::{CallError, NoResponse, NotSent, QueuedRequest};
 
 /// Number of tracked calls at which those whose callers have gone are pruned.
 const PRUNE_THRESHOLD: usize = 1_024;
@@ -75,9 +75,9 @@ where
     let cause = cause.map(Arc::new);
     let InFlight { waiting, has_responded, .. } = std::mem::take(&mut *lock(&in_flight));
     for (_, call) in waiting {
-        let lost = cause.as_ref().map_or(Lost::Closed, |cause| Lost::Broken(Arc::clone(cause)));
+        let lost = cause.as_ref().map_or(NoResponse::Closed, |cause| NoResponse::Broken(Arc::clone(cause)));
         // The caller may have gone.
-        let _ = call.reply.send(Err(CallError::Lost(lost)));
+        let _ = call.reply.send(Err(CallError::NoResponse(lost)));
     }
     while let Ok(request) = requests.try_recv() {
         request.refuse(cause.as_ref().map_or(NotSent::Closed, |cause| NotSent::Broken(Arc::clone(cause))));

@@ -26,7 +26,7 @@ use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_core::NodeId;
-use holdfast_runtime::keys::{Key, Keys};
+use holdfast_runtime::keys::{KeyRing, SecretKey};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::frame::{Frame, FrameError, FrameType, FramedStream, PROTOCOL_VERSION};
@@ -142,7 +142,7 @@ pub(super) struct ReceivedHello {
 
 impl ReceivedHello {
     /// Checks the offered versions, and decodes the rest only if one is supported.
-    fn decode(mut payload: Bytes) -> Result<Result<Self, Refusal>, FrameError> {
+    fn decode(mut payload: Bytes) -> Result<Result<Self, HandshakeRejection>, FrameError> {
         const BROKEN: FrameError = FrameError::Malformed { what: "hello message" };
         if payload.try_get_u32().ok() != Some(u32::from_be_bytes(MAGIC)) {
             return Err(FrameError::Malformed { what: "magic number in hello message" });
@@ -150,8 +150,9 @@ impl ReceivedHello {
         let oldest = payload.try_get_u8().map_err(|_| BROKEN)?;
         let newest = payload.try_get_u8().map_err(|_| BROKEN)?;
         if newest < *VERSIONS.start() || *VERSIONS.end() < oldest {
-            let refusal = Refusal::UnsupportedVersion { min: *VERSIONS.start(), max: *VERSIONS.end() };
-            return Ok(Err(refusal));
+            let rejection =
+                HandshakeRejection::UnsupportedVersion { min: *VERSIONS.start(), max: *VERSIONS.end() };
+            return Ok(Err(rejection));
         }
         let from = node_id(&mut payload).ok_or(BROKEN)?;
         let to = node_id(&mut payload).ok_or(BROKEN)?;
@@ -169,7 +170,7 @@ impl ReceivedHello {
 
 /// The reason why an acceptor rejects a connection. The dialer receives it as a typed error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum HandshakeRejection {
     /// The address belongs to another node.
     #[error("address belongs to a different node, {actual}")]
     WrongNode { actual: NodeId },
@@ -206,31 +207,31 @@ pub enum Refusal {
     WrongKey,
 }
 
-/// A [`Refusal`] without its values, as a label. The numbers are on the wire.
+/// A [`HandshakeRejection`] without its values, as a label. The numbers are on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum RefusalReason {
-    /// See [`Refusal::WrongNode`].
+pub enum RejectionReason {
+    /// See [`HandshakeRejection::WrongNode`].
     WrongNode = 1,
-    /// See [`Refusal::WrongCluster`].
+    /// See [`HandshakeRejection::WrongCluster`].
     WrongCluster = 2,
-    /// See [`Refusal::UnsupportedVersion`].
+    /// See [`HandshakeRejection::UnsupportedVersion`].
     UnsupportedVersion = 3,
-    /// See [`Refusal::Removed`].
+    /// See [`HandshakeRejection::Removed`].
     Removed = 4,
-    /// See [`Refusal::NotAccepting`].
+    /// See [`HandshakeRejection::NotAccepting`].
     NotAccepting = 5,
-    /// See [`Refusal::Busy`].
+    /// See [`HandshakeRejection::Busy`].
     Busy = 6,
-    /// See [`Refusal::KeyRequired`].
+    /// See [`HandshakeRejection::KeyRequired`].
     KeyRequired = 7,
-    /// See [`Refusal::NoKey`].
+    /// See [`HandshakeRejection::NoKey`].
     NoKey = 8,
-    /// See [`Refusal::WrongKey`].
+    /// See [`HandshakeRejection::WrongKey`].
     WrongKey = 9,
 }
 
-impl RefusalReason {
+impl RejectionReason {
     /// All reasons.
     pub const ALL: [Self; 9] = [
         Self::WrongNode,
@@ -265,23 +266,23 @@ impl RefusalReason {
     }
 }
 
-impl Refusal {
+impl HandshakeRejection {
     /// Its label.
-    pub const fn reason(&self) -> RefusalReason {
+    pub const fn reason(&self) -> RejectionReason {
         match self {
-            Self::WrongNode { .. } => RefusalReason::WrongNode,
-            Self::WrongCluster { .. } => RefusalReason::WrongCluster,
-            Self::UnsupportedVersion { .. } => RefusalReason::UnsupportedVersion,
-            Self::Removed => RefusalReason::Removed,
-            Self::NotAccepting => RefusalReason::NotAccepting,
-            Self::Busy => RefusalReason::Busy,
-            Self::KeyRequired => RefusalReason::KeyRequired,
-            Self::NoKey => RefusalReason::NoKey,
-            Self::WrongKey => RefusalReason::WrongKey,
+            Self::WrongNode { .. } => RejectionReason::WrongNode,
+            Self::WrongCluster { .. } => RejectionReason::WrongCluster,
+            Self::UnsupportedVersion { .. } => RejectionReason::UnsupportedVersion,
+            Self::Removed => RejectionReason::Removed,
+            Self::NotAccepting => RejectionReason::NotAccepting,
+            Self::Busy => RejectionReason::Busy,
+            Self::KeyRequired => RejectionReason::KeyRequired,
+            Self::NoKey => RejectionReason::NoKey,
+            Self::WrongKey => RejectionReason::WrongKey,
         }
     }
 
-    /// The payload of the refusal frame.
+    /// The payload of the rejection frame.
     pub(super) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(self.reason().code());
@@ -299,30 +300,30 @@ impl Refusal {
         out.freeze()
     }
 
-    /// Consumes a refusal from the front of a frame's payload.
+    /// Consumes a rejection from the front of a frame's payload.
     ///
     /// # Errors
     /// [`FrameError::Malformed`] for an unknown or truncated reason.
     pub(super) fn decode(payload: &mut Bytes) -> Result<Self, FrameError> {
         const BROKEN: FrameError = FrameError::Malformed { what: "handshake rejection" };
         let code = payload.try_get_u8().map_err(|_| BROKEN)?;
-        let reason = RefusalReason::ALL.into_iter().find(|reason| reason.code() == code).ok_or(BROKEN)?;
+        let reason = RejectionReason::ALL.into_iter().find(|reason| reason.code() == code).ok_or(BROKEN)?;
         Ok(match reason {
-            RefusalReason::WrongNode => Self::WrongNode { actual: node_id(payload).ok_or(BROKEN)? },
-            RefusalReason::WrongCluster => {
+            RejectionReason::WrongNode => Self::WrongNode { actual: node_id(payload).ok_or(BROKEN)? },
+            RejectionReason::WrongCluster => {
                 Self::WrongCluster { actual: text(payload, CLUSTER_ID_BYTES_MAX).ok_or(BROKEN)? }
             }
-            RefusalReason::UnsupportedVersion => {
+            RejectionReason::UnsupportedVersion => {
                 let min = payload.try_get_u8().map_err(|_| BROKEN)?;
                 let max = payload.try_get_u8().map_err(|_| BROKEN)?;
                 Self::UnsupportedVersion { min, max }
             }
-            RefusalReason::Removed => Self::Removed,
-            RefusalReason::NotAccepting => Self::NotAccepting,
-            RefusalReason::Busy => Self::Busy,
-            RefusalReason::KeyRequired => Self::KeyRequired,
-            RefusalReason::NoKey => Self::NoKey,
-            RefusalReason::WrongKey => Self::WrongKey,
+            RejectionReason::Removed => Self::Removed,
+            RejectionReason::NotAccepting => Self::NotAccepting,
+            RejectionReason::Busy => Self::Busy,
+            RejectionReason::KeyRequired => Self::KeyRequired,
+            RejectionReason::NoKey => Self::NoKey,
+            RejectionReason::WrongKey => Self::WrongKey,
         })
     }
 }
@@ -331,7 +332,7 @@ impl Refusal {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     #[error("peer rejected the connection: {0}")]
-    Refused(Refusal),
+    Refused(HandshakeRejection),
     #[error("handshake failed: {0}")]
     Broken(#[from] FrameError),
     #[error("handshake timed out")]
@@ -348,7 +349,7 @@ pub(super) enum HandshakeError {
 pub(super) async fn initiate<S>(
     link: &mut FramedStream<S>,
     hello: &Hello,
-    keys: Option<&Keys>,
+    keys: Option<&KeyRing>,
 ) -> Result<String, HandshakeError>
 where
     S: AsyncRead + AsyncWrite,
@@ -377,7 +378,7 @@ where
 async fn initiate_with_key<S>(
     link: &mut FramedStream<S>,
     hello: &Hello,
-    key: &Key,
+    key: &SecretKey,
 ) -> Result<String, HandshakeError>
 where
     S: AsyncRead + AsyncWrite,
@@ -400,19 +401,19 @@ where
 /// Filters the acceptor's decision. An unauthenticated acceptor could be anyone: it may reject this
 /// node, but it can neither accept it nor report its removal, which is permanent.
 fn trusted_decision(
-    decision: Result<String, Refusal>,
+    decision: Result<String, HandshakeRejection>,
     is_valid_proof: bool,
 ) -> Result<String, HandshakeError> {
     match decision {
-        Ok(_) | Err(Refusal::Removed) if !is_valid_proof => Err(HandshakeError::Unauthenticated),
+        Ok(_) | Err(HandshakeRejection::Removed) if !is_valid_proof => Err(HandshakeError::Unauthenticated),
         decision => decision.map_err(HandshakeError::Refused),
     }
 }
 
 /// The acceptor's final handshake frame.
 struct HelloResponse {
-    /// The acceptor's software version, or its refusal.
-    decision: Result<String, Refusal>,
+    /// The acceptor's software version, or its rejection.
+    decision: Result<String, HandshakeRejection>,
     /// The acceptor's proof; empty if the nodes share no key.
     proof: Bytes,
 }
@@ -423,7 +424,7 @@ impl HelloResponse {
         let decision = match frame.kind {
             FrameType::HelloAck => Ok(decode_ack(&mut payload)
                 .ok_or(FrameError::Malformed { what: "negotiated protocol version" })?),
-            FrameType::HelloRefused => Err(Refusal::decode(&mut payload)?),
+            FrameType::HelloRefused => Err(HandshakeRejection::decode(&mut payload)?),
             FrameType::Hello
             | FrameType::HelloChallenge
             | FrameType::HelloProof
@@ -459,14 +460,14 @@ fn decode_ack(payload: &mut Bytes) -> Option<String> {
     (version == PROTOCOL_VERSION).then_some(software)
 }
 
-/// The acceptor's first step: reads the Hello, or returns a refusal if its versions are
+/// The acceptor's first step: reads the Hello, or returns a rejection if its versions are
 /// unsupported.
 ///
 /// # Errors
 /// The frame is not a Hello of any version, or none arrives within [`HANDSHAKE_TIMEOUT`].
 pub(super) async fn read_hello<S>(
     link: &mut FramedStream<S>,
-) -> Result<Result<ReceivedHello, Refusal>, FrameError>
+) -> Result<Result<ReceivedHello, HandshakeRejection>, FrameError>
 where
     S: AsyncRead + AsyncWrite,
 {
@@ -482,15 +483,15 @@ where
 pub(super) async fn challenge<S>(
     link: &mut FramedStream<S>,
     greeting: &ReceivedHello,
-    keys: Option<&Keys>,
-) -> Result<Result<Option<Proof>, Refusal>, FrameError>
+    keys: Option<&KeyRing>,
+) -> Result<Result<Option<Proof>, HandshakeRejection>, FrameError>
 where
     S: AsyncRead + AsyncWrite,
 {
     let (keys, dialer_nonce) = match (keys, greeting.nonce) {
         (None, None) => return Ok(Ok(None)),
-        (Some(_), None) => return Ok(Err(Refusal::KeyRequired)),
-        (None, Some(_)) => return Ok(Err(Refusal::NoKey)),
+        (Some(_), None) => return Ok(Err(HandshakeRejection::KeyRequired)),
+        (None, Some(_)) => return Ok(Err(HandshakeRejection::NoKey)),
         (Some(keys), Some(nonce)) => (keys, nonce),
     };
     let acceptor_nonce: Nonce = rand::random();
@@ -498,7 +499,9 @@ where
     let proof = expect_frame(link, FrameType::HelloProof).await?;
     let transcript = Transcript { hello: &greeting.hello, dialer_nonce, acceptor_nonce };
     let matching_key = transcript.matching_key(HandshakeRole::Dialer, keys, &proof);
-    Ok(matching_key.map(|key| Some(transcript.prove(HandshakeRole::Acceptor, key))).ok_or(Refusal::WrongKey))
+    Ok(matching_key
+        .map(|key| Some(transcript.prove(HandshakeRole::Acceptor, key)))
+        .ok_or(HandshakeRejection::WrongKey))
 }
 
 /// The acceptor's last step: accepts or rejects the connection, with its own proof if the dialer
@@ -508,7 +511,7 @@ where
 /// The connection broke.
 pub(super) async fn respond<S>(
     link: &mut FramedStream<S>,
-    decision: Result<(), &Refusal>,
+    decision: Result<(), &HandshakeRejection>,
     proof: Option<&Proof>,
 ) -> Result<(), FrameError>
 where
@@ -516,7 +519,7 @@ where
 {
     let (kind, payload) = match decision {
         Ok(()) => (FrameType::HelloAck, encode_ack(SOFTWARE)),
-        Err(refusal) => (FrameType::HelloRefused, refusal.encode()),
+        Err(rejection) => (FrameType::HelloRefused, rejection.encode()),
     };
     let proof = proof.map(|proof| &proof[..]).unwrap_or_default();
     link.writer.write(kind, 0, &payload, proof).await?;

@@ -7,14 +7,15 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::call_test::refusal_of;
+use crate::call_test::rejection_of;
 use crate::frame::{FrameType, FramedStream};
 use crate::handshake::{VERSIONS, encode_ack};
 use crate::limits::WRITE_STALL;
 use crate::proof::{HandshakeRole, Nonce, Transcript};
 use crate::test_support::{ECHO, TIMEOUT, TestNode, accept, hello, id, keys, pool_with, receive, send};
 use crate::{
-    CallChannel, CallError, Channel, DialError, Hello, NotSent, PeerPool, Refusal, RefusalReason, SOFTWARE,
+    CallChannel, CallError, Channel, DialError, HandshakeRejection, Hello, NotSent, PeerPool,
+    RejectionReason, SOFTWARE,
 };
 
 async fn echo(pool: &PeerPool, address: SocketAddr) -> Result<Bytes, CallError> {
@@ -79,9 +80,9 @@ async fn nodes_connect_at_every_step_of_a_key_rotation() {
 #[tokio::test]
 async fn a_peer_without_a_shared_key_is_rejected_without_side_effects() {
     for (here, there, expected) in [
-        (None, Some(1), Refusal::KeyRequired),
-        (Some(1), None, Refusal::NoKey),
-        (Some(2), Some(1), Refusal::WrongKey),
+        (None, Some(1), HandshakeRejection::KeyRequired),
+        (Some(1), None, HandshakeRejection::NoKey),
+        (Some(2), Some(1), HandshakeRejection::WrongKey),
     ] {
         let [here, there] = [here, there].map(|byte: Option<u8>| byte.map(|byte| keys(&[byte])));
         let node = match there.clone() {
@@ -92,9 +93,9 @@ async fn a_peer_without_a_shared_key_is_rejected_without_side_effects() {
         echo(&known, node.address).await.unwrap();
         // It claims the same node id, so its connection would replace the existing one.
         let (outsider, metrics) = pool_with(id(1), here);
-        assert_eq!(refusal_of(echo(&outsider, node.address).await), expected);
-        assert_eq!(metrics.refused_there(expected.reason()), 1);
-        assert_eq!(node.metrics.refused_here(expected.reason()), 1);
+        assert_eq!(rejection_of(echo(&outsider, node.address).await), expected);
+        assert_eq!(metrics.rejections_received(expected.reason()), 1);
+        assert_eq!(node.metrics.rejections_sent(expected.reason()), 1);
         echo(&known, node.address).await.unwrap();
         assert_eq!(known_metrics.channel(Channel::Control).connects(), 1, "its connection is kept");
         assert_eq!(
@@ -114,7 +115,7 @@ async fn an_acceptor_that_sends_no_challenge_is_rejected() {
     let (pool, metrics) = pool_with(id(1), Some(keys(&[1])));
     let (answer, _) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), accept(&listener));
     assert_unauthenticated(&answer);
-    assert_eq!(metrics.refused_here(RefusalReason::WrongKey), 1);
+    assert_eq!(metrics.rejections_sent(RejectionReason::WrongKey), 1);
     pool.close().await;
 }
 
@@ -125,15 +126,15 @@ async fn only_an_authenticated_peer_can_report_a_removal() {
     let outsider = async {
         let mut dialed = FramedStream::new(listener.accept().await.unwrap().0, WRITE_STALL);
         assert_eq!(receive(&mut dialed).await.kind, FrameType::Hello);
-        send(&mut dialed, FrameType::HelloRefused, &Refusal::Removed.encode()).await;
+        send(&mut dialed, FrameType::HelloRefused, &HandshakeRejection::Removed.encode()).await;
     };
     let (answer, ()) = tokio::join!(echo(&pool, listener.local_addr().unwrap()), outsider);
     assert_unauthenticated(&answer);
     assert!(pool.removed().now_or_never().is_none());
 
     let node = TestNode::start_with(id(2), keys(&[1])).await;
-    *node.service.refuse.lock().unwrap() = Some(Refusal::Removed);
-    assert_eq!(refusal_of(echo(&pool, node.address).await), Refusal::Removed);
+    *node.service.refuse.lock().unwrap() = Some(HandshakeRejection::Removed);
+    assert_eq!(rejection_of(echo(&pool, node.address).await), HandshakeRejection::Removed);
     assert!(pool.removed().now_or_never().is_some());
     pool.close().await;
     node.stop().await;
@@ -159,7 +160,7 @@ async fn a_reflected_proof_is_rejected() {
         let proof = receive(&mut dialed).await;
         assert_eq!(proof.kind, FrameType::HelloProof);
         send(&mut back, FrameType::HelloProof, &proof.payload).await;
-        assert_eq!(receive(&mut back).await.payload, Refusal::WrongKey.encode());
+        assert_eq!(receive(&mut back).await.payload, HandshakeRejection::WrongKey.encode());
         let returned = [&encode_ack(SOFTWARE)[..], &proof.payload[..]].concat();
         send(&mut dialed, FrameType::HelloAck, &returned).await;
     };
@@ -187,7 +188,7 @@ async fn a_replayed_proof_is_rejected() {
         send(&mut link, FrameType::HelloProof, &overheard).await;
         assert_eq!(receive(&mut link).await.kind, expected);
     }
-    assert_eq!(node.metrics.refused_here(RefusalReason::WrongKey), 1);
+    assert_eq!(node.metrics.rejections_sent(RejectionReason::WrongKey), 1);
     node.stop().await;
 }
 
@@ -195,7 +196,10 @@ async fn a_replayed_proof_is_rejected() {
 async fn an_authenticated_dialer_is_rejected_by_the_wrong_node() {
     let node = TestNode::start_with(id(3), keys(&[1])).await;
     let (pool, _) = pool_with(id(1), Some(keys(&[1])));
-    assert_eq!(refusal_of(echo(&pool, node.address).await), Refusal::WrongNode { actual: id(3) });
+    assert_eq!(
+        rejection_of(echo(&pool, node.address).await),
+        HandshakeRejection::WrongNode { actual: id(3) }
+    );
     pool.close().await;
     node.stop().await;
 }

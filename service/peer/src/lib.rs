@@ -51,7 +51,7 @@ mod wire_test;
 #[cfg(test)]
 pub(crate) use frame::FrameError;
 pub use frame::PROTOCOL_VERSION;
-pub use handshake::{CallChannel, Channel, Hello, Refusal, RefusalReason, SOFTWARE};
+pub use handshake::{CallChannel, Channel, HandshakeRejection, Hello, RejectionReason, SOFTWARE};
 #[cfg(test)]
 pub(crate) use limits::{CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX, IN_FLIGHT_BYTES_MAX};
 #[cfg(test)]
@@ -62,7 +62,7 @@ pub(crate) use pool::DialError;
 pub use pool::{Peer, PeerIdentity, PeerPool};
 #[cfg(test)]
 pub(crate) use rpc_channel::PendingCall;
-pub use rpc_channel::{CallError, Lost, NotSent};
+pub use rpc_channel::{CallError, NoResponse, NotSent};
 pub use server::serve;
 pub use service::PeerService;
 pub use transfer::{FileSpec, SourceFile, TransferError};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::handshake::{Channel, RefusalReason};
+use crate::handshake::{Channel, RejectionReason};
 
 /// The counters of one node's transport since it started, over all peers. Shared by the pool and
 /// the server.
@@ -13,8 +13,8 @@ pub struct PeerMetrics {
     append: Arc<ChannelMetrics>,
     control: Arc<ChannelMetrics>,
     snapshot: Arc<ChannelMetrics>,
-    refused_here: RefusalCounts,
-    refused_there: RefusalCounts,
+    rejections_sent: RejectionCounts,
+    rejections_received: RejectionCounts,
     control_rtt_count: AtomicU64,
     control_rtt_micros_sum: AtomicU64,
     control_rtt_micros_last: AtomicU64,
@@ -32,7 +32,7 @@ pub struct ChannelMetrics {
 }
 
 #[derive(Debug, Default)]
-struct RefusalCounts([AtomicU64; RefusalReason::ALL.len()]);
+struct RejectionCounts([AtomicU64; RejectionReason::ALL.len()]);
 
 impl PeerMetrics {
     /// Returns the counters of one channel.
@@ -45,13 +45,13 @@ impl PeerMetrics {
     }
 
     /// Handshakes that this node refused.
-    pub fn refused_here(&self, reason: RefusalReason) -> u64 {
-        self.refused_here.read(reason)
+    pub fn rejections_sent(&self, reason: RejectionReason) -> u64 {
+        self.rejections_sent.read(reason)
     }
 
     /// Handshakes of this node that a peer refused.
-    pub fn refused_there(&self, reason: RefusalReason) -> u64 {
-        self.refused_there.read(reason)
+    pub fn rejections_received(&self, reason: RejectionReason) -> u64 {
+        self.rejections_received.read(reason)
     }
 
     /// Returns the number of control calls with a response, and the sum of their round trip times
@@ -65,12 +65,12 @@ impl PeerMetrics {
         read(&self.control_rtt_micros_last)
     }
 
-    pub(super) fn count_refused_here(&self, reason: RefusalReason) {
-        self.refused_here.count(reason);
+    pub(super) fn count_rejection_sent(&self, reason: RejectionReason) {
+        self.rejections_sent.count(reason);
     }
 
-    pub(super) fn count_refused_there(&self, reason: RefusalReason) {
-        self.refused_there.count(reason);
+    pub(super) fn count_rejection_received(&self, reason: RejectionReason) {
+        self.rejections_received.count(reason);
     }
 
     pub(super) fn record_control_rtt(&self, rtt: Duration) {
@@ -131,16 +131,16 @@ impl ChannelMetrics {
     }
 }
 
-impl RefusalCounts {
-    fn slot(&self, reason: RefusalReason) -> &AtomicU64 {
+impl RejectionCounts {
+    fn slot(&self, reason: RejectionReason) -> &AtomicU64 {
         &self.0[usize::from(reason.code()) - 1]
     }
 
-    fn count(&self, reason: RefusalReason) {
+    fn count(&self, reason: RejectionReason) {
         add(self.slot(reason), 1);
     }
 
-    fn read(&self, reason: RefusalReason) -> u64 {
+    fn read(&self, reason: RejectionReason) -> u64 {
         read(self.slot(reason))
     }
 }

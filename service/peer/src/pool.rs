@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::NodeId;
-use holdfast_runtime::keys::{Keys, Secret};
+use holdfast_runtime::keys::{KeyRing, Secret};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::address_book::{AddressBook, Source};
+use crate::address_book::{AddressBook, AddressSource};
 use crate::frame::{FrameError, FramedStream};
-use crate::handshake::{self, CallChannel, Channel, HandshakeError, Hello, Refusal, RefusalReason};
+use crate::handshake::{
+    self, CallChannel, Channel, HandshakeError, HandshakeRejection, Hello, RejectionReason,
+};
 use crate::limits::{CONNECT_TIMEOUT, HINT_CONNECT_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
 use crate::metrics::PeerMetrics;
 use crate::rpc_channel::{CallError, PendingCall, RpcChannel};
@@ -37,7 +39,7 @@ pub struct PeerIdentity {
     /// Its software version.
     pub software: String,
     /// The keys for mutual authentication.
-    pub keys: Option<Secret<Keys>>,
+    pub keys: Option<Secret<KeyRing>>,
 }
 
 /// The reason why a connection could not be established.
@@ -47,8 +49,8 @@ pub enum DialError {
     #[error("cannot connect to {address}: {cause}")]
     Unreachable { address: Arc<str>, cause: Arc<io::Error> },
     /// The peer rejected the handshake.
-    #[error("{address} rejected the connection: {refusal}")]
-    Refused { address: Arc<str>, refusal: Refusal },
+    #[error("{address} rejected the connection: {rejection}")]
+    Refused { address: Arc<str>, rejection: HandshakeRejection },
     /// The remote side is not a Holdfast node, or the connection broke.
     #[error("handshake with {address} failed: {cause}")]
     Handshake { address: Arc<str>, cause: Arc<FrameError> },
@@ -69,15 +71,17 @@ impl DialError {
             | Self::Handshake { .. }
             | Self::Silent { .. }
             | Self::Unauthenticated { .. } => true,
-            Self::Refused { refusal, .. } => match refusal {
-                Refusal::WrongNode { .. }
-                | Refusal::WrongCluster { .. }
-                | Refusal::UnsupportedVersion { .. }
-                | Refusal::KeyRequired
-                | Refusal::NoKey
-                | Refusal::WrongKey => true,
+            Self::Refused { rejection, .. } => match rejection {
+                HandshakeRejection::WrongNode { .. }
+                | HandshakeRejection::WrongCluster { .. }
+                | HandshakeRejection::UnsupportedVersion { .. }
+                | HandshakeRejection::KeyRequired
+                | HandshakeRejection::NoKey
+                | HandshakeRejection::WrongKey => true,
                 // Only the intended peer sends these.
-                Refusal::Removed | Refusal::NotAccepting | Refusal::Busy => false,
+                HandshakeRejection::Removed | HandshakeRejection::NotAccepting | HandshakeRejection::Busy => {
+                    false
+                }
             },
         }
     }
@@ -144,7 +148,7 @@ impl PeerPool {
     }
 
     /// Records an address at which a peer was seen.
-    pub fn note_address(&self, id: NodeId, source: Source, at: SocketAddr) {
+    pub fn note_address(&self, id: NodeId, source: AddressSource, at: SocketAddr) {
         self.shared.note(id, source, at);
     }
 
@@ -206,7 +210,7 @@ impl PeerPool {
     /// Returns whether the peer's host refuses connections to its port, which means that the peer's
     /// process is not running.
     pub async fn is_refused_by(&self, id: NodeId, address: &str) -> bool {
-        // DNS may still point to a host that the peer has left, and a refusal there would prove
+        // DNS may still point to a host that the peer has left, and a rejection there would prove
         // nothing.
         let seen_at = self.address_book().borrow().confirmed(id, address).map(|at| at.to_string());
         let address = seen_at.as_deref().unwrap_or(address);
@@ -242,7 +246,7 @@ impl PeerPool {
 }
 
 impl PoolShared {
-    fn note(&self, peer: NodeId, source: Source, at: SocketAddr) {
+    fn note(&self, peer: NodeId, source: AddressSource, at: SocketAddr) {
         self.address_book.send_if_modified(|known| known.note(peer, source, at));
     }
 
@@ -314,7 +318,7 @@ impl Peer {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
-        self.start(channel, kind, payload, timeout)?.answer().await
+        self.start(channel, kind, payload, timeout)?.response().await
     }
 
     /// Sends files on a dedicated connection and returns the receiver's response after it installed
@@ -372,14 +376,14 @@ impl Dialer {
             Err(error) => {
                 metrics.dial_failed();
                 match error {
-                    DialError::Refused { refusal, .. } => {
-                        self.shared.metrics.count_refused_there(refusal.reason());
-                        if *refusal == Refusal::Removed {
+                    DialError::Refused { rejection, .. } => {
+                        self.shared.metrics.count_rejection_received(rejection.reason());
+                        if *rejection == HandshakeRejection::Removed {
                             self.shared.removed.cancel();
                         }
                     }
                     DialError::Unauthenticated { .. } => {
-                        self.shared.metrics.count_refused_here(RefusalReason::WrongKey);
+                        self.shared.metrics.count_rejection_sent(RejectionReason::WrongKey);
                     }
                     DialError::Unreachable { .. }
                     | DialError::Handshake { .. }
@@ -388,7 +392,7 @@ impl Dialer {
             }
         }
         let (mut link, at) = dialed?;
-        self.shared.note(self.peer, Source::Dialed, at);
+        self.shared.note(self.peer, AddressSource::Dialed, at);
         link.opened(metrics);
         Ok(link)
     }
@@ -448,7 +452,7 @@ impl Dialer {
         let keys = self.shared.identity.keys.as_ref().map(Secret::current);
         let result = handshake::initiate(&mut link, &hello, keys.as_deref()).await;
         let software = result.map_err(|error| match error {
-            HandshakeError::Refused(refusal) => DialError::Refused { address: address(), refusal },
+            HandshakeError::Refused(rejection) => DialError::Refused { address: address(), rejection },
             HandshakeError::Broken(cause) => {
                 DialError::Handshake { address: address(), cause: Arc::new(cause) }
             }

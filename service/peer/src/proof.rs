@@ -6,7 +6,7 @@
 //! can do so after the handshake.
 
 use hmac::{Hmac, Mac};
-use holdfast_runtime::keys::{Key, Keys};
+use holdfast_runtime::keys::{KeyRing, SecretKey};
 use sha2::Sha256;
 
 use crate::handshake::Hello;
@@ -43,12 +43,12 @@ pub(super) struct Transcript<'a> {
 
 impl Transcript<'_> {
     /// Computes the proof of one side.
-    pub(super) fn prove(&self, side: HandshakeRole, key: &Key) -> Proof {
+    pub(super) fn prove(&self, side: HandshakeRole, key: &SecretKey) -> Proof {
         self.mac(side, key).finalize().into_bytes().into()
     }
 
     /// Verifies the proof of one side against `key`, in constant time.
-    pub(super) fn is_valid_proof(&self, side: HandshakeRole, key: &Key, proof: &[u8]) -> bool {
+    pub(super) fn is_valid_proof(&self, side: HandshakeRole, key: &SecretKey, proof: &[u8]) -> bool {
         self.mac(side, key).verify_slice(proof).is_ok()
     }
 
@@ -56,13 +56,13 @@ impl Transcript<'_> {
     pub(super) fn matching_key<'k>(
         &self,
         side: HandshakeRole,
-        keys: &'k Keys,
+        keys: &'k KeyRing,
         proof: &[u8],
-    ) -> Option<&'k Key> {
+    ) -> Option<&'k SecretKey> {
         keys.all().iter().find(|key| self.is_valid_proof(side, key, proof))
     }
 
-    fn mac(&self, side: HandshakeRole, key: &Key) -> Hmac<Sha256> {
+    fn mac(&self, side: HandshakeRole, key: &SecretKey) -> Hmac<Sha256> {
         let Self { hello, dialer_nonce, acceptor_nonce } = self;
         let Hello { from, to, channel, cluster_id, software: _ } = hello;
         Hmac::<Sha256>::new_from_slice(key.bytes())

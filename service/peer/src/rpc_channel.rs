@@ -32,7 +32,7 @@ pub enum CallError {
     /// The request was passed to the connection, but no response arrived. The peer may or may not
     /// have acted on it.
     #[error("request sent but no response received: {0}")]
-    Lost(Lost),
+    NoResponse(NoResponse),
 }
 
 /// The reason why a request was not sent.
@@ -62,7 +62,7 @@ pub enum NotSent {
 
 /// The reason why no response arrived.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum Lost {
+pub enum NoResponse {
     /// The call timed out.
     #[error("timed out")]
     TimedOut,
@@ -141,16 +141,20 @@ impl PendingCall {
     ///
     /// # Errors
     /// See [`CallError`].
-    pub async fn answer(mut self) -> Result<Bytes, CallError> {
+    pub async fn response(mut self) -> Result<Bytes, CallError> {
         match tokio::time::timeout_at(self.deadline, &mut self.reply).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_task_ended)) => Err(self.give_up(NotSent::Closed, Lost::Closed)),
-            Err(_elapsed) => Err(self.give_up(NotSent::TimedOut, Lost::TimedOut)),
+            Ok(Err(_task_ended)) => Err(self.give_up(NotSent::Closed, NoResponse::Closed)),
+            Err(_elapsed) => Err(self.give_up(NotSent::TimedOut, NoResponse::TimedOut)),
         }
     }
 
-    fn give_up(&self, not_sent: NotSent, lost: Lost) -> CallError {
-        if leave_queue(&self.state, ABANDONED) { CallError::NotSent(not_sent) } else { CallError::Lost(lost) }
+    fn give_up(&self, not_sent: NotSent, lost: NoResponse) -> CallError {
+        if leave_queue(&self.state, ABANDONED) {
+            CallError::NotSent(not_sent)
+        } else {
+            CallError::NoResponse(lost)
+        }
     }
 }
 
@@ -351,7 +355,7 @@ mod tests {
     use tokio::time::Instant;
     use tokio_util::sync::CancellationToken;
 
-    use super::{Backoff, CallError, Lost, NotSent, RpcChannel};
+    use super::{Backoff, CallError, NoResponse, NotSent, RpcChannel};
     use crate::connection::{self, ConnectionOptions};
     use crate::frame::FramedStream;
     use crate::limits::{BACKOFF_MAX, BACKOFF_MIN};
@@ -376,8 +380,8 @@ mod tests {
         let running = connection::run(FramedStream::new(near, long), first, &mut queue, &options);
         let (ended, ()) = tokio::join!(running, breaking);
         assert!(ended.cause.is_some() && !ended.has_responded);
-        let (taken, queued) = tokio::join!(taken.answer(), queued.answer());
-        assert!(matches!(taken, Err(CallError::Lost(Lost::Broken(_)))), "{taken:?}");
+        let (taken, queued) = tokio::join!(taken.response(), queued.response());
+        assert!(matches!(taken, Err(CallError::NoResponse(NoResponse::Broken(_)))), "{taken:?}");
         assert!(matches!(queued, Err(CallError::NotSent(NotSent::Broken(_)))), "{queued:?}");
     }
 

@@ -11,13 +11,13 @@ use bytes::{Buf, Bytes};
 use futures_util::future::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use holdfast_core::NodeId;
-use holdfast_runtime::keys::{Keys, Secret};
+use holdfast_runtime::keys::{KeyRing, Secret};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::frame::{Frame, FrameError, FrameType, FramedStream};
-use crate::handshake::{self, CallChannel, Channel, Hello, Refusal};
+use crate::handshake::{self, CallChannel, Channel, HandshakeRejection, Hello};
 use crate::limits::{
     ACCEPT_PAUSE, CALLS_IN_FLIGHT_MAX, CONNECTIONS_MAX, CONNECTIONS_PER_REMOTE_MAX, REPLACE_TIMEOUT,
     TRANSFER_IDLE, WRITE_STALL,
@@ -35,7 +35,7 @@ pub fn serve<P: PeerService>(
     listener: TcpListener,
     service: Arc<P>,
     metrics: Arc<PeerMetrics>,
-    keys: Option<Secret<Keys>>,
+    keys: Option<Secret<KeyRing>>,
     shutdown: CancellationToken,
 ) -> JoinHandle<()> {
     let server = PeerServer { service, metrics, keys, shutdown, open: Mutex::default() };
@@ -45,7 +45,7 @@ pub fn serve<P: PeerService>(
 struct PeerServer<P> {
     service: Arc<P>,
     metrics: Arc<PeerMetrics>,
-    keys: Option<Secret<Keys>>,
+    keys: Option<Secret<KeyRing>>,
     shutdown: CancellationToken,
     open: Mutex<OpenConnections>,
 }
@@ -138,14 +138,14 @@ impl<P: PeerService> PeerServer<P> {
     ) -> Result<(Hello, Registration<'_>), ConnectionError> {
         let (hello, proof) = match self.authenticate(link).await? {
             Ok(known) => known,
-            Err(refusal) => return Err(self.refuse(link, refusal, None).await),
+            Err(rejection) => return Err(self.refuse(link, rejection, None).await),
         };
         match self.admit(&hello).await {
             Ok(registration) => {
                 handshake::respond(link, Ok(()), proof.as_ref()).await?;
                 Ok((hello, registration))
             }
-            Err(refusal) => Err(self.refuse(link, refusal, proof.as_ref()).await),
+            Err(rejection) => Err(self.refuse(link, rejection, proof.as_ref()).await),
         }
     }
 
@@ -155,10 +155,10 @@ impl<P: PeerService> PeerServer<P> {
     async fn authenticate(
         &self,
         link: &mut FramedStream<PeerStream>,
-    ) -> Result<Result<(Hello, Option<Proof>), Refusal>, FrameError> {
+    ) -> Result<Result<(Hello, Option<Proof>), HandshakeRejection>, FrameError> {
         let greeting = match handshake::read_hello(link).await? {
             Ok(greeting) => greeting,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(rejection) => return Ok(Err(rejection)),
         };
         let keys = self.keys.as_ref().map(Secret::current);
         let proof = handshake::challenge(link, &greeting, keys.as_deref()).await?;
@@ -168,30 +168,30 @@ impl<P: PeerService> PeerServer<P> {
     async fn refuse(
         &self,
         link: &mut FramedStream<PeerStream>,
-        refusal: Refusal,
+        rejection: HandshakeRejection,
         proof: Option<&Proof>,
     ) -> ConnectionError {
-        self.metrics.count_refused_here(refusal.reason());
-        // The dialer may have disconnected. The refusal is still the error to report.
-        let _ = handshake::respond(link, Err(&refusal), proof).await;
-        ConnectionError::Refused(refusal)
+        self.metrics.count_rejection_sent(rejection.reason());
+        // The dialer may have disconnected. The rejection is still the error to report.
+        let _ = handshake::respond(link, Err(&rejection), proof).await;
+        ConnectionError::Refused(rejection)
     }
 
     /// Asks the service to admit the peer, and then closes the peer's previous connection on this
     /// channel. A dialer that reconnects has abandoned that one, even if it still looks open here.
-    async fn admit(&self, hello: &Hello) -> Result<Registration<'_>, Refusal> {
+    async fn admit(&self, hello: &Hello) -> Result<Registration<'_>, HandshakeRejection> {
         self.service.admit(hello).await?;
         let key = (hello.from, hello.channel);
         let earlier = lock(&self.open).by_peer.get(&key).cloned();
         if let Some(earlier) = earlier {
             earlier.stop.cancel();
             let ended = tokio::time::timeout(REPLACE_TIMEOUT, earlier.ended.cancelled()).await;
-            ended.map_err(|_| Refusal::Busy)?;
+            ended.map_err(|_| HandshakeRejection::Busy)?;
         }
         let mut open = lock(&self.open);
         if open.by_peer.contains_key(&key) {
             // A concurrent connection of the same peer won the race.
-            return Err(Refusal::Busy);
+            return Err(HandshakeRejection::Busy);
         }
         let tokens = ConnectionTokens { stop: self.shutdown.child_token(), ended: CancellationToken::new() };
         open.by_peer.insert(key, tokens.clone());
@@ -217,7 +217,7 @@ impl Drop for Registration<'_> {
 #[derive(Debug)]
 enum ConnectionError {
     Handshake(FrameError),
-    Refused(Refusal),
+    Refused(HandshakeRejection),
     Calls { from: NodeId, channel: Channel, error: FrameError },
     Transfer { from: NodeId, error: ReceiveError },
 }
@@ -228,7 +228,7 @@ impl From<FrameError> for ConnectionError {
     }
 }
 
-/// Logs one line for a failed connection. Refusals are logged only at debug level, so that a
+/// Logs one line for a failed connection. Rejections are logged only at debug level, so that a
 /// removed node that keeps dialing does not flood the log; they are counted, and the dialer logs
 /// them.
 fn log_end(remote: SocketAddr, error: &ConnectionError) {
@@ -239,7 +239,9 @@ fn log_end(remote: SocketAddr, error: &ConnectionError) {
         ConnectionError::Handshake(error) => {
             tracing::debug!(%remote, %error, "peer handshake failed")
         }
-        ConnectionError::Refused(refusal) => tracing::debug!(%remote, %refusal, "rejected peer connection"),
+        ConnectionError::Refused(rejection) => {
+            tracing::debug!(%remote, refusal = %rejection, "rejected peer connection")
+        }
         ConnectionError::Calls { from, channel, error } if error.is_protocol_violation() => {
             let channel = channel.name();
             tracing::warn!(

@@ -9,7 +9,7 @@ use crate::frame::{FrameType, HEADER_BYTES, header};
 use crate::handshake::{SOFTWARE, VERSIONS, encode_ack};
 use crate::limits::{CONNECTIONS_PER_REMOTE_MAX, HANDSHAKE_TIMEOUT};
 use crate::test_support::{ECHO, NEVER, TIMEOUT, TestNode, connect_raw, hello, id, pool, receive, send};
-use crate::{CallChannel, Channel, Refusal, RefusalReason};
+use crate::{CallChannel, Channel, HandshakeRejection, RejectionReason};
 
 /// Sends raw bytes, and returns all that the node sends before it closes the connection, which it
 /// must.
@@ -101,9 +101,9 @@ async fn a_hello_of_a_later_protocol_is_rejected_with_the_supported_versions() {
     let node = TestNode::start(id(2)).await;
     let later = hello(id(1), id(2), Channel::Append).encode(&(2..=9));
     let answer = response_to(&node, &framed(FrameType::Hello, &later)).await;
-    let refusal = Refusal::UnsupportedVersion { min: 1, max: 1 };
-    assert_eq!(answer, framed(FrameType::HelloRefused, &refusal.encode()));
-    assert_eq!(node.metrics.refused_here(RefusalReason::UnsupportedVersion), 1);
+    let rejection = HandshakeRejection::UnsupportedVersion { min: 1, max: 1 };
+    assert_eq!(answer, framed(FrameType::HelloRefused, &rejection.encode()));
+    assert_eq!(node.metrics.rejections_sent(RejectionReason::UnsupportedVersion), 1);
     node.stop().await;
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_core::NodeId;
 use tokio_util::sync::CancellationToken;
 
-use crate::handshake::{CallChannel, Hello, Refusal};
+use crate::handshake::{CallChannel, HandshakeRejection, Hello};
 use crate::transfer::FileSpec;
 
 /// The handler of incoming peer traffic. Implementations write the methods as plain `async fn`.
@@ -15,7 +15,7 @@ pub trait PeerService: Send + Sync + 'static {
     /// Accepts or rejects a new connection, before anything else is read from it. A node that waits
     /// to join a cluster accepts only its own id as `hello.to`, and persists the cluster id before
     /// it returns. A removed node is rejected permanently.
-    fn admit(&self, hello: &Hello) -> impl Future<Output = Result<(), Refusal>> + Send;
+    fn admit(&self, hello: &Hello) -> impl Future<Output = Result<(), HandshakeRejection>> + Send;
 
     /// Reports that a peer completed the handshake on a connection from `remote`.
     fn connected(&self, from: NodeId, remote: SocketAddr);

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use holdfast_core::NodeId;
-use holdfast_runtime::keys::{Keys, Secret};
+use holdfast_runtime::keys::{KeyRing, Secret};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -21,7 +21,8 @@ use crate::frame::{Frame, FrameType, FramedStream};
 use crate::handshake;
 use crate::limits::WRITE_STALL;
 use crate::{
-    CallChannel, Channel, FileSpec, Hello, PeerIdentity, PeerMetrics, PeerPool, PeerService, Refusal,
+    CallChannel, Channel, FileSpec, HandshakeRejection, Hello, PeerIdentity, PeerMetrics, PeerPool,
+    PeerService,
 };
 
 /// Long enough for any step on a loaded machine; no test waits for it when it passes.
@@ -54,7 +55,7 @@ pub(super) struct ServiceCalls {
 
 pub(super) struct TestService {
     node: NodeId,
-    pub(super) refuse: Mutex<Option<Refusal>>,
+    pub(super) refuse: Mutex<Option<HandshakeRejection>>,
     pub(super) gate: Semaphore,
     pub(super) noted: Mutex<Vec<Bytes>>,
     pub(super) admitted: Mutex<Vec<Hello>>,
@@ -110,15 +111,15 @@ impl TestService {
 }
 
 impl PeerService for TestService {
-    async fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
-        if let Some(refusal) = self.refuse.lock().unwrap().clone() {
-            return Err(refusal);
+    async fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
+        if let Some(rejection) = self.refuse.lock().unwrap().clone() {
+            return Err(rejection);
         }
         if hello.to != self.node {
-            return Err(Refusal::WrongNode { actual: self.node });
+            return Err(HandshakeRejection::WrongNode { actual: self.node });
         }
         if hello.cluster_id != CLUSTER {
-            return Err(Refusal::WrongCluster { actual: CLUSTER.to_owned() });
+            return Err(HandshakeRejection::WrongCluster { actual: CLUSTER.to_owned() });
         }
         self.admitted.lock().unwrap().push(hello.clone());
         Ok(())
@@ -193,7 +194,7 @@ impl PeerService for TestService {
 }
 
 /// Builds keys that each repeat one byte. The first is the current key.
-pub(super) fn keys(bytes: &[u8]) -> Secret<Keys> {
+pub(super) fn keys(bytes: &[u8]) -> Secret<KeyRing> {
     let lines: Vec<String> = bytes.iter().map(|byte| STANDARD.encode([*byte; 32])).collect();
     Secret::fixed(lines.join("\n").parse().unwrap())
 }
@@ -217,11 +218,11 @@ impl TestNode {
     }
 
     /// Starts a node that accepts only authenticated peers.
-    pub(super) async fn start_with(node: NodeId, keys: Secret<Keys>) -> Self {
+    pub(super) async fn start_with(node: NodeId, keys: Secret<KeyRing>) -> Self {
         Self::serve(node, "127.0.0.1:0".parse().unwrap(), Some(keys)).await
     }
 
-    async fn serve(node: NodeId, address: SocketAddr, keys: Option<Secret<Keys>>) -> Self {
+    async fn serve(node: NodeId, address: SocketAddr, keys: Option<Secret<KeyRing>>) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
         let service = Arc::new(TestService::new(node));
@@ -249,7 +250,7 @@ pub(super) fn pool(node: NodeId) -> (PeerPool, Arc<PeerMetrics>) {
 }
 
 /// Like [`pool`], with keys.
-pub(super) fn pool_with(node: NodeId, keys: Option<Secret<Keys>>) -> (PeerPool, Arc<PeerMetrics>) {
+pub(super) fn pool_with(node: NodeId, keys: Option<Secret<KeyRing>>) -> (PeerPool, Arc<PeerMetrics>) {
     let metrics = Arc::<PeerMetrics>::default();
     let identity = PeerIdentity { node, software: "0.1.0".to_owned(), keys };
     let pool = PeerPool::new(identity, Arc::clone(&metrics));

@@ -16,7 +16,7 @@ use crate::test_support::{ServiceCalls, TestNode, TestService, connect_raw, hell
 use crate::transfer::{
     self, InvalidFiles, ReceiveError, SendOptions, TransferManifest, decode_offsets, encode_file_end,
 };
-use crate::{Channel, FileSpec, Refusal, SourceFile, TransferError};
+use crate::{Channel, FileSpec, HandshakeRejection, SourceFile, TransferError};
 
 /// Frames for a raw sender, as types and payloads.
 type Frames<'a> = &'a [(FrameType, &'a [u8])];
@@ -117,7 +117,7 @@ async fn a_transfer_that_the_service_rejects_fails_with_its_reason() {
 #[tokio::test]
 async fn a_transfer_to_a_node_that_refuses_the_handshake_is_unreachable() {
     let node = TestNode::start(id(2)).await;
-    *node.service.refuse.lock().unwrap() = Some(Refusal::Removed);
+    *node.service.refuse.lock().unwrap() = Some(HandshakeRejection::Removed);
     let refused = send_files(&node, "x", &[]).await;
     assert!(matches!(refused, Err(TransferError::Unreachable(_))), "{refused:?}");
     node.stop().await;
@@ -338,17 +338,17 @@ async fn sources_that_are_missing_shrink_or_change_fail_the_transfer_by_name() {
     let node = TestNode::start(id(2)).await;
     let missing = send_files(&node, "x", &[source("a", "/nonexistent/a".into(), b"x")]).await;
     assert!(matches!(&missing, Err(TransferError::ReadFile { name, .. }) if name == "a"), "{missing:?}");
-    assert!(!missing.unwrap_err().is_damage_here());
+    assert!(!missing.unwrap_err().is_source_damaged());
 
     let (dir, sources) = on_disk(&BTreeMap::from([("a".to_owned(), vec![1; 100])]));
     std::fs::write(dir.path().join("a"), [1; 50]).unwrap();
     let shrank = send_files(&node, "x", &sources).await;
     assert!(matches!(&shrank, Err(TransferError::FileShrank { name }) if name == "a"), "{shrank:?}");
-    assert!(shrank.unwrap_err().is_damage_here());
+    assert!(shrank.unwrap_err().is_source_damaged());
     std::fs::write(dir.path().join("a"), [2; 100]).unwrap();
     let changed = send_files(&node, "x", &sources).await;
     assert!(matches!(&changed, Err(TransferError::SourceDamaged { name }) if name == "a"), "{changed:?}");
-    assert!(changed.unwrap_err().is_damage_here());
+    assert!(changed.unwrap_err().is_source_damaged());
     node.service.until(|calls| calls.aborted == 3).await;
     assert_eq!(node.service.leftovers(), Vec::<PathBuf>::new());
     node.stop().await;

@@ -11,7 +11,7 @@ use crate::handshake::{self, ReceivedHello, VERSIONS};
 use crate::proof::{HandshakeRole, Nonce, Transcript};
 use crate::test_support::{hello, id, keys};
 use crate::transfer::{FileSpec, TransferManifest, decode_offsets, encode_offsets};
-use crate::{Channel, Refusal};
+use crate::{Channel, HandshakeRejection};
 
 async fn encoded(kind: FrameType, id: u64, prefix: &[u8], payload: &[u8]) -> Vec<u8> {
     let (near, mut far) = tokio::io::duplex(64 << 10);
@@ -59,27 +59,30 @@ async fn handshakes_have_golden_bytes() {
     check(FrameType::Hello, 0, &[], &hello.encode(&VERSIONS), golden).await;
     let golden = "00000016 0102 0000000000000000 42dfa311 01 0005 302e312e30";
     check(FrameType::HelloAck, 0, &[], &handshake::encode_ack("0.1.0"), golden).await;
-    let refusals = [
+    let rejections = [
         (
-            Refusal::WrongNode { actual: id(0x3333) },
+            HandshakeRejection::WrongNode { actual: id(0x3333) },
             "00000017 0103 0000000000000000 b2670398 010000000000003333",
         ),
         (
-            Refusal::WrongCluster { actual: "cluster-b".to_owned() },
+            HandshakeRejection::WrongCluster { actual: "cluster-b".to_owned() },
             "0000001a 0103 0000000000000000 fbd095a5 020009636c75737465722d62",
         ),
-        (Refusal::UnsupportedVersion { min: 2, max: 3 }, "00000011 0103 0000000000000000 61b948a6 030203"),
-        (Refusal::Removed, "0000000f 0103 0000000000000000 43c4b531 04"),
-        (Refusal::NotAccepting, "0000000f 0103 0000000000000000 b1af3632 05"),
-        (Refusal::Busy, "0000000f 0103 0000000000000000 a2ffc5c6 06"),
-        (Refusal::KeyRequired, "0000000f 0103 0000000000000000 509446c5 07"),
-        (Refusal::NoKey, "0000000f 0103 0000000000000000 0e877ae1 08"),
-        (Refusal::WrongKey, "0000000f 0103 0000000000000000 fcecf9e2 09"),
+        (
+            HandshakeRejection::UnsupportedVersion { min: 2, max: 3 },
+            "00000011 0103 0000000000000000 61b948a6 030203",
+        ),
+        (HandshakeRejection::Removed, "0000000f 0103 0000000000000000 43c4b531 04"),
+        (HandshakeRejection::NotAccepting, "0000000f 0103 0000000000000000 b1af3632 05"),
+        (HandshakeRejection::Busy, "0000000f 0103 0000000000000000 a2ffc5c6 06"),
+        (HandshakeRejection::KeyRequired, "0000000f 0103 0000000000000000 509446c5 07"),
+        (HandshakeRejection::NoKey, "0000000f 0103 0000000000000000 0e877ae1 08"),
+        (HandshakeRejection::WrongKey, "0000000f 0103 0000000000000000 fcecf9e2 09"),
     ];
-    for (refusal, golden) in refusals {
-        check(FrameType::HelloRefused, 0, &[], &refusal.encode(), golden).await;
-        let mut payload = refusal.encode();
-        assert_eq!((Refusal::decode(&mut payload).unwrap(), payload.len()), (refusal, 0));
+    for (rejection, golden) in rejections {
+        check(FrameType::HelloRefused, 0, &[], &rejection.encode(), golden).await;
+        let mut payload = rejection.encode();
+        assert_eq!((HandshakeRejection::decode(&mut payload).unwrap(), payload.len()), (rejection, 0));
     }
 }
 
@@ -106,7 +109,7 @@ async fn handshakes_by_key_have_golden_bytes() {
     check(FrameType::HelloAck, 0, &handshake::encode_ack("0.1.0"), &proof, golden).await;
     let golden = "0000002f 0103 0000000000000000 9ddccc10 04
         874aa4180175d9be63962d18ddb755f57815def678a30bd612ea90ff3eaf10bc";
-    check(FrameType::HelloRefused, 0, &Refusal::Removed.encode(), &proof, golden).await;
+    check(FrameType::HelloRefused, 0, &HandshakeRejection::Removed.encode(), &proof, golden).await;
 }
 
 fn byte(n: usize) -> u8 {
@@ -226,7 +229,10 @@ async fn a_hello_reads_back_and_later_additions_are_ignored() {
 #[tokio::test]
 async fn a_hello_without_a_common_version_is_rejected_with_a_reason() {
     let newer = hello(id(1), id(2), Channel::Append).encode(&(2..=5));
-    assert_eq!(read_hello_from(&newer).await.unwrap(), Err(Refusal::UnsupportedVersion { min: 1, max: 1 }));
+    assert_eq!(
+        read_hello_from(&newer).await.unwrap(),
+        Err(HandshakeRejection::UnsupportedVersion { min: 1, max: 1 })
+    );
     let wider = hello(id(1), id(2), Channel::Append).encode(&(1..=5));
     assert!(read_hello_from(&wider).await.unwrap().is_ok());
 }
@@ -239,7 +245,7 @@ async fn a_truncated_hello_does_not_decode() {
     }
 }
 
-async fn read_hello_from(payload: &[u8]) -> Result<Result<ReceivedHello, Refusal>, FrameError> {
+async fn read_hello_from(payload: &[u8]) -> Result<Result<ReceivedHello, HandshakeRejection>, FrameError> {
     let (near, far) = tokio::io::duplex(64 << 10);
     let mut dialer = crate::frame::FramedStream::new(near, Duration::from_secs(5));
     dialer.writer.write(FrameType::Hello, 0, &[], payload).await.unwrap();

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use holdfast_core::membership::{Step, StepRefusal};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::CallChannel;
-use holdfast_peer::address_book::Source;
+use holdfast_peer::address_book::AddressSource;
 use holdfast_storage::record::RecordKind;
 use openraft::ChangeMembers;
 
@@ -88,7 +88,7 @@ impl Handle {
             return Err(MembershipError::Changed { expected: expected.to_owned(), actual });
         }
         let at = self.verify_address(id, known, peer).await?;
-        self.inner.pool.note_address(id, Source::Admin, at);
+        self.inner.pool.note_address(id, AddressSource::Admin, at);
         Ok(())
     }
 

@@ -55,7 +55,7 @@ impl Handle {
             Ok(response) if response.first() == Some(&ACCEPTED) => Ok(response.slice(1..)),
             Ok(_) => Err(ForwardError::Unsupported),
             Err(CallError::NotSent(_)) => Err(ForwardError::NotSent),
-            Err(CallError::Lost(_)) => Err(ForwardError::NoResponse),
+            Err(CallError::NoResponse(_)) => Err(ForwardError::NoResponse),
         }
     }
 }

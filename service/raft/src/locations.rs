@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use holdfast_core::NodeId;
-use holdfast_peer::address_book::{AddressBook, Source, port_of_name};
+use holdfast_peer::address_book::{AddressBook, AddressSource, port_of_name};
 use holdfast_peer::{CallChannel, Peer};
 use holdfast_storage::record::RecordKind;
 use tokio::task::JoinSet;
@@ -52,7 +52,7 @@ impl Handle {
     /// Records the leader's report, and returns this node's.
     pub(super) fn exchange_locations(&self, MemberLocations(locations): MemberLocations) -> MemberLocations {
         for (node, at) in locations {
-            self.inner.pool.note_address(node, Source::Reported, at);
+            self.inner.pool.note_address(node, AddressSource::Reported, at);
         }
         self.locations()
     }
@@ -101,7 +101,8 @@ impl Handle {
             return;
         };
         for (node, at) in locations {
-            let fill = |known: &mut AddressBook| !known.knows(node) && known.note(node, Source::Reported, at);
+            let fill =
+                |known: &mut AddressBook| !known.knows(node) && known.note(node, AddressSource::Reported, at);
             self.inner.pool.address_book().send_if_modified(fill);
         }
     }

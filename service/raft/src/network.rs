@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_core::{Member, NodeId};
-use holdfast_peer::{CallChannel, CallError, Lost, NotSent, Peer, PeerPool, TransferError};
+use holdfast_peer::{CallChannel, CallError, NoResponse, NotSent, Peer, PeerPool, TransferError};
 use holdfast_storage::record::RecordKind;
 use openraft::AnyError;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -119,11 +119,13 @@ impl RaftConnection {
             CallError::NotSent(NotSent::Unreachable(_) | NotSent::Closed) => {
                 RPCError::Unreachable(Unreachable::new(error))
             }
-            CallError::NotSent(NotSent::TimedOut) | CallError::Lost(Lost::TimedOut) => {
+            CallError::NotSent(NotSent::TimedOut) | CallError::NoResponse(NoResponse::TimedOut) => {
                 RPCError::Timeout(Timeout { action, id: self.node, target: self.target, timeout })
             }
             CallError::NotSent(NotSent::Broken(_) | NotSent::WindowFull | NotSent::TooLarge { .. })
-            | CallError::Lost(Lost::Broken(_) | Lost::Closed) => RPCError::Network(NetworkError::new(error)),
+            | CallError::NoResponse(NoResponse::Broken(_) | NoResponse::Closed) => {
+                RPCError::Network(NetworkError::new(error))
+            }
         }
     }
 }
@@ -226,7 +228,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         };
         // Holding the snapshot until here keeps its files from being removed.
         let response = sent.map_err(|error| {
-            if error.is_damage_here() {
+            if error.is_source_damaged() {
                 tracing::warn!(%error, "local snapshot is damaged");
                 snapshot.snapshot.mark_suspect();
             }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_core::NodeId;
-use holdfast_peer::address_book::Source;
-use holdfast_peer::{CallChannel, FileSpec, Hello, PeerPool, PeerService, Refusal};
+use holdfast_peer::address_book::AddressSource;
+use holdfast_peer::{CallChannel, FileSpec, HandshakeRejection, Hello, PeerPool, PeerService};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::space::Fullness;
@@ -189,21 +189,25 @@ impl RaftPeers {
 }
 
 impl PeerService for RaftPeers {
-    async fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+    async fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         let node = self.handle.status().node;
         if hello.to != node {
-            return Err(Refusal::WrongNode { actual: node });
+            return Err(HandshakeRejection::WrongNode { actual: node });
         }
         match self.handle.read(|view| view.is_removed(hello.from)) {
             Ok(false) => {}
-            Ok(true) => return Err(Refusal::Removed),
-            Err(_) => return Err(Refusal::NotAccepting),
+            Ok(true) => return Err(HandshakeRejection::Removed),
+            Err(_) => return Err(HandshakeRejection::NotAccepting),
         }
         if let Some(own) = self.data.cluster_id() {
-            return if own == hello.cluster_id { Ok(()) } else { Err(Refusal::WrongCluster { actual: own }) };
+            return if own == hello.cluster_id {
+                Ok(())
+            } else {
+                Err(HandshakeRejection::WrongCluster { actual: own })
+            };
         }
         if hello.cluster_id.is_empty() {
-            return Err(Refusal::NotAccepting);
+            return Err(HandshakeRejection::NotAccepting);
         }
         // Persist the cluster id before responding to any message, so that this disk never serves another cluster.
         let (data, cluster_id) = (Arc::clone(&self.data), hello.cluster_id.clone());
@@ -212,20 +216,20 @@ impl PeerService for RaftPeers {
             Ok(Ok(())) => {
                 self.pool
                     .join_cluster(&hello.cluster_id)
-                    .map_err(|actual| Refusal::WrongCluster { actual })?;
+                    .map_err(|actual| HandshakeRejection::WrongCluster { actual })?;
                 tracing::info!(cluster_id = hello.cluster_id, "joined cluster");
                 Ok(())
             }
             Ok(Err(error)) => {
                 tracing::error!(%error, "failed to persist the cluster ID");
-                Err(Refusal::NotAccepting)
+                Err(HandshakeRejection::NotAccepting)
             }
-            Err(_) => Err(Refusal::NotAccepting),
+            Err(_) => Err(HandshakeRejection::NotAccepting),
         }
     }
 
     fn connected(&self, from: NodeId, remote: SocketAddr) {
-        self.pool.note_address(from, Source::Inbound, remote);
+        self.pool.note_address(from, AddressSource::Inbound, remote);
         if let Some(peer) = self.pool.latest(from) {
             peer.reset_backoff();
         }

@@ -210,7 +210,7 @@ impl Handle {
         let sent = peer.send_files(&header, &files, &CancellationToken::new(), &|| {}).await;
         // Holding the snapshot until here keeps its files from being removed.
         let response = sent.map_err(|error| {
-            if error.is_damage_here() {
+            if error.is_source_damaged() {
                 snapshot.snapshot.mark_suspect();
             }
             transfer_error(error)

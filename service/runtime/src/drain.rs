@@ -13,7 +13,7 @@ pub enum DrainStage {
     /// The node serves normally.
     Serving,
     /// The node reports that it is not ready and transfers leadership. It still accepts requests.
-    HandingOver,
+    TransferringLeadership,
     /// The node rejects new requests and ends waiting ones.
     Closing,
 }
@@ -94,7 +94,7 @@ impl Drain {
 
     /// Whether the node is shutting down.
     pub fn is_leaving(&self) -> bool {
-        DrainStage::HandingOver <= *self.stage.borrow()
+        DrainStage::TransferringLeadership <= *self.stage.borrow()
     }
 
     /// Whether the node rejects new requests.

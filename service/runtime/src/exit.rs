@@ -19,7 +19,7 @@ pub enum ExitReason {
     /// A flag or the configuration is wrong.
     Usage,
     /// The reader of the output closed it. The process exits silently.
-    ReaderGone,
+    OutputClosed,
     /// The cluster rejected the request for a reason without an exit code of its own, or a check
     /// had a negative result.
     Refused,
@@ -72,7 +72,7 @@ impl ExitReason {
     /// The exit code.
     pub const fn code(self) -> u8 {
         match self {
-            Self::ReaderGone => 0,
+            Self::OutputClosed => 0,
             Self::Refused => 1,
             Self::Usage => 2,
             Self::NotFound => 3,
@@ -97,7 +97,7 @@ impl ExitReason {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Usage => "usage",
-            Self::ReaderGone => "reader-gone",
+            Self::OutputClosed => "reader-gone",
             Self::Refused => "refused",
             Self::NotFound => "not-found",
             Self::Conflict => "conflict",

@@ -57,45 +57,45 @@ pub enum SecretError {
 }
 
 /// A secret key.
-pub struct Key([u8; KEY_BYTES]);
+pub struct SecretKey([u8; KEY_BYTES]);
 
-impl Key {
+impl SecretKey {
     /// Its bytes.
     pub const fn bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for SecretKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Key")
+        f.write_str("SecretKey")
     }
 }
 
 /// The keys of a file, one per line in base64. Never empty.
 #[derive(Debug)]
-pub struct Keys(Vec<Key>);
+pub struct KeyRing(Vec<SecretKey>);
 
-impl Keys {
+impl KeyRing {
     /// Returns the key with which this node authenticates and encrypts.
-    pub fn first(&self) -> &Key {
+    pub fn first(&self) -> &SecretKey {
         &self.0[0]
     }
 
     /// Returns all keys that are accepted from other nodes, in file order.
-    pub fn all(&self) -> &[Key] {
+    pub fn all(&self) -> &[SecretKey] {
         &self.0
     }
 }
 
-impl FromStr for Keys {
+impl FromStr for KeyRing {
     type Err = SecretError;
 
     fn from_str(text: &str) -> Result<Self, SecretError> {
         let key = |(line, text): (usize, &str)| {
             let bytes: Option<[u8; KEY_BYTES]> =
                 STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
-            bytes.map(Key).ok_or(SecretError::NotAKey { line })
+            bytes.map(SecretKey).ok_or(SecretError::NotAKey { line })
         };
         let keys = text::entries(text).map(key).collect::<Result<Vec<_>, _>>()?;
         match keys.len() {
@@ -238,22 +238,22 @@ mod tests {
 
     use tokio::task::JoinSet;
 
-    use super::{Keys, Secret, SecretError, SecretFile, follow};
+    use super::{KeyRing, Secret, SecretError, SecretFile, follow};
     use crate::exit::ExitReason;
 
     /// The base64 of 32 bytes that are all the same.
     const ONES: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
     const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
 
-    fn bytes(keys: &Keys) -> Vec<u8> {
+    fn bytes(keys: &KeyRing) -> Vec<u8> {
         keys.all().iter().map(|key| key.bytes()[0]).collect()
     }
 
     #[test]
     fn a_file_has_one_to_three_keys_a_line_each_and_the_first_is_used() {
-        let keys: Keys = format!("\n  {TWOS}\r\n{ONES}\n\n").parse().unwrap();
+        let keys: KeyRing = format!("\n  {TWOS}\r\n{ONES}\n\n").parse().unwrap();
         assert_eq!((keys.first().bytes(), bytes(&keys)), (&[2; 32], vec![2, 1]));
-        let refused = |text: &str| text.parse::<Keys>().unwrap_err();
+        let refused = |text: &str| text.parse::<KeyRing>().unwrap_err();
         assert_eq!(refused(" \n\n"), SecretError::Empty);
         assert_eq!(refused(&[ONES; 4].join("\n")), SecretError::TooManyKeys);
         let twice = format!("{ONES}{ONES}");
@@ -262,7 +262,7 @@ mod tests {
             assert_eq!(error, SecretError::NotAKey { line: 3 }, "{bad}");
             assert!(!error.to_string().contains(bad), "{error}");
         }
-        assert_eq!(format!("{keys:?}"), "Keys([Key, Key])");
+        assert_eq!(format!("{keys:?}"), "KeyRing([SecretKey, SecretKey])");
     }
 
     #[tokio::test]
@@ -274,12 +274,12 @@ mod tests {
             if let Some(text) = text {
                 std::fs::write(&path, text).unwrap();
             }
-            let fatal = follow::<Keys>("peer-key-file", Some(&path), &mut tasks).await.unwrap_err();
+            let fatal = follow::<KeyRing>("peer-key-file", Some(&path), &mut tasks).await.unwrap_err();
             assert_eq!(fatal.exit, ExitReason::Usage);
             let named = format!("--peer-key-file {}: ", path.display());
             assert!(fatal.reason.starts_with(&named), "{fatal}");
         }
-        assert!(follow::<Keys>("peer-key-file", None, &mut tasks).await.unwrap().is_none());
+        assert!(follow::<KeyRing>("peer-key-file", None, &mut tasks).await.unwrap().is_none());
         assert!(tasks.is_empty());
     }
 
@@ -288,7 +288,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peer.key");
         std::fs::write(&path, ONES).unwrap();
-        let (mut file, secret): (SecretFile<Keys>, Secret<Keys>) =
+        let (mut file, secret): (SecretFile<KeyRing>, Secret<KeyRing>) =
             SecretFile::open("peer-key-file", &path).await.unwrap();
         let first = secret.current();
         assert_eq!(bytes(&first), [1]);

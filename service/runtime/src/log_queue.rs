@@ -28,16 +28,16 @@ static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Queues each write as one line.
 #[derive(Debug)]
-pub struct Queue;
+pub struct LogQueue;
 
-impl Queue {
+impl LogQueue {
     /// Starts the thread that writes the lines.
     pub fn start() {
         LazyLock::force(&QUEUE);
     }
 }
 
-impl Write for Queue {
+impl Write for LogQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         LOGGED.fetch_add(1, Ordering::Relaxed);
         QUEUE.clone().write(line)

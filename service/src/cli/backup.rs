@@ -145,7 +145,7 @@ impl BackupSink {
     fn write(&mut self, file: &Path, bytes: &[u8]) -> Result<(), Fatal> {
         match self {
             Self::Output => output::bytes(bytes).map_err(|fatal| {
-                if fatal.exit != ExitReason::ReaderGone {
+                if fatal.exit != ExitReason::OutputClosed {
                     return fatal;
                 }
                 // A closed pipe is normal for other output, but a partial backup is useless.

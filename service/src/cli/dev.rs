@@ -13,7 +13,7 @@ use holdfast_cli::membership::{ClusterClient, JoinGoal};
 use holdfast_cli::output;
 use holdfast_cli::signal::StopSignal;
 use holdfast_node::config::Hosts;
-use holdfast_node::config::{FoundingArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
+use holdfast_node::config::{BootstrapArgs, LogFormat, NodeConfig, RaftArgs, ServeArgs};
 use holdfast_node::{ListenError, Node};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
@@ -161,7 +161,7 @@ fn node_config(args: &DevArgs, data_dir: &Path, index: u16) -> Result<NodeConfig
         snapshot_mb_per_s: None,
         disk_reserve_bytes: Some(DISK_RESERVE_BYTES),
         raft: RaftArgs::default(),
-        founding: FoundingArgs::default(),
+        bootstrap: BootstrapArgs::default(),
     };
     let config =
         NodeConfig::resolve(flags).map_err(|error| Fatal::new(ExitReason::Usage, error.to_string()))?;

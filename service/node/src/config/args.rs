@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::config::{FoundingArgs, RaftArgs};
+use crate::config::{BootstrapArgs, RaftArgs};
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -108,5 +108,5 @@ pub struct ServeArgs {
     pub raft: RaftArgs,
     /// Retention and queue limits, read when this node bootstraps a cluster.
     #[command(flatten)]
-    pub founding: FoundingArgs,
+    pub bootstrap: BootstrapArgs,
 }

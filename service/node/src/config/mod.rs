@@ -6,12 +6,12 @@
 //! node proposes.
 
 mod args;
+mod bootstrap;
 mod file;
-mod founding;
 mod node;
 mod raft;
 
 pub use args::{LogFormat, ServeArgs};
-pub use founding::FoundingArgs;
+pub use bootstrap::BootstrapArgs;
 pub use node::{ConfigError, Hosts, NodeConfig, check_name};
 pub use raft::RaftArgs;

@@ -9,7 +9,7 @@ use holdfast_core::domain::Settings;
 use holdfast_core::{Member, Suffrage};
 use holdfast_raft::RaftConfig;
 
-use crate::config::{LogFormat, ServeArgs, file, founding};
+use crate::config::{LogFormat, ServeArgs, bootstrap, file};
 
 /// An invalid configuration. The process exits with code 2.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,7 @@ pub struct NodeConfig {
     /// Raft timing and snapshot settings.
     pub raft: RaftConfig,
     /// The replicated settings that this node proposes if it bootstraps a cluster.
-    pub founding: Settings,
+    pub bootstrap: Settings,
     /// Interval at which the leader checks whether compaction is due.
     pub compaction_period: Duration,
     /// Maximum number of concurrent watch streams.
@@ -152,7 +152,7 @@ impl NodeConfig {
             peer_key_file: args.peer_key_file.or(file.peer_key_file),
             admin_token_file: args.admin_token_file.or(file.admin_token_file),
             raft: args.raft.resolve(file.raft)?,
-            founding: founding::resolve(args.founding, file.founding)?,
+            bootstrap: bootstrap::resolve(args.bootstrap, file.bootstrap)?,
             compaction_period: compaction_period(args.compaction_period_ms.or(file.compaction_period_ms))?,
             streams_max: args.streams_max.or(file.streams_max).unwrap_or(STREAMS_MAX_DEFAULT),
             snapshot_bytes_per_second: snapshot_rate(args.snapshot_mb_per_s.or(file.snapshot_mb_per_s))?,
@@ -362,8 +362,8 @@ mod tests {
             queue_max: 9,
             ..Settings::default()
         };
-        assert_eq!(config.founding, kept);
-        assert_eq!(resolve(&["--name", "n1"]).unwrap().founding, Settings::default());
+        assert_eq!(config.bootstrap, kept);
+        assert_eq!(resolve(&["--name", "n1"]).unwrap().bootstrap, Settings::default());
         for (flag, value) in [
             ("--found-history-versions", "0"),
             ("--found-history-versions", "10001"),

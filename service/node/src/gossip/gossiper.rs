@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::gossip::{Address, Gossip, Message, Output, ROUND_MS, Settings, Status};
 use holdfast_core::{NodeId, Random};
-use holdfast_peer::address_book::{AddressBook, Source};
+use holdfast_peer::address_book::{AddressBook, AddressSource};
 use holdfast_raft::Handle;
 use holdfast_runtime::drain::Drain;
-use holdfast_runtime::keys::{Keys, Secret};
+use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_storage::data_dir::DataDir;
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -23,11 +23,11 @@ use crate::gossip::sockets::Sockets;
 use crate::gossip::transport::{GossipTransport, ReceivedMessage};
 
 /// The dependencies of the gossip task.
-pub(crate) struct Parts {
+pub(crate) struct GossiperParts {
     /// The gossip port, or `None` if gossip is disabled.
     pub sockets: Option<Sockets>,
     /// The keys that encrypt and authenticate messages.
-    pub keys: Option<Secret<Keys>>,
+    pub keys: Option<Secret<KeyRing>>,
     /// The source of the membership and of this node's Raft status.
     pub raft: Handle,
     /// The source of the node's identity and free disk space.
@@ -55,8 +55,11 @@ pub(crate) struct Gossiper {
 
 impl Gossiper {
     /// Creates the task and a receiver of its view. Without sockets the view has only this node.
-    pub(crate) fn new(config: &NodeConfig, parts: Parts) -> (Self, watch::Receiver<Arc<GossipSnapshot>>) {
-        let Parts { sockets, keys, raft, data, drain, counters, address_book } = parts;
+    pub(crate) fn new(
+        config: &NodeConfig,
+        parts: GossiperParts,
+    ) -> (Self, watch::Receiver<Arc<GossipSnapshot>>) {
+        let GossiperParts { sockets, keys, raft, data, drain, counters, address_book } = parts;
         let node = data.identity().node_id;
         // The generation must exceed that of every earlier process of this node. If the clock went
         // back, the protocol raises it once other nodes report the earlier one.
@@ -116,7 +119,7 @@ impl Gossiper {
         self.execute(outputs);
         self.gossip_snapshot.send_replace(Arc::new(GossipSnapshot::of(&self.gossip, now_ms)));
         for (node, at) in self.gossip.heard_at() {
-            self.address_book.send_if_modified(|known| known.note(node, Source::Gossip, at));
+            self.address_book.send_if_modified(|known| known.note(node, AddressSource::Gossip, at));
         }
     }
 

@@ -31,5 +31,5 @@ mod transport_test;
 pub(crate) use counters::GossipCounters;
 pub(crate) use drop_reason::DropReason;
 pub(crate) use gossip_snapshot::GossipSnapshot;
-pub(crate) use gossiper::{Gossiper, Parts};
-pub(crate) use sockets::{Sockets, listens_at};
+pub(crate) use gossiper::{Gossiper, GossiperParts};
+pub(crate) use sockets::{Sockets, listen_address};

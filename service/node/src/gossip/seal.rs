@@ -15,7 +15,7 @@
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use holdfast_core::gossip::limits::SEAL_BYTES_MAX;
-use holdfast_runtime::keys::{Key, Keys};
+use holdfast_runtime::keys::{KeyRing, SecretKey};
 
 /// The first byte of a sealed message. An unsealed one starts with its version, a small number.
 const FORMAT: u8 = 0x81;
@@ -40,7 +40,7 @@ pub(super) fn is_sealed(bytes: &[u8]) -> bool {
 }
 
 /// Encrypts a message with the first key.
-pub(super) fn seal(keys: &Keys, cluster_id: &str, sequence: SequenceNumber, message: &[u8]) -> Vec<u8> {
+pub(super) fn seal(keys: &KeyRing, cluster_id: &str, sequence: SequenceNumber, message: &[u8]) -> Vec<u8> {
     let nonce: [u8; NONCE_BYTES] = rand::random();
     let SequenceNumber { generation, number } = sequence;
     let text = [&generation.to_le_bytes()[..], &number.to_le_bytes(), message].concat();
@@ -52,7 +52,7 @@ pub(super) fn seal(keys: &Keys, cluster_id: &str, sequence: SequenceNumber, mess
 
 /// Decrypts a message with any of the keys. Returns `None` if no key fits or the message was
 /// modified.
-pub(super) fn open(keys: &Keys, cluster_id: &str, bytes: &[u8]) -> Option<(SequenceNumber, Vec<u8>)> {
+pub(super) fn open(keys: &KeyRing, cluster_id: &str, bytes: &[u8]) -> Option<(SequenceNumber, Vec<u8>)> {
     let (nonce, sealed) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk::<NONCE_BYTES>()?;
     let nonce = XNonce::from(*nonce);
     let payload = || Payload { msg: sealed, aad: cluster_id.as_bytes() };
@@ -64,13 +64,13 @@ pub(super) fn open(keys: &Keys, cluster_id: &str, bytes: &[u8]) -> Option<(Seque
     Some((sequence, message.to_vec()))
 }
 
-fn cipher(key: &Key) -> XChaCha20Poly1305 {
+fn cipher(key: &SecretKey) -> XChaCha20Poly1305 {
     XChaCha20Poly1305::new(key.bytes().into())
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_runtime::keys::Keys;
+    use holdfast_runtime::keys::KeyRing;
 
     use super::{SequenceNumber, is_sealed, open, seal};
 
@@ -78,7 +78,7 @@ mod tests {
     const TWOS: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
     const SEQUENCE: SequenceNumber = SequenceNumber { generation: 7, number: 1 };
 
-    fn keys(lines: &[&str]) -> Keys {
+    fn keys(lines: &[&str]) -> KeyRing {
         lines.join("\n").parse().unwrap()
     }
 

@@ -21,7 +21,7 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the gossip listen address. Without keys, gossip runs only on a loopback address.
-pub(crate) fn listens_at(config: &NodeConfig) -> Option<SocketAddr> {
+pub(crate) fn listen_address(config: &NodeConfig) -> Option<SocketAddr> {
     let is_safe = config.gossip_key_file.is_some() || config.gossip_addr.ip().is_loopback();
     is_safe.then_some(config.gossip_addr)
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_core::NodeId;
 use holdfast_core::gossip::limits::PACKET_BYTES_MAX;
 use holdfast_core::gossip::{Address, ClusterTag, Message};
-use holdfast_runtime::keys::{Keys, Secret};
+use holdfast_runtime::keys::{KeyRing, Secret};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -38,7 +38,7 @@ pub(super) struct GossipTransport {
     /// `None` until the node belongs to a cluster. Until then it neither sends nor accepts
     /// messages.
     cluster: Option<ClusterIdentity>,
-    keys: Option<Secret<Keys>>,
+    keys: Option<Secret<KeyRing>>,
     /// The sequence number of the next message.
     next: SequenceNumber,
     replay_filter: ReplayFilter,
@@ -67,7 +67,7 @@ impl GossipTransport {
         node: NodeId,
         generation: u64,
         sockets: Sockets,
-        keys: Option<Secret<Keys>>,
+        keys: Option<Secret<KeyRing>>,
         counters: Arc<GossipCounters>,
     ) -> Self {
         let Sockets { datagrams, streams, has_ipv6 } = sockets;

@@ -9,7 +9,7 @@ use holdfast_raft::Handle;
 
 use crate::auth::{Resource, Verb};
 use crate::service::{Caller, LockInfo, Result, Service, ServiceError, SessionInfo};
-use crate::watch::{First, Listing, Origin, Standing, Start, Stream, Subject};
+use crate::watch::{InitialFrame, Listing, StreamStart, Subject, WatchBounds, WatchStream, WatchTarget};
 
 /// The position at which a watch begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,12 +45,12 @@ pub struct OpenWatch {
     /// The state at that revision, if the client asked for it.
     pub initial: Option<InitialState>,
     /// Its frames.
-    pub stream: Stream<Handle>,
+    pub stream: WatchStream<Handle>,
 }
 
 /// This node's knowledge of the subject of a watch.
 struct SubjectState {
-    standing: Standing,
+    bounds: WatchBounds,
     /// `None` if the subject is no session, or an unknown one.
     session: Option<SessionState>,
     initial: Option<InitialState>,
@@ -88,7 +88,7 @@ impl Service {
                 if let Some(history) = history {
                     // Revisions of different histories cannot be compared.
                     self.reach(newest).await?;
-                    if history != self.subject_state(&subject, from)?.standing.history {
+                    if history != self.subject_state(&subject, from)?.bounds.history {
                         return Err(ServiceError::HistoryChanged);
                     }
                 }
@@ -104,8 +104,8 @@ impl Service {
             state = self.subject_state(&subject, from)?;
         }
         let start = start(subject, from, confirmed, &state)?;
-        let (history, after) = (start.origin.history, start.after);
-        let stream = Stream::new(&self.feed, permit, self.raft.clone(), self.drain.clone(), start);
+        let (history, after) = (start.target.history, start.after);
+        let stream = WatchStream::new(&self.feed, permit, self.raft.clone(), self.drain.clone(), start);
         Ok(OpenWatch { history, after, initial: state.initial, stream })
     }
 
@@ -121,7 +121,7 @@ impl Service {
                 }
                 _ => None,
             };
-            Ok(SubjectState { standing: Standing::of(state.view, subject)?, session, initial })
+            Ok(SubjectState { bounds: WatchBounds::of(state.view, subject)?, session, initial })
         });
         Ok(read?.value)
     }
@@ -143,7 +143,7 @@ impl SubjectState {
     /// Returns whether this node lacks the session or the namespace of the subject.
     const fn is_absent(&self, subject: &Subject) -> bool {
         match subject {
-            Subject::Config { .. } | Subject::Lock(_) => self.standing.created.is_none(),
+            Subject::Config { .. } | Subject::Lock(_) => self.bounds.created.is_none(),
             Subject::Session(_) => self.session.is_none(),
         }
     }
@@ -155,8 +155,8 @@ fn start(
     from: WatchFrom,
     confirmed: Option<Revision>,
     state: &SubjectState,
-) -> Result<Start> {
-    let Standing { revision, history, created, oldest } = state.standing;
+) -> Result<StreamStart> {
+    let WatchBounds { revision, history, created, oldest } = state.bounds;
     let created = created.ok_or(Rejection::NamespaceNotFound)?;
     let after = match from {
         WatchFrom::Now => confirmed.unwrap_or(revision),
@@ -173,11 +173,11 @@ fn start(
         return Err(ServiceError::WatchCompacted(oldest));
     }
     let first = match (from, &subject) {
-        (WatchFrom::State, Subject::Config { .. }) => First::Listing(Listing::at(revision)),
-        (WatchFrom::State, Subject::Lock(_) | Subject::Session(_)) => First::Changes,
-        (WatchFrom::Now | WatchFrom::After { .. }, _) => First::Cursor,
+        (WatchFrom::State, Subject::Config { .. }) => InitialFrame::Listing(Listing::at(revision)),
+        (WatchFrom::State, Subject::Lock(_) | Subject::Session(_)) => InitialFrame::Changes,
+        (WatchFrom::Now | WatchFrom::After { .. }, _) => InitialFrame::Cursor,
     };
-    Ok(Start { origin: Origin { subject, history, created }, after, first })
+    Ok(StreamStart { target: WatchTarget { subject, history, created }, after, first })
 }
 
 /// Only a client that has not seen the end of an ended session can watch it.
@@ -197,8 +197,8 @@ mod tests {
     use holdfast_core::NamespaceName;
     use holdfast_core::domain::{EndReason, Rejection, SessionState};
 
-    use super::{Revision, ServiceError, Standing, SubjectState, WatchFrom, check_session, start};
-    use crate::watch::{First, Prefixes, Subject};
+    use super::{Revision, ServiceError, SubjectState, WatchBounds, WatchFrom, check_session, start};
+    use crate::watch::{InitialFrame, Prefixes, Subject};
 
     fn keys() -> Subject {
         let namespace = NamespaceName::default_namespace();
@@ -206,13 +206,13 @@ mod tests {
     }
 
     fn seen(created: u64, oldest: u64) -> SubjectState {
-        let standing = Standing {
+        let bounds = WatchBounds {
             revision: Revision::new(100),
             history: 7,
             created: Some(Revision::new(created)),
             oldest: Revision::new(oldest),
         };
-        SubjectState { standing, session: None, initial: None }
+        SubjectState { bounds, session: None, initial: None }
     }
 
     fn after(revision: u64) -> WatchFrom {
@@ -246,9 +246,9 @@ mod tests {
     #[test]
     fn only_a_config_watch_from_the_state_begins_with_a_listing() {
         let listed = start(keys(), WatchFrom::State, None, &seen(1, 1)).unwrap();
-        assert!(matches!(listed.first, First::Listing(_)));
+        assert!(matches!(listed.first, InitialFrame::Listing(_)));
         let resumed = start(keys(), after(50), None, &seen(1, 1)).unwrap();
-        assert!(matches!(resumed.first, First::Cursor));
+        assert!(matches!(resumed.first, InitialFrame::Cursor));
     }
 
     #[test]

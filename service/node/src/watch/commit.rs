@@ -14,7 +14,7 @@ const CHANGE_BYTES: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventForm {
     /// As a change of a key, a lock or an election.
-    OfPlace,
+    OfResource,
     /// As a change of a session.
     OfSession,
 }
@@ -52,7 +52,7 @@ impl SharedChange {
     /// the same `encode` function.
     pub fn text(&self, form: EventForm, encode: impl FnOnce(&Change) -> Bytes) -> &Bytes {
         let text = match form {
-            EventForm::OfPlace => &self.of_resource,
+            EventForm::OfResource => &self.of_resource,
             EventForm::OfSession => &self.of_session,
         };
         text.get_or_init(|| encode(&self.change))

@@ -17,10 +17,10 @@ const LISTED_MAX: usize = 256;
 /// Reads the state for streams. The methods block, so they must not run on an async worker.
 pub trait HistorySource: Clone + Send + Sync + 'static {
     /// Returns the next page of a subject's changes after a revision.
-    fn page(&self, origin: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError>;
+    fn page(&self, target: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError>;
 
     /// Returns the next page of a subject's current items. Only config subjects have any.
-    fn list(&self, origin: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError>;
+    fn list(&self, target: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError>;
 }
 
 /// The subject of a stream, bound to the history and the namespace on which the stream was opened.
@@ -93,12 +93,12 @@ pub enum HistoryError {
 }
 
 impl HistorySource for Handle {
-    fn page(&self, origin: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError> {
-        self.read(|view| page(view, origin, after)).unwrap_or_else(|error| Err(failed(&error)))
+    fn page(&self, target: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError> {
+        self.read(|view| page(view, target, after)).unwrap_or_else(|error| Err(failed(&error)))
     }
 
-    fn list(&self, origin: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError> {
-        self.read(|view| list(view, origin, listing)).unwrap_or_else(|error| Err(failed(&error)))
+    fn list(&self, target: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError> {
+        self.read(|view| list(view, target, listing)).unwrap_or_else(|error| Err(failed(&error)))
     }
 }
 
@@ -137,10 +137,10 @@ impl Listing {
 /// Reads a page of a subject's changes after a revision, up to the deletion of its namespace.
 pub(super) fn page(
     view: &View<'_, impl Tables>,
-    origin: &WatchTarget,
+    target: &WatchTarget,
     after: Revision,
 ) -> Result<Result<HistoryPage, HistoryError>, Fault> {
-    let WatchTarget { subject, history, created } = origin;
+    let WatchTarget { subject, history, created } = target;
     let bounds = WatchBounds::of(view, subject)?;
     if bounds.history != *history {
         return Ok(Err(HistoryError::HistoryChanged));
@@ -187,18 +187,18 @@ fn compacted_after(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Re
 /// Reads the next page of a listing. A page may be empty although more follow.
 pub(super) fn list(
     view: &View<'_, impl Tables>,
-    origin: &WatchTarget,
+    target: &WatchTarget,
     listing: &Listing,
 ) -> Result<Result<ListPage, HistoryError>, Fault> {
     let Listing { at, prefix, after } = listing;
-    let Subject::Config { namespace, prefixes } = &origin.subject else {
+    let Subject::Config { namespace, prefixes } = &target.subject else {
         return Ok(Ok(ListPage { items: Vec::new(), next: None }));
     };
-    let bounds = WatchBounds::of(view, &origin.subject)?;
-    if bounds.history != origin.history {
+    let bounds = WatchBounds::of(view, &target.subject)?;
+    if bounds.history != target.history {
         return Ok(Err(HistoryError::HistoryChanged));
     }
-    if bounds.created != Some(origin.created) {
+    if bounds.created != Some(target.created) {
         return Ok(Err(HistoryError::Gone));
     }
     let compacted = view.meta()?.compacted_revision;

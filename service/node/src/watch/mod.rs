@@ -27,13 +27,10 @@ mod stream_test;
 #[cfg(test)]
 mod testing;
 
-pub use commit::{EventForm as Form, SharedChange as Happened};
+pub use commit::{EventForm, SharedChange};
 pub use counters::{EndKind, FrameKind};
-pub use feed::{Feed, StreamPermit as Place};
-pub use history::{Listing, WatchBounds as Standing, WatchTarget as Origin};
+pub use feed::{Feed, StreamPermit};
+pub use history::{Listing, WatchBounds, WatchTarget};
 pub use queue::Delivery;
-pub use stream::{
-    InitialFrame as First, StreamStart as Start, WatchEndReason as ExitReason, WatchFrame as Frame,
-    WatchStream as Stream,
-};
+pub use stream::{InitialFrame, StreamStart, WatchEndReason, WatchFrame, WatchStream};
 pub use subject::{Prefixes, Subject};

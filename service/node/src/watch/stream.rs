@@ -71,7 +71,7 @@ pub enum WatchFrame {
     /// The stream ends.
     End {
         /// The reason.
-        ending: WatchEndReason,
+        reason: WatchEndReason,
         /// The revision after which a new stream can resume; `None` if it cannot.
         resume: Option<Revision>,
     },
@@ -106,7 +106,7 @@ pub enum WatchEndReason {
 #[derive(Debug)]
 pub struct StreamStart {
     /// The watched subject.
-    pub origin: WatchTarget,
+    pub target: WatchTarget,
     /// Changes are delivered after this revision. The reader knows the state up to it, or learns it
     /// from the first frames.
     pub after: Revision,
@@ -146,7 +146,7 @@ pub struct WatchStream<P> {
     head: watch::Receiver<Revision>,
     source: P,
     drain: Drain,
-    origin: WatchTarget,
+    target: WatchTarget,
     listing: Option<Listing>,
     /// Every revision up to here was examined: it is delivered, queued, or not about the subject.
     cursor: Revision,
@@ -194,7 +194,7 @@ impl<P: HistorySource> WatchStream<P> {
         start: StreamStart,
         limits: StreamLimits,
     ) -> Self {
-        let StreamStart { origin, after, first } = start;
+        let StreamStart { target, after, first } = start;
         let (is_start_sent, listing) = match first {
             InitialFrame::Cursor => (false, None),
             InitialFrame::Listing(listing) => (true, Some(listing)),
@@ -207,7 +207,7 @@ impl<P: HistorySource> WatchStream<P> {
             feed: feed.clone(),
             source,
             drain,
-            origin,
+            target,
             is_start_sent,
             listing,
             cursor: after,
@@ -266,7 +266,7 @@ impl<P: HistorySource> WatchStream<P> {
                     self.is_done = true;
                     return None;
                 }
-                Some(PendingEnd::Error(ending)) => return Some(self.end(ending)),
+                Some(PendingEnd::Error(reason)) => return Some(self.end(reason)),
                 None => {}
             }
             let due = self.last_frame + self.limits.progress_period;
@@ -351,12 +351,12 @@ impl<P: HistorySource> WatchStream<P> {
         up_to: Revision,
     ) -> Result<(), QueueFull> {
         for commit in commits {
-            if let Some(delivery) = Delivery::of(&self.origin.subject, commit) {
+            if let Some(delivery) = Delivery::of(&self.target.subject, commit) {
                 self.queue.push(delivery)?;
             }
             self.cursor = commit.revision;
             let ends =
-                commit.changes.iter().find_map(|shared| self.origin.subject.ends_with(shared.change()));
+                commit.changes.iter().find_map(|shared| self.target.subject.ends_with(shared.change()));
             if let Some(last) = ends {
                 self.end_after_queue(match last {
                     FinalChange::OfNamespace => PendingEnd::Error(WatchEndReason::NamespaceGone),
@@ -372,13 +372,13 @@ impl<P: HistorySource> WatchStream<P> {
     async fn page(&self) -> Result<HistoryPage, HistoryError> {
         self.feed.counters().count_page();
         let after = self.cursor;
-        self.read(move |source, origin| source.page(origin, after)).await
+        self.read(move |source, target| source.page(target, after)).await
     }
 
     /// Reads the next page of the listing. Returns `None` for an empty page that is not the last.
     async fn list(&mut self, listing: Listing) -> Option<WatchFrame> {
         let revision = listing.revision();
-        let read = self.read(move |source, origin| source.list(origin, &listing)).await;
+        let read = self.read(move |source, target| source.list(target, &listing)).await;
         match read {
             Ok(ListPage { items, next }) => {
                 let more = next.is_some();
@@ -386,9 +386,9 @@ impl<P: HistorySource> WatchStream<P> {
                 (!more || !items.is_empty()).then_some(WatchFrame::State { revision, items, more })
             }
             Err(error) => {
-                let ending = WatchEndReason::from(error);
-                self.count_end(ending.kind());
-                Some(self.end(ending))
+                let reason = WatchEndReason::from(error);
+                self.count_end(reason.kind());
+                Some(self.end(reason))
             }
         }
     }
@@ -400,9 +400,9 @@ impl<P: HistorySource> WatchStream<P> {
     ) -> Result<T, HistoryError> {
         let closed = |_| HistoryError::Failed { reason: "the node is shutting down".to_owned() };
         let permit = self.feed.reads().acquire_owned().await.map_err(closed)?;
-        let (source, origin) = (self.source.clone(), self.origin.clone());
+        let (source, target) = (self.source.clone(), self.target.clone());
         let reading = tokio::task::spawn_blocking(move || {
-            let read = read(&source, &origin);
+            let read = read(&source, &target);
             drop(permit);
             read
         });
@@ -413,7 +413,7 @@ impl<P: HistorySource> WatchStream<P> {
     fn end_after_queue(&mut self, last: PendingEnd) {
         self.count_end(match &last {
             PendingEnd::Over => EndKind::Over,
-            PendingEnd::Error(ending) => ending.kind(),
+            PendingEnd::Error(reason) => reason.kind(),
         });
         self.pending_end = Some(last);
     }
@@ -423,10 +423,10 @@ impl<P: HistorySource> WatchStream<P> {
     }
 
     /// Returns the last frame. Queued changes are discarded; the resumed stream delivers them.
-    fn end(&mut self, ending: WatchEndReason) -> WatchFrame {
+    fn end(&mut self, reason: WatchEndReason) -> WatchFrame {
         self.is_done = true;
         self.queue.clear();
-        let resume = match &ending {
+        let resume = match &reason {
             // A reader with an incomplete listing cannot resume.
             _ if self.listing.is_some() => None,
             WatchEndReason::SlowReader
@@ -437,7 +437,7 @@ impl<P: HistorySource> WatchStream<P> {
             | WatchEndReason::Compacted { .. }
             | WatchEndReason::HistoryChanged => None,
         };
-        WatchFrame::End { ending, resume }
+        WatchFrame::End { reason, resume }
     }
 }
 

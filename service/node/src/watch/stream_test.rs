@@ -212,7 +212,7 @@ impl Simulation {
         let subject = self.subject();
         let bounds = self.store.bounds(&subject);
         let Some(created) = bounds.created else { return };
-        let origin = WatchTarget { subject: subject.clone(), history: bounds.history, created };
+        let target = WatchTarget { subject: subject.clone(), history: bounds.history, created };
         let is_config = matches!(subject, Subject::Config { .. });
         let listed = is_config && self.random.percent(40);
         let oldest = bounds.oldest.as_u64() - 1;
@@ -222,7 +222,7 @@ impl Simulation {
             false => Revision::new(oldest + self.random.below(kept)),
         };
         let first = if listed { InitialFrame::Listing(Listing::at(after)) } else { InitialFrame::Cursor };
-        let stream = self.stream(StreamStart { origin, after, first });
+        let stream = self.stream(StreamStart { target, after, first });
         self.readers.push(ModelWatcher {
             subject,
             stream,
@@ -271,8 +271,8 @@ impl Simulation {
             self.readers[at].is_over = true;
             return;
         };
-        let origin = WatchTarget { subject, history: bounds.history, created };
-        let stream = self.stream(StreamStart { origin, after, first: InitialFrame::Cursor });
+        let target = WatchTarget { subject, history: bounds.history, created };
+        let stream = self.stream(StreamStart { target, after, first: InitialFrame::Cursor });
         self.readers[at].stream = stream;
     }
 
@@ -306,7 +306,7 @@ impl Simulation {
                 reader.last = revision;
                 self.check_complete(at, revision);
             }
-            Some(WatchFrame::End { ending, resume }) => self.ended(at, &ending, resume),
+            Some(WatchFrame::End { reason, resume }) => self.ended(at, &reason, resume),
             None => {
                 self.cases.over += 1;
                 let reader = &mut self.readers[at];
@@ -334,9 +334,9 @@ impl Simulation {
         assert_eq!(reader.received, all, "{:?} since {} up to {revision}", reader.subject, reader.since);
     }
 
-    fn ended(&mut self, at: usize, ending: &WatchEndReason, resume: Option<Revision>) {
+    fn ended(&mut self, at: usize, reason: &WatchEndReason, resume: Option<Revision>) {
         let reader = &mut self.readers[at];
-        match ending {
+        match reason {
             WatchEndReason::SlowReader => {
                 let resume = resume.expect("a slow reader can resume");
                 // Revisions of other subjects may lie in between.
@@ -364,7 +364,7 @@ impl Simulation {
             | WatchEndReason::Isolated
             | WatchEndReason::HistoryChanged
             | WatchEndReason::Failed { .. } => {
-                panic!("{ending:?} did not happen")
+                panic!("{reason:?} did not happen")
             }
         }
     }
@@ -463,8 +463,8 @@ impl WatchFixture {
         let prefixes = Prefixes::new(vec![prefix.to_owned()]);
         let subject = Subject::Config { namespace: NamespaceName::default_namespace(), prefixes };
         let bounds = self.store.bounds(&subject);
-        let origin = WatchTarget { subject, history: 7, created: bounds.created.unwrap() };
-        let start = StreamStart { origin, after: bounds.revision, first: InitialFrame::Changes };
+        let target = WatchTarget { subject, history: 7, created: bounds.created.unwrap() };
+        let start = StreamStart { target, after: bounds.revision, first: InitialFrame::Changes };
         let permit = self.feed.admit(usize::MAX).unwrap();
         WatchStream::with_limits(&self.feed, permit, self.store.clone(), self.drain.clone(), start, limits)
     }
@@ -499,7 +499,7 @@ async fn a_reader_that_overflows_its_queue_gets_a_resume_position() {
         assert_eq!(next_change(&mut stream).await, *revision);
     }
     let end = stream.next().await;
-    let Some(WatchFrame::End { ending: WatchEndReason::SlowReader, resume: Some(resume) }) = end else {
+    let Some(WatchFrame::End { reason: WatchEndReason::SlowReader, resume: Some(resume) }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), missed[1_023]);
@@ -519,7 +519,7 @@ async fn bytes_are_bounded_as_well_but_one_large_change_always_passes() {
     node.write("a", 1);
     assert_eq!(next_change(&mut stream).await, kept);
     let end = stream.next().await;
-    assert!(matches!(end, Some(WatchFrame::End { ending: WatchEndReason::SlowReader, .. })), "{end:?}");
+    assert!(matches!(end, Some(WatchFrame::End { reason: WatchEndReason::SlowReader, .. })), "{end:?}");
 }
 
 #[tokio::test]
@@ -580,7 +580,7 @@ async fn a_stream_that_falls_behind_the_retained_history_ends_as_compacted() {
     node.store.run(Command::Compact(compact.unwrap()));
     node.feed.replace(node.store.revision());
     let end = stream.next().await;
-    let Some(WatchFrame::End { ending: WatchEndReason::Compacted { oldest }, resume: None }) = end else {
+    let Some(WatchFrame::End { reason: WatchEndReason::Compacted { oldest }, resume: None }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(oldest, node.store.revision().next());
@@ -595,7 +595,7 @@ async fn shutdown_ends_a_stream_with_a_resume_position() {
     assert_eq!(next_change(&mut stream).await, first);
     node.control.advance(DrainStage::Closing);
     let end = stream.next().await;
-    let Some(WatchFrame::End { ending: WatchEndReason::ShuttingDown, resume: Some(resume) }) = end else {
+    let Some(WatchFrame::End { reason: WatchEndReason::ShuttingDown, resume: Some(resume) }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), first);
@@ -612,7 +612,7 @@ async fn an_isolated_node_delivers_what_it_has_and_ends_with_a_resume_position()
     isolation.send_replace(true);
     assert_eq!(next_change(&mut stream).await, written);
     let end = stream.next().await;
-    let Some(WatchFrame::End { ending: WatchEndReason::Isolated, resume: Some(resume) }) = end else {
+    let Some(WatchFrame::End { reason: WatchEndReason::Isolated, resume: Some(resume) }) = end else {
         panic!("{end:?}")
     };
     assert_eq!(resume.as_u64(), written);

@@ -71,7 +71,7 @@ impl Subject {
     /// Returns the form in which the subject's changes are encoded.
     pub fn form(&self) -> EventForm {
         match self {
-            Self::Config { .. } | Self::Lock(_) => EventForm::OfPlace,
+            Self::Config { .. } | Self::Lock(_) => EventForm::OfResource,
             Self::Session(_) => EventForm::OfSession,
         }
     }

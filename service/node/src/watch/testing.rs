@@ -68,12 +68,12 @@ impl MemoryStore {
 }
 
 impl HistorySource for MemoryStore {
-    fn page(&self, origin: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError> {
-        self.read(|view| history::page(view, origin, after))
+    fn page(&self, target: &WatchTarget, after: Revision) -> Result<HistoryPage, HistoryError> {
+        self.read(|view| history::page(view, target, after))
     }
 
-    fn list(&self, origin: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError> {
-        self.read(|view| history::list(view, origin, listing))
+    fn list(&self, target: &WatchTarget, listing: &Listing) -> Result<ListPage, HistoryError> {
+        self.read(|view| history::list(view, target, listing))
     }
 }
 

@@ -96,7 +96,7 @@ pub enum TransferError {
 
 impl TransferError {
     /// Returns whether the error shows that the local files are damaged.
-    pub fn is_damage_here(&self) -> bool {
+    pub fn is_source_damaged(&self) -> bool {
         match self {
             Self::FileShrank { .. } | Self::SourceDamaged { .. } => true,
             Self::ReadFile { name: _, cause } => {

@@ -15,7 +15,7 @@ use holdfast_api::{ErrorCode, Problem};
 use holdfast_core::domain::{Change, ClaimRef, Rejection};
 use holdfast_core::{FencingToken, Revision};
 use holdfast_node::service::ServiceError;
-use holdfast_node::watch::{Delivery, ExitReason, Form, Frame, Happened};
+use holdfast_node::watch::{Delivery, EventForm, SharedChange, WatchEndReason, WatchFrame};
 use serde::Serialize;
 
 use crate::error::{self, ApiError};
@@ -26,20 +26,20 @@ use crate::lock_names::{api_mode, api_name};
 pub(super) const RETRY: &[u8] = b"retry: 1000\n\n";
 
 /// The text of a frame.
-pub(super) fn frame(frame: &Frame, history: u64, form: Form, request_id: Option<&str>) -> Bytes {
+pub(super) fn frame(frame: &WatchFrame, history: u64, form: EventForm, request_id: Option<&str>) -> Bytes {
     let id = |revision: Revision| Some(EventId { history_id: history, revision: revision.as_u64() });
     match frame {
-        Frame::State { revision, items, more } => {
+        WatchFrame::State { revision, items, more } => {
             let items = items.iter().cloned().map(item::of_entry).collect();
             let state = StateEvent { revision: revision.as_u64(), items, more: *more };
             event(id(*revision).filter(|_| !*more), EventKind::State, &state)
         }
-        Frame::Change(delivery) => change(delivery, history, form),
-        Frame::Progress(revision) => {
+        WatchFrame::Change(delivery) => change(delivery, history, form),
+        WatchFrame::Progress(revision) => {
             event(id(*revision), EventKind::Progress, &Progress { revision: revision.as_u64() })
         }
-        Frame::End { ending, resume } => {
-            let mut problem = problem(ending);
+        WatchFrame::End { reason, resume } => {
+            let mut problem = problem(reason);
             problem.resume = resume.and_then(id);
             problem.request_id = request_id.map(str::to_owned);
             event(None, EventKind::Error, &problem)
@@ -78,11 +78,11 @@ fn head(text: &mut Vec<u8>, id: Option<EventId>, kind: EventKind) {
 }
 
 /// Encodes one revision. The JSON of each change is built once and shared by all watches.
-fn change(delivery: &Delivery, history_id: u64, form: Form) -> Bytes {
+fn change(delivery: &Delivery, history_id: u64, form: EventForm) -> Bytes {
     let revision = delivery.revision();
     let changes: Vec<&Bytes> = delivery
         .changes()
-        .map(|happened: &Happened| happened.text(form, |c| json(c, form, revision)))
+        .map(|shared: &SharedChange| shared.text(form, |c| json(c, form, revision)))
         .collect();
     let bytes: usize = changes.iter().map(|text| text.len() + 1).sum();
     let mut text = Vec::with_capacity(128 + bytes);
@@ -99,10 +99,10 @@ fn change(delivery: &Delivery, history_id: u64, form: Form) -> Bytes {
 }
 
 /// Encodes a change as JSON. The result is empty for a change that no stream reports.
-fn json(change: &Change, form: Form, revision: Revision) -> Bytes {
+fn json(change: &Change, form: EventForm, revision: Revision) -> Bytes {
     let text = match form {
-        Form::OfSession => session_change(change).map(|change| serde_json::to_vec(&change)),
-        Form::OfPlace => match lock_change(change, revision) {
+        EventForm::OfSession => session_change(change).map(|change| serde_json::to_vec(&change)),
+        EventForm::OfResource => match lock_change(change, revision) {
             Some(change) => Some(serde_json::to_vec(&change)),
             None => config_change(change, revision).map(|change| serde_json::to_vec(&change)),
         },
@@ -220,23 +220,23 @@ fn names(claim: &ClaimRef) -> (String, ContestName, String) {
 }
 
 /// The problem that ends a stream.
-fn problem(ending: &ExitReason) -> Problem {
-    let problem = match ending {
-        ExitReason::SlowReader => error::overloaded(
+fn problem(reason: &WatchEndReason) -> Problem {
+    let problem = match reason {
+        WatchEndReason::SlowReader => error::overloaded(
             "slow reader: the event buffer of this watch is full; no events are lost, resume from the \
              last event received",
         ),
-        ExitReason::ShuttingDown => ServiceError::shutting_down().into(),
-        ExitReason::Isolated => error::no_leader(
+        WatchEndReason::ShuttingDown => ServiceError::shutting_down().into(),
+        WatchEndReason::Isolated => error::no_leader(
             "this node has lost contact with the quorum; no events are lost, resume on another node",
         ),
-        ExitReason::NamespaceGone => error::from_rejection(Rejection::NamespaceNotFound),
-        ExitReason::Compacted { oldest } => error::watch_compacted(*oldest),
-        ExitReason::HistoryChanged => ApiError::new(
+        WatchEndReason::NamespaceGone => error::from_rejection(Rejection::NamespaceNotFound),
+        WatchEndReason::Compacted { oldest } => error::watch_compacted(*oldest),
+        WatchEndReason::HistoryChanged => ApiError::new(
             ErrorCode::HistoryChanged,
             "the store was restored from a backup; restart the watch with initial=state",
         ),
-        ExitReason::Failed { reason } => {
+        WatchEndReason::Failed { reason } => {
             error::outcome_unknown(format!("failed to read the node's state: {reason}"), true)
         }
     };

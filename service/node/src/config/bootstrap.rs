@@ -19,7 +19,7 @@ const QUEUE_MAX: u64 = 1_000_000;
 
 /// The flags.
 #[derive(Debug, Clone, Default, Args)]
-pub struct FoundingArgs {
+pub struct BootstrapArgs {
     /// Number of newest versions of each key that are kept regardless of age (1 to 10000).
     /// Raise it to roll back further. Applies only when this node bootstraps the cluster
     /// [default: 100]
@@ -56,7 +56,7 @@ pub struct FoundingArgs {
 ///
 /// # Errors
 /// [`ConfigError`] names the flag.
-pub(super) fn resolve(args: FoundingArgs, file: FoundingArgs) -> Result<Settings, ConfigError> {
+pub(super) fn resolve(args: BootstrapArgs, file: BootstrapArgs) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for (field, given, max, setting) in [
         (
