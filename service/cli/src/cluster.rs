@@ -262,7 +262,8 @@ fn show_status(StatusOutput { view, levels }: &StatusOutput) -> Result<(), Fatal
              or add the node to an existing one with `holdfast cluster add`.",
         );
     }
-    show_members(&view.members, view.leader, levels.as_ref())?;
+    show_members(&view.members, view.leader)?;
+    show_versions(&view.members, levels.as_ref())?;
     if view.members.iter().any(|member| Some(member.id) == view.leader && member.health.is_none()) {
         output::line(
             "\nHEALTH and LAG are unknown: the leader did not report them at its ADDRESS. `holdfast cluster \
@@ -284,16 +285,10 @@ fn show_status(StatusOutput { view, levels }: &StatusOutput) -> Result<(), Fatal
     Ok(())
 }
 
-fn show_members(
-    members: &[MemberView],
-    leader: Option<NodeId>,
-    levels: Option<&LevelView>,
-) -> Result<(), Fatal> {
+fn show_members(members: &[MemberView], leader: Option<NodeId>) -> Result<(), Fatal> {
     let unknown = || "-".to_owned();
     let row = |member: &MemberView| {
         let role = if Some(member.id) == leader { "leader".to_owned() } else { word(&member.role) };
-        let report = levels.and_then(|levels| levels.members.iter().find(|report| report.id == member.id));
-        let version = report.and_then(|report| report.version.clone()).or_else(|| member.version.clone());
         vec![
             member.id.to_string(),
             member.name.clone(),
@@ -301,12 +296,27 @@ fn show_members(
             member.health.as_ref().map_or_else(unknown, word),
             member.lag.map_or_else(unknown, |lag| lag.to_string()),
             member.api.clone(),
-            version.unwrap_or_else(unknown),
-            report.and_then(|report| report.supported_level).map_or_else(unknown, |level| level.to_string()),
         ]
     };
     let rows: Vec<Vec<String>> = members.iter().map(row).collect();
-    output::table(&["ID", "NAME", "ROLE", "HEALTH", "LAG", "ADDRESS", "VERSION", "LEVEL"], &rows)
+    output::table(&["ID", "NAME", "ROLE", "HEALTH", "LAG", "ADDRESS"], &rows)
+}
+
+/// Prints a table of its own, because scripts count the columns of the members' table.
+fn show_versions(members: &[MemberView], levels: Option<&LevelView>) -> Result<(), Fatal> {
+    let unknown = || "-".to_owned();
+    let row = |member: &MemberView| {
+        let report = levels.and_then(|levels| levels.members.iter().find(|report| report.id == member.id));
+        let version = report.and_then(|report| report.version.clone()).or_else(|| member.version.clone());
+        let level = report.and_then(|report| report.supported_level);
+        vec![
+            member.name.clone(),
+            version.unwrap_or_else(unknown),
+            level.map_or_else(unknown, |level| level.to_string()),
+        ]
+    };
+    output::line("")?;
+    output::table(&["NAME", "VERSION", "LEVEL"], &members.iter().map(row).collect::<Vec<_>>())
 }
 
 async fn gossip(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {

@@ -161,9 +161,8 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
     let table = shell.text(&["cluster", "status"])?;
     let version = shell.json(&["cluster", "status"])?["version"].as_str().context("a version")?.to_owned();
     let last_columns = |name: &str| {
-        let row =
-            table.lines().find(|line| line.split_whitespace().nth(1) == Some(name) && line.contains(':'));
-        row.unwrap_or_default().split_whitespace().skip(6).collect::<Vec<_>>()
+        let row = table.lines().find(|line| line.split_whitespace().next() == Some(name));
+        row.unwrap_or_default().split_whitespace().skip(1).collect::<Vec<_>>()
     };
     ensure!(table.contains("\nlevel     1\n") && last_columns("n1") == [&version, "2"], "{table}");
     ensure!(last_columns("n2").get(1) == Some(&"1"), "{table}");
