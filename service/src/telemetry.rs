@@ -18,7 +18,7 @@ fn shows_colours() -> bool {
 /// Starts logging. A second call in one process changes nothing.
 pub(crate) fn start(level: &str, format: LogFormat) {
     LogQueue::start();
-    let filter = EnvFilter::new(format!("{QUIET_BELOW},{level}"));
+    let filter = EnvFilter::new(format!("{QUIET_BELOW},{}", with_crate_targets(level)));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| LogQueue)
@@ -30,4 +30,35 @@ pub(crate) fn start(level: &str, format: LogFormat) {
     };
     // Tests start several nodes in one process; the first subscriber serves them all.
     drop(outcome);
+}
+
+/// Returns a filter in which a target such as `holdfast::raft` also selects the crate that has this part of the program.
+fn with_crate_targets(filter: &str) -> String {
+    let in_crate = |directive: &str| {
+        let path = directive.strip_prefix("holdfast::")?;
+        let (module, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
+        Some(match module {
+            "cli" | "peer" | "raft" | "storage" => format!("holdfast_{path}"),
+            "http" => format!("holdfast_rest{rest}"),
+            "drain" | "exit" | "keys" | "socket" => format!("holdfast_runtime::{path}"),
+            _ => format!("holdfast_node::{path}"),
+        })
+    };
+    let added = filter.split(',').filter_map(in_crate);
+    [filter.to_owned()].into_iter().chain(added).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_crate_targets;
+
+    #[test]
+    fn a_target_below_holdfast_selects_its_crate() {
+        assert_eq!(with_crate_targets("info,holdfast=debug"), "info,holdfast=debug");
+        let filter =
+            "info,holdfast::raft::start=off,holdfast::http=debug,holdfast::keys,holdfast::leases=debug";
+        let added =
+            "holdfast_raft::start=off,holdfast_rest=debug,holdfast_runtime::keys,holdfast_node::leases=debug";
+        assert_eq!(with_crate_targets(filter), format!("{filter},{added}"));
+    }
 }
