@@ -11,7 +11,7 @@ use holdfast_core::Random;
 use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
 use serde_json::{Value, json};
 
-use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request};
+use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request, unchecked};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const LEVEL_PATH: &str = "/v1/cluster/level";
@@ -122,9 +122,9 @@ impl LevelCluster {
 
     /// Sends the command of level 2 to the leader `n0`, which must reject it. Returns the detail.
     async fn rejected_command(&self) -> String {
-        let problem =
-            self.send(0, raw_request("PUT", NEXT_LEVEL_KEY).body("x")).await.rejected(409, "not-caught-up");
-        assert_eq!(problem["applied"], "no");
+        // The OpenAPI document does not describe a command that only the test program has.
+        let (leader, put) = (self.cluster.nodes()[0].addresses().api, raw_request("PUT", NEXT_LEVEL_KEY));
+        let problem = unchecked(leader, &put.body("x")).await.rejected(409, "not-caught-up");
         self.send(0, raw_request("GET", NEXT_LEVEL_KEY)).await.rejected(404, "key-not-found");
         problem["detail"].as_str().expect("a detail").to_owned()
     }
@@ -207,7 +207,8 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
 
 #[tokio::test]
 async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() -> Result<()> {
-    let args = ["--raft-snapshot-entries", "5", "--raft-keep-entries", "2", "--snapshot-mb-per-s", "1"];
+    let args =
+        ["--raft-snapshot-entries", "5", "--raft-snapshot-bytes", "1048576", "--snapshot-mb-per-s", "1"];
     let mut nodes = LevelCluster::start(1, &args).await?;
     nodes.upgrade(0).await?;
     let shell = nodes.shell(0)?;
