@@ -204,12 +204,14 @@ async fn a_member_that_receives_no_log_reads_the_newest_value_and_gets_a_grant()
         wait_for_value(&member, "key?consistency=stale", "old").await?;
 
         drop(relay);
-        let cut_off =
-            poll("the member to lose the leader", TIMEOUT, async || match cluster.status(node).await {
-                Ok(status) if status.leader.is_none() => Polled::Ready(()),
-                other => Polled::NotYet(format!("{other:?}")),
-            });
-        cut_off.await?;
+        // A node ends its requests at the moment at which it becomes isolated, and closes its connections from then on.
+        let isolated = poll("the member to become isolated", TIMEOUT, async || {
+            match succeed(member.http.get(format!("{}/v1/cluster", member.url))).await {
+                Ok(response) if response.headers.contains_key("connection") => Polled::Ready(()),
+                other => Polled::NotYet(format!("{:?}", other.map(|response| response.headers))),
+            }
+        });
+        isolated.await?;
         leader.write("key", "new").await?;
         let read = member.read("key").await?;
         ensure!(read == "new", "a linearizable read returned {read}");
