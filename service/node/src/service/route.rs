@@ -108,7 +108,7 @@ impl Service {
             {
                 LEADER_TIMEOUT
             } else if let ServiceError::OutcomeUnknown { detail, .. } = &error {
-                if effect == Effect::Once || self.is_out_of_service() {
+                if effect == Effect::Once || self.sends_clients_away() {
                     return Err(lost_response.unwrap_or(error));
                 }
                 lost_response = Some(ServiceError::unknown(detail, true));
@@ -120,13 +120,21 @@ impl Service {
             };
             let may_retry = || Instant::now() < base + timeout;
             let paused = caller.permit.while_waiting(wait_for_new_leader(&mut status, pause));
-            let is_new = if may_retry() && !self.is_out_of_service() { paused.await.ok() } else { None };
+            let is_new = if may_retry() && !self.sends_clients_away() { paused.await.ok() } else { None };
             let Some(is_new) = is_new.filter(|_| may_retry()) else {
                 return Err(lost_response.unwrap_or(error));
             };
             // A new leader is tried at once, and again soon: it may not serve yet.
             pause = if is_new { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
         }
+    }
+
+    /// Returns whether a client should use another node rather than wait for a retry. The end of an isolation is detected a
+    /// moment after the first message from a leader.
+    fn sends_clients_away(&self) -> bool {
+        let hears_leader =
+            || self.readiness(&self.raft.status()).leader().is_some_and(|leader| leader != self.node_id);
+        self.drain.is_closed() || (self.drain.is_isolated() && !hears_leader())
     }
 
     /// Returns the error of a node on which waiting for a leader would not help.
