@@ -58,10 +58,12 @@ impl Admitted {
         let identity = identity(request.headers_mut());
         let relay = Arc::new(HttpRelay::of(request, Arc::clone(&permit)));
         let is_relayed = request.headers().contains_key(header::FORWARDED);
-        Self {
-            caller: Arc::new(Caller::new(identity, permit).with_relay(Arc::clone(&relay) as _, is_relayed)),
-            relay,
-        }
+        // The router has set it.
+        let id =
+            request.headers().get(header::REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
+        let caller =
+            Caller::new(identity, permit).with_request_id(id).with_relay(Arc::clone(&relay) as _, is_relayed);
+        Self { caller: Arc::new(caller), relay }
     }
 }
 

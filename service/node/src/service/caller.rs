@@ -13,6 +13,8 @@ use crate::service::{Permit, Result, ServiceError};
 pub struct Caller {
     pub(super) identity: Identity,
     pub(super) permit: Arc<Permit>,
+    /// The id under which the leader logs the request, if it is forwarded.
+    pub(super) request_id: Option<String>,
     pub(super) relay: Option<Arc<dyn Relay>>,
     /// Whether another node relayed the request. It is then executed here or rejected, and never retried.
     pub(super) is_relayed: bool,
@@ -22,7 +24,20 @@ pub struct Caller {
 impl Caller {
     /// Returns the caller of an admitted request.
     pub fn new(identity: Identity, permit: Arc<Permit>) -> Self {
-        Self { identity, permit, relay: None, is_relayed: false, served_by: Mutex::default() }
+        Self {
+            identity,
+            permit,
+            request_id: None,
+            relay: None,
+            is_relayed: false,
+            served_by: Mutex::default(),
+        }
+    }
+
+    /// Sets the id that identifies the request in the logs of all nodes.
+    #[must_use]
+    pub fn with_request_id(self, id: &str) -> Self {
+        Self { request_id: Some(id.into()), ..self }
     }
 
     /// Lets the request work in a cluster with nodes of the first release. Without a relay, it fails while one of them leads.

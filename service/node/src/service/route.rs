@@ -236,7 +236,7 @@ impl Service {
         if let Some(node) = named.map(|leader| leader.node).filter(is_other_member)
             && std::mem::take(may_use_gossip)
             && let Ok((Ok(()) | Err(ServiceError::Unsupported), _)) =
-                tokio::time::timeout(PING_TIMEOUT, self.forward(node, status.term, &Ping)).await
+                tokio::time::timeout(PING_TIMEOUT, self.forward(node, status.term, &Ping, None)).await
         {
             return Ok((node, false));
         }

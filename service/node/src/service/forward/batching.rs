@@ -61,8 +61,8 @@ impl Lane {
 /// The encoded result of one operation, and the leader's revision.
 type Forwarded = Result<(Bytes, Revision), ForwardError>;
 
-/// An encoded operation, and the request that waits for its result.
-type Queued = (Bytes, Option<oneshot::Sender<Forwarded>>);
+/// An encoded operation, the id of its request, and the receiver of its result.
+type Queued = (Bytes, Option<String>, Option<oneshot::Sender<Forwarded>>);
 
 #[derive(Default)]
 struct LaneQueue {
@@ -93,23 +93,23 @@ impl LeaderLink {
     }
 
     /// Sends an operation in a batch that starts after this call. If the future is dropped before that, nothing is sent.
-    pub(super) async fn call(self: Arc<Self>, lane: Lane, operation: Bytes) -> Forwarded {
+    pub(super) async fn call(
+        self: Arc<Self>,
+        lane: Lane,
+        operation: Bytes,
+        request_id: Option<String>,
+    ) -> Forwarded {
         if lock(&self.unsupported_until).is_some_and(|until| Instant::now() < until) {
             return Err(ForwardError::Unsupported);
         }
         let (sender, result) = oneshot::channel();
-        self.enqueue(lane, operation, Some(sender));
+        self.enqueue(lane, (operation, request_id, Some(sender)));
         result.await.unwrap_or(Err(ForwardError::NoResponse))
     }
 
-    pub(super) fn enqueue(
-        self: Arc<Self>,
-        lane: Lane,
-        operation: Bytes,
-        result: Option<oneshot::Sender<Forwarded>>,
-    ) {
+    pub(super) fn enqueue(self: Arc<Self>, lane: Lane, queued: Queued) {
         let mut queue = lock(&self.lanes[lane as usize]);
-        queue.waiting.push_back((operation, result));
+        queue.waiting.push_back(queued);
         self.start_sender(lane, &mut queue);
     }
 
@@ -125,13 +125,19 @@ impl LeaderLink {
     async fn send_batches(self: Arc<Self>, lane: Lane) {
         loop {
             self.gather(lane).await;
-            let (mut operations, results): (Vec<_>, Vec<_>) = self.take_batch(lane).into_iter().unzip();
+            let (mut operations, request_ids, results): (Vec<_>, Vec<_>, Vec<_>) =
+                self.take_batch(lane).into_iter().collect();
             let is_shared = lane == Lane::ReadIndex;
             if is_shared {
                 operations.truncate(1);
             }
             if !operations.is_empty() {
-                let response = self.exchange(operations).await;
+                let response = self
+                    .exchange(&ForwardedCall::Batch {
+                        operations,
+                        request_ids: request_ids.into_iter().flatten().collect(),
+                    })
+                    .await;
                 for (at, result) in results.into_iter().enumerate() {
                     let forwarded = response.as_ref().map_err(|error| *error).and_then(|batch| {
                         let encoded = batch.results.get(if is_shared { 0 } else { at });
@@ -170,11 +176,11 @@ impl LeaderLink {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while batch.len() < lane.limits().1
             && bytes < BATCH_BYTES_MAX
-            && let Some((operation, result)) = queue.waiting.pop_front()
+            && let Some((operation, request_id, result)) = queue.waiting.pop_front()
         {
             if !result.as_ref().is_some_and(oneshot::Sender::is_closed) {
                 bytes += operation.len();
-                batch.push((operation, result));
+                batch.push((operation, request_id, result));
             }
         }
         queue.is_gathering = false;
@@ -182,8 +188,8 @@ impl LeaderLink {
         batch
     }
 
-    async fn exchange(&self, operations: Vec<Bytes>) -> Result<BatchResults, ForwardError> {
-        let first = self.send(&ForwardedCall::Batch(operations)).await;
+    async fn exchange(&self, batch: &ForwardedCall) -> Result<BatchResults, ForwardError> {
+        let first = self.send(batch).await;
         if matches!(first, Err(ForwardError::Unsupported)) {
             *lock(&self.unsupported_until) = Some(Instant::now() + UNSUPPORTED_PAUSE);
         }

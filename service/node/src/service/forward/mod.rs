@@ -120,8 +120,8 @@ impl Operation for Ping {
 /// The payload of one peer call.
 #[derive(Debug, Serialize, Deserialize)]
 enum ForwardedCall {
-    /// Encoded operations.
-    Batch(Vec<Bytes>),
+    /// Encoded operations, and for the log the ids of the requests that they belong to.
+    Batch { operations: Vec<Bytes>, request_ids: Vec<String> },
     /// Asks for the next chunk of a response.
     Remainder(u64),
 }
@@ -170,7 +170,7 @@ impl Service {
         match executor {
             Executor::Local(_) => operation.execute(self).await,
             Executor::Remote { node, term, .. } => {
-                let (result, revision) = self.forward(node, term, operation).await;
+                let (result, revision) = self.forward(node, term, operation, caller.request_id.clone()).await;
                 *caller.server() = revision.map(|revision| (node, revision));
                 result
             }
@@ -183,9 +183,14 @@ impl Service {
         leader: NodeId,
         term: u64,
         operation: &O,
+        request_id: Option<String>,
     ) -> (Result<O::Output>, Option<Revision>) {
         let unknown = |detail| ServiceError::unknown(detail, operation.effect() != Effect::Once);
-        let error = match self.link(leader, term).call(operation.lane(), encode_operation(operation)).await {
+        let error = match self
+            .link(leader, term)
+            .call(operation.lane(), encode_operation(operation), request_id)
+            .await
+        {
             Ok((result, revision)) => match postcard::from_bytes(&result) {
                 Ok(result) => return (result, Some(revision)),
                 Err(_) => unknown("this node cannot decode the leader's response"),
@@ -201,7 +206,7 @@ impl Service {
 
     /// Sends an operation to another node, and ignores what becomes of it.
     pub(super) fn notify(&self, leader: NodeId, term: u64, operation: &impl Operation) {
-        self.link(leader, term).enqueue(operation.lane(), encode_operation(operation), None);
+        self.link(leader, term).enqueue(operation.lane(), (encode_operation(operation), None, None));
     }
 
     fn link(&self, leader: NodeId, term: u64) -> Arc<LeaderLink> {

@@ -61,8 +61,11 @@ impl Service {
     async fn serve(&self, payload: &[u8]) -> Option<Bytes> {
         let remainders = &self.forwarder.remainders;
         let response = match postcard::from_bytes(payload).ok()? {
-            ForwardedCall::Batch(operations) => {
+            ForwardedCall::Batch { operations, request_ids } => {
                 let results = join_all(operations.iter().map(|operation| dispatch(self, operation))).await;
+                for request_id in request_ids {
+                    tracing::debug!(request_id, node = %self.node_id, "forwarded request completed");
+                }
                 encode(&BatchResults { revision: self.revision(), results })
             }
             ForwardedCall::Remainder(id) => remainders.take(id)?,

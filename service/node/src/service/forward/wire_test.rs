@@ -18,7 +18,11 @@ fn calls_and_operations_keep_their_encoding() {
     let (namespace, key) = (NamespaceName::new("n").unwrap(), ConfigKey::new("k").unwrap());
     let get = GetConfig { namespace, key, at: Some(Revision::new(7)) };
     assert_eq!(encode_operation(&get), b"\x28\x01n\x01k\x01\x07"[..]);
-    assert_eq!(encode(&ForwardedCall::Batch(vec![Bytes::from_static(b"\x02")])), b"\x00\x01\x01\x02"[..]);
+    let batch = ForwardedCall::Batch {
+        operations: vec![Bytes::from_static(b"\x02")],
+        request_ids: vec!["r".to_owned()],
+    };
+    assert_eq!(encode(&batch), b"\x00\x01\x01\x02\x01\x01r"[..]);
     assert_eq!(encode(&ForwardedCall::Remainder(9)), b"\x01\x09"[..]);
 }
 
