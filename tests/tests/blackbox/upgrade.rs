@@ -14,7 +14,7 @@
 //!
 //! In each of the four mixed states, both followers serve [every kind of request](requests), and a node of the other version
 //! than the leader's [joins and leaves](membership). The recorded workload, the [lock holders](holders) and the
-//! [watchers](watchers) run throughout.
+//! [watchers] run throughout. With one build in both roles, only the first state gets the requests and the joining node.
 
 mod holders;
 mod membership;
