@@ -29,22 +29,25 @@ struct LevelCluster {
 
 impl LevelCluster {
     /// Starts voters of the old build.
-    async fn start(voters: usize, args: &[&str]) -> Result<Self> {
+    async fn start(voters: usize, env: &[(&str, &str)]) -> Result<Self> {
         let old = match std::env::var_os("HOLDFAST_RELEASE_DIR") {
             Some(dir) => Binary::at(PathBuf::from(dir).join("debug/holdfast"))?,
             None => Binary::locate()?,
         };
-        // Only the new build reads the variable.
-        let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "next-level".to_owned())];
-        let options = NodeOptions { args: args.iter().copied().map(str::to_owned).collect(), env };
+        // Settings are variables, because a build ignores those that it does not know.
+        let env = env.iter().chain(&[("HOLDFAST_SEEDED_BUG", "next-level")]);
+        let env = env.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let options = NodeOptions { args: Vec::new(), env };
         let cluster = Cluster::start_binary(&old, voters, &options).await?;
         Ok(Self { cluster, options, old, new: Binary::locate_seeded()? })
     }
 
-    /// Kills a node and starts it with the new or the old build.
+    /// Kills a node, if it runs, and starts it with the new or the old build.
     fn restart(&mut self, index: usize, is_new: bool) -> Result<()> {
         let node = self.cluster.node_mut(index);
-        node.kill()?;
+        if node.is_running()? {
+            node.kill()?;
+        }
         node.set_binary(if is_new { &self.new } else { &self.old });
         node.start()
     }
@@ -207,9 +210,12 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
 
 #[tokio::test]
 async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() -> Result<()> {
-    let args =
-        ["--raft-snapshot-entries", "5", "--raft-snapshot-bytes", "1048576", "--snapshot-mb-per-s", "1"];
-    let mut nodes = LevelCluster::start(1, &args).await?;
+    let env = [
+        ("HOLDFAST_RAFT_SNAPSHOT_ENTRIES", "5"),
+        ("HOLDFAST_RAFT_SNAPSHOT_BYTES", "1048576"),
+        ("HOLDFAST_SNAPSHOT_MB_PER_S", "1"),
+    ];
+    let mut nodes = LevelCluster::start(1, &env).await?;
     nodes.upgrade(0).await?;
     let shell = nodes.shell(0)?;
     nodes.raise(0, 3).await.rejected(409, "not-caught-up");
