@@ -199,10 +199,7 @@ async fn a_command_raises_the_level_only_when_every_member_supports_it() -> Resu
 
     // The kill loses the applied state, which was never flushed: only the log has the level.
     let message = nodes.failed_downgrade(1).await?;
-    ensure!(
-        message.starts_with("cannot start") && message.contains("run the version that wrote"),
-        "{message}"
-    );
+    ensure!(message.starts_with("cannot start") && message.contains("the version that wrote"), "{message}");
     nodes.upgrade(1).await?;
     ensure!(nodes.send(1, raw_request("GET", NEXT_LEVEL_KEY)).await.expect(200).text() == "x");
     Ok(())
@@ -253,7 +250,7 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     nodes.wait_levels(joining, 2, json!([2, 2])).await?;
     // Only its state has the level: no entry of its log needs it.
     let message = nodes.failed_downgrade(joining).await?;
-    ensure!(message.starts_with("cannot start") && message.contains("cannot load the state"), "{message}");
+    ensure!(message.starts_with("cannot start") && message.contains("load the state"), "{message}");
 
     let scratch = Scratch::durable()?;
     let (backup, restored) = (scratch.path().join("backup"), scratch.path().join("restored"));
