@@ -819,6 +819,13 @@ spec:
                 - nodeId
                 - term
                 type: object
+              level:
+                description: |-
+                  Cluster level, which selects the commands and formats in use. It never decreases, and a version that
+                  does not support it cannot run as a member.
+                format: int64
+                nullable: true
+                type: integer
               members:
                 default: []
                 description: One entry for each slot (StatefulSet ordinal) that has a pod, a PVC or a member.
@@ -863,6 +870,15 @@ spec:
                       - Down
                       - DataLost
                       - Unknown
+                      type: string
+                    supportedLevel:
+                      description: Highest cluster level that the member's version supports. Absent while the member does not respond.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    version:
+                      description: Holdfast version that the member runs. Absent while the member does not respond.
+                      nullable: true
                       type: string
                   required:
                   - name
