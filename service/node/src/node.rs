@@ -19,7 +19,7 @@ use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError};
 use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::Fullness;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -139,6 +139,7 @@ impl Node {
             policy: admin_tokens.map_or(Policy::Open, Policy::Administered),
             admission: Arc::default(),
             forwarder: Forwarder::default(),
+            leader_changed: Notify::new(),
             metrics,
             gossip: gossip_snapshot,
         });
@@ -395,6 +396,8 @@ fn start_failed(config: &NodeConfig, error: &StartError) -> Fatal {
 fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     let (handle, peers, settings) = (&service.raft, &service.peers, &service.config.raft);
     loops.spawn(service.feed.clone().wake());
+    let signaller = Arc::clone(service);
+    loops.spawn(async move { signaller.signal_leader_changes().await });
     loops.spawn(service.waits.clone().close_expired());
     loops.spawn(service.leases.clone().expire(handle.clone()));
     loops.spawn(compaction::run(

@@ -201,12 +201,10 @@ impl Service {
         let request = OpenRequest { id, wait: WaitRef { claim, enqueued }, session, is_own_session };
         let mut wait = LockWait { service: self, caller, executor, waiter, request, is_settled: false };
         let leadership = if let Executor::Local(leader) = executor { Some(leader) } else { None };
-        let mut status = self.raft.watch_status();
         let detail = tokio::select! {
             biased;
             result = wait.run(acquisition, until, (asked_at, remaining_ms)) => return result,
-            // The block drops the borrowed status, which must not live across an await.
-            () = async { drop(status.wait_for(|now| now.leading != leadership).await) } => {
+            () = self.wait_for_leadership(|now| now.leading != leadership) => {
                 "the leader changed; the claim stays queued"
             }
             () = self.drain.closing() => "node is shutting down; the claim stays queued",

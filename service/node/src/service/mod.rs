@@ -13,6 +13,7 @@ mod cluster;
 mod error;
 mod forward;
 mod kv;
+mod leadership;
 mod locks;
 mod namespaces;
 mod read;
@@ -32,6 +33,7 @@ use holdfast_raft::{Handle, Status};
 use holdfast_runtime::drain::Drain;
 use holdfast_storage::data_dir::DataDir;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tokio::sync::watch::Receiver;
 
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
@@ -82,6 +84,7 @@ pub struct Service {
     pub(crate) policy: Policy,
     pub(crate) admission: Arc<Admission>,
     pub(crate) forwarder: Forwarder,
+    pub(crate) leader_changed: Notify,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,
 }

@@ -7,16 +7,15 @@
 //! An isolated node keeps no request: it ends those in flight and does not wait for a leader, so that the client can try
 //! another node.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::{LeaderId, NodeId};
 use holdfast_raft::{ProposeError, ReadError, Status};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::service::error::REMOVED;
 use crate::service::forward::{NO_RESPONSE, Operation, Ping};
+use crate::service::leadership::leadership;
 use crate::service::{Caller, RelayTarget, Result, Service, ServiceError};
 
 /// How long a request waits for a leader: longer than an election, and shorter than a client's timeout.
@@ -77,13 +76,12 @@ impl Service {
         Fut: Future<Output = Result<T>>,
     {
         let base = if let Effect::WaitsUntil(until) = effect { until } else { Instant::now() };
-        let mut status = self.raft.watch_status();
         // An earlier attempt may have been applied, whatever a later one returns.
         let mut lost_response = None;
         let mut pause = PAUSE_MIN;
         let mut may_use_gossip = true;
         loop {
-            let now = status.borrow_and_update().clone();
+            let now = self.raft.status();
             if let Some(error) = self.hopeless() {
                 return Err(lost_response.unwrap_or(error));
             }
@@ -119,7 +117,11 @@ impl Service {
                 return Err(error);
             };
             let may_retry = || Instant::now() < base + timeout;
-            let paused = caller.permit.while_waiting(wait_for_new_leader(&mut status, pause));
+            // The pause is limited, because the cause of the error may also have been a broken connection.
+            let new_leader = self.wait_for_leadership(|next| leadership(next) != leadership(&now));
+            let paused = caller
+                .permit
+                .while_waiting(async move { tokio::time::timeout(pause, new_leader).await.is_ok() });
             let is_new = if may_retry() && !self.sends_clients_away() { paused.await.ok() } else { None };
             let Some(is_new) = is_new.filter(|_| may_retry()) else {
                 return Err(lost_response.unwrap_or(error));
@@ -203,9 +205,7 @@ impl Service {
             }
         };
         let deposed = async {
-            let mut status = self.raft.watch_status();
-            // A closed channel means that the node stops.
-            drop(status.wait_for(|now| term < now.term && now.leader.is_some()).await);
+            self.wait_for_leadership(|now| term < now.term && now.leader.is_some()).await;
             if effect == Effect::Once {
                 tokio::time::sleep(DEPOSED_LEADER_TIMEOUT).await;
             }
@@ -253,58 +253,5 @@ impl Service {
         let seen_at = api.as_ref().and_then(|api| self.peers.address_book().borrow().find(to, api));
         let addresses = seen_at.map(|address| address.to_string()).into_iter().chain(api).collect();
         RelayTarget { from: self.node_id, to, addresses }
-    }
-}
-
-/// Waits for the leader to change, and returns whether it did. The wait is limited, because the cause of the error may also
-/// have been a broken connection.
-async fn wait_for_new_leader(status: &mut watch::Receiver<Arc<Status>>, pause: Duration) -> bool {
-    let before = leadership(status);
-    let changed = status.wait_for(|now| (now.leader, now.leading) != before);
-    // A closed channel means that the node stops, which the caller notices.
-    tokio::time::timeout(pause, changed).await.is_ok()
-}
-
-/// Reads both fields under one borrow. A second borrow during the first would deadlock with a waiting writer.
-fn leadership(status: &watch::Receiver<Arc<Status>>) -> (Option<NodeId>, Option<LeaderId>) {
-    let now = status.borrow();
-    (now.leader, now.leading)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::mpsc;
-    use std::time::Duration;
-
-    use holdfast_core::NodeId;
-    use holdfast_raft::Status;
-    use tokio::sync::watch;
-
-    use super::leadership;
-
-    /// Enough reads for a writer to come between the parts of one, if it had any.
-    const READS: u64 = 200_000;
-
-    fn status(term: u64) -> Arc<Status> {
-        Arc::new(Status { term, ..Status::initial(NodeId::new(1).unwrap()) })
-    }
-
-    #[test]
-    fn the_leadership_can_be_read_while_it_changes() {
-        let (sender, receiver) = watch::channel(status(0));
-        let (done, all_done) = mpsc::channel();
-        let also_done = done.clone();
-        std::thread::spawn(move || {
-            (1..=READS).for_each(|term| drop(sender.send_replace(status(term))));
-            also_done.send(()).unwrap();
-        });
-        std::thread::spawn(move || {
-            (0..READS).for_each(|_| assert_eq!(leadership(&receiver), (None, None)));
-            done.send(()).unwrap();
-        });
-        for _ in 0..2 {
-            all_done.recv_timeout(Duration::from_secs(60)).expect("reader and writer wait for each other");
-        }
     }
 }

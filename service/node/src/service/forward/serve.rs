@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
 use holdfast_raft::ForwardHandler;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -62,7 +63,9 @@ impl Service {
         let remainders = &self.forwarder.remainders;
         let response = match postcard::from_bytes(payload).ok()? {
             ForwardedCall::Batch { operations, request_ids } => {
-                let results = join_all(operations.iter().map(|operation| dispatch(self, operation))).await;
+                let running: FuturesOrdered<_> =
+                    operations.iter().map(|operation| dispatch(self, operation)).collect();
+                let results = running.collect().await;
                 for request_id in request_ids {
                     tracing::debug!(request_id, node = %self.node_id, "forwarded request completed");
                 }
