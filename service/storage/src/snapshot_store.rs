@@ -336,7 +336,8 @@ impl SnapshotStore {
     /// caller then passes it to [`crate::state_db::StateHandle::replace`]. Log truncations must be synced first. Blocks.
     ///
     /// # Errors
-    /// [`SnapshotError::Switch`] is fatal. After any other error, the previous state is still the live one.
+    /// [`SnapshotError::Switch`] is fatal, and a failed `check` sets the sticky error of `data`. After any error but
+    /// the first, the previous state is still the live one.
     pub fn install(
         snapshot: &Snapshot,
         data: &DataDir,
@@ -345,7 +346,9 @@ impl SnapshotStore {
         let state = Self::unpack(snapshot, data)?;
         if let Err(source) = check(&state) {
             state.retire();
-            return Err(io_error("install the snapshot", snapshot.path(), source));
+            // Raft's own report of the failure may come too late to decide the exit code.
+            let error = StorageError::failed("install the snapshot", snapshot.path(), &source);
+            return Err(data.sticky_error().fail(error).into());
         }
         data.switch_state(state.path())?;
         Ok(state)

@@ -18,6 +18,7 @@ const LEVEL_PATH: &str = "/v1/cluster/level";
 const NEXT_LEVEL_KEY: &str = "/v1/namespaces/default/config/next-level/key";
 const EXIT_CONFLICT: i32 = 4;
 const EXIT_DATA_NEWER: i32 = 13;
+const EXIT_CONSENSUS_STOPPED: i32 = 21;
 
 /// A cluster whose nodes switch between the two builds.
 struct LevelCluster {
@@ -245,6 +246,12 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     // The node is downgraded after the check, while the snapshot is still on its way.
     nodes.restart_waiting(joining, true).await?;
     shell.text(&add)?;
+    if nodes.old != Binary::locate()? {
+        // A running node of the first release may exit before it learns why Raft stopped. Its next start has the cause.
+        nodes.restart(joining, false)?;
+        let status = nodes.cluster.node_mut(joining).wait_exit(TIMEOUT).await?;
+        ensure!(matches!(status.code(), Some(EXIT_DATA_NEWER | EXIT_CONSENSUS_STOPPED)), "{status}");
+    }
     nodes.failed_downgrade(joining).await?;
     nodes.upgrade(joining).await?;
     nodes.wait_levels(joining, 2, json!([2, 2])).await?;
