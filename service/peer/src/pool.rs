@@ -174,7 +174,7 @@ impl PeerPool {
     /// [`PeerPool::probe`], it displaces this node's append connection to that process.
     ///
     /// # Errors
-    /// See [`DialError`].
+    /// See `DialError`.
     pub async fn verify(&self, id: NodeId, address: &str) -> Result<SocketAddr, DialError> {
         let dialer = Dialer { shared: Arc::clone(&self.shared), peer: id, address: address.into() };
         let (_, at) = dialer.connect_at(&dialer.address, CONNECT_TIMEOUT, Channel::Append).await?;

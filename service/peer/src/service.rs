@@ -22,7 +22,7 @@ pub trait PeerService: Send + Sync + 'static {
 
     /// Handles one request. The two services define the meaning of `kind` and `payload`, and the
     /// response to an unknown kind. The future may be dropped when its connection ends. A response
-    /// is at most [`CALL_BYTES_MAX`](crate::limits::CALL_BYTES_MAX) bytes.
+    /// is at most `CALL_BYTES_MAX` bytes.
     ///
     /// On both channels, the futures of one connection are first polled in the order in which the
     /// peer sent the requests, and then run concurrently. To preserve the order, a handler passes

@@ -6,7 +6,7 @@
 //! | Bytes of log | Action |
 //! |---|---|
 //! | 1 unit before the snapshot | Older entries are purged. |
-//! | 1 unit after the snapshot | A snapshot is taken, unless a member is [catching up](super::catching_up). |
+//! | 1 unit after the snapshot | A snapshot is taken, unless a member is [catching up](super::catch_up_tracker). |
 //! | Half the budget after the snapshot | While that member makes progress, large writes are throttled. |
 //! | The budget after the snapshot | A snapshot is taken regardless. |
 //! | The budget and 2 units in total | Replication to members that still block a purge is interrupted. |

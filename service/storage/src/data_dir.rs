@@ -311,7 +311,7 @@ impl DataDir {
         Ok(dir.join(durable::numbered(last.map_or(1, |last| last + 1))))
     }
 
-    /// Durably makes `state`, a complete and synced directory from [`Self::unused_state_dir`], the live state.
+    /// Durably makes `state`, a complete and synced directory from `Self::unused_state_dir`, the live state.
     ///
     /// # Errors
     /// [`OpenError::Io`]; then it is unknown which state is the live one, and the process must end.

@@ -8,7 +8,7 @@
 //!
 //! A snapshot is written under a temporary name and renamed once it is durable, so a directory whose name is a number
 //! is complete. Its metadata is read from the checkpoint itself, and so matches its content. A received snapshot
-//! ([`incoming`]) becomes a snapshot like any other. Installing one copies it to a state directory, with hard links
+//! (`incoming`) becomes a snapshot like any other. Installing one copies it to a state directory, with hard links
 //! for immutable files, and switches the data directory to that.
 
 mod incoming;

@@ -4,7 +4,7 @@
 //! that was flipped to a "recyclable" one) and drops acknowledged entries without a message. And it rejects a last write of
 //! which only some sectors reached the disk.
 //!
-//! | Finding ([`super::record_file`]) | In the newest write-ahead log or the MANIFEST | Elsewhere |
+//! | Finding (`super::record_file`) | In the newest write-ahead log or the MANIFEST | Elsewhere |
 //! |---|---|---|
 //! | Torn | Cut off, with a warning | Damage |
 //! | Anything else | Damage that `holdfast repair` cuts off on request | Damage |

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The command must never run after the cluster could have granted the lock to another client. The main
-//! process cannot ensure that alone, because it may be stopped or killed: see [`guard`].
+//! process cannot ensure that alone, because it may be stopped or killed: see `guard`.
 
 mod acquire;
 mod channel;
